@@ -98,6 +98,16 @@ impl Config {
         self.members.len().saturating_sub(1)
     }
 
+    /// How many followers must store a write in the configured mode.
+    pub(crate) fn replicas(&self) -> usize {
+        self.acknowledge.replicas(self.others())
+    }
+
+    /// How long a node waits for a silent candidate, and for its peers after a restart.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        5 * self.backoff(0)
+    }
+
     /// How long to wait for a reply after `resends` repetitions of the request.
     pub(crate) fn backoff(&self, resends: u32) -> Duration {
         (self.idle + self.resend_after) * (1 << resends.min(3))
@@ -105,7 +115,7 @@ impl Config {
 
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         let milli = Duration::from_millis(1);
-        let enough = self.acknowledge.replicas(self.others()) <= self.others();
+        let enough = self.replicas() <= self.others();
         ConfigError::check(&[
             ("members", &self.members, self.members.contains(&self.node), "must include the node itself"),
             ("members", &self.members, self.members.len() <= 64, "must have at most 64 entries"),

@@ -67,8 +67,9 @@ impl Change {
     }
 }
 
-/// An entry in bytes, as it lies in the log and travels: its epoch's number (8 bytes) and store (16), how many changes
-/// there are (4), and for each the lengths of key and value (4 and 4, all ones for no value), the key and the value.
+/// Encodes an entry for storage and messages: the epoch's number (8 bytes) and store ID (16), then the number of
+/// changes (4). Each change has the lengths of its key and value (4 each; all ones for a delete), the key and the
+/// value.
 pub(crate) fn encode(epoch: Epoch, changes: &[Change]) -> Bytes {
     let mut out = BytesMut::with_capacity(encoded_len(changes));
     out.put_u64_le(epoch.number);
@@ -93,7 +94,7 @@ pub(crate) fn epoch(entry: &Bytes) -> Result<Epoch, WireError> {
     read_epoch(&mut Reader::new(entry.clone()))
 }
 
-/// Reads an entry back. Keys and values are slices of it.
+/// Decodes an entry. Keys and values are slices of it.
 pub(crate) fn decode(entry: &Bytes) -> Result<(Epoch, Vec<Change>), WireError> {
     let mut reader = Reader::new(entry.clone());
     let epoch = read_epoch(&mut reader)?;
@@ -128,15 +129,15 @@ pub(crate) fn read_mark(reader: &mut Reader) -> Result<Mark, WireError> {
     Ok(Mark { epoch: read_epoch(reader)?, index: read_number(reader)? })
 }
 
-/// A number that rises one by one, and so never comes near the end: what does is wrong, and must not be reckoned with.
+/// Reads a counter. A value near the limit is corrupt and would overflow later.
 pub(crate) fn read_number(reader: &mut Reader) -> Result<u64, WireError> {
     let number = reader.u64()?;
     if number > NUMBER_MAX { Err(WireError::Field("number")) } else { Ok(number) }
 }
 
-/// The greatest epoch, index and offset that another node, or the disk, can name.
+/// The greatest valid epoch number, index or offset.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
 /// Keeps small consecutive store IDs, as in tests, in separate lineages.
 const RENEWAL_STEP: u128 = 1 << 16;
-/// What every entry takes beside its changes.
+/// The size of an entry without its changes.
 const HEAD: usize = 28;

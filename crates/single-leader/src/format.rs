@@ -9,12 +9,12 @@ use std::collections::VecDeque;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::checksum::{Location, TRAILER_BYTES};
+use quorate_storage::internal::outbox::{Read, key_number, next_page, number_key};
 use quorate_storage::internal::wire::{Reader, ReaderExt};
-use quorate_storage::io::Work;
 use quorate_storage::{Key, KeyspaceId, Scanned, Write};
 
-use super::io::{CHECKSUMS, LOG, RECORDS, STATE_FORMAT, after, index_of, log_key};
-use super::node::{Node, Purpose};
+use super::context::{Ctx, Purpose};
+use super::io::{CHECKSUMS, LOG, RECORDS, STAGED, STATE_FORMAT};
 
 /// The writes that set or remove a record and its checksum.
 pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
@@ -28,6 +28,20 @@ pub(crate) fn is_intact(key: &[u8], record: Option<&Bytes>, checksum: Option<&By
     expected.as_ref().map(|trailer| &trailer[..]) == checksum.map(|checksum| &checksum[..])
 }
 
+/// A staged change is the value and a one, or only a zero for a delete. The checksum follows.
+pub(crate) fn staged_write(key: Bytes, value: Option<&[u8]>) -> Write {
+    let body = [value.unwrap_or_default(), &[u8::from(value.is_some())]].concat();
+    let record = Some(Location::record(STAGED, &key).protect(&body));
+    Write::Record { key: Key::new(STAGED, key), record }
+}
+
+/// Returns `None` if the change is corrupt.
+pub(crate) fn read_staged(key: &[u8], stored: &Bytes) -> Option<Option<Bytes>> {
+    let body = Location::record(STAGED, key).verify(stored)?;
+    let (flag, value) = body.split_last()?;
+    Some((*flag == 1).then(|| body.slice(..value.len())))
+}
+
 /// Returns the entries of a segment with their indexes, or `None` if it is corrupt.
 pub(crate) fn read_segment(key: &Bytes, stored: &Bytes) -> Option<Vec<(u64, Bytes)>> {
     let body = Location::record(LOG, key).verify(stored)?;
@@ -35,7 +49,7 @@ pub(crate) fn read_segment(key: &Bytes, stored: &Bytes) -> Option<Vec<(u64, Byte
     while !reader.is_empty() {
         entries.push(reader.length().and_then(|length| reader.bytes(length)).ok()?);
     }
-    let last = index_of(key)?;
+    let last = key_number(key)?;
     let first = last.checked_sub(entries.len() as u64)?.checked_add(1)?;
     Some((first..=last).zip(entries).collect())
 }
@@ -113,29 +127,27 @@ impl Migration {
     }
 }
 
-impl Node {
-    /// Reads the next page to migrate, or starts the node if there is none.
-    pub(crate) fn migrate(&mut self) {
-        self.write_state(STATE_FORMAT, &Migration::encode(self.migration.as_ref()));
-        let Some(Migration { keyspace, from }) = self.migration.clone() else { return self.start() };
-        self.read(Purpose::Migrate, |id| Work::Scan { id, keyspace, from, bytes_max: PAGE_BYTES });
-    }
+/// Stores the migration's position and reads its next page. Returns whether it is complete.
+pub(crate) fn migrate(cx: &mut Ctx) -> bool {
+    cx.out.write_state(STATE_FORMAT, &Migration::encode(cx.migration.as_ref()));
+    let Some(Migration { keyspace, from }) = cx.migration.clone() else { return true };
+    cx.read(Purpose::Migrate, Read::Scan(keyspace, from), PAGE_BYTES);
+    false
+}
 
-    /// Converts a page. The new position is in the same atomic batch, so a crash resumes there.
-    pub(crate) fn migrate_page(&mut self, page: Scanned) {
-        let Some(Migration { keyspace, .. }) = self.migration else { return };
-        self.migration = match page.records.last() {
-            Some((key, _)) if !page.ended => Some(Migration { keyspace, from: after(key) }),
-            _ => (keyspace == LOG).then(|| Migration { keyspace: RECORDS, from: Bytes::new() }),
-        };
-        for (key, value) in page.records {
-            if keyspace == RECORDS {
-                self.stage.write(checksum_write(key, Some(&value)));
-            } else if let Some(index) = index_of(&key) {
-                self.stage.write(segment_write(index, &[value]));
-            }
+/// Converts a page. Call [`migrate`] next, so that the same atomic batch holds the new position.
+pub(crate) fn migrate_page(cx: &mut Ctx, page: Scanned) {
+    let Some(Migration { keyspace, .. }) = cx.migration else { return };
+    cx.migration = match next_page(&page) {
+        Some(from) => Some(Migration { keyspace, from }),
+        None => (keyspace == LOG).then(|| Migration { keyspace: RECORDS, from: Bytes::new() }),
+    };
+    for (key, value) in page.records {
+        if keyspace == RECORDS {
+            cx.out.write(checksum_write(key, Some(&value)));
+        } else if let Some(index) = key_number(&key) {
+            cx.out.write(segment_write(index, &[value]));
         }
-        self.migrate();
     }
 }
 
@@ -147,7 +159,7 @@ fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
 /// Each entry follows its length (4 bytes), and the checksum comes last.
 fn segment_write(last: u64, entries: &[Bytes]) -> Write {
     let bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
-    let (key, mut segment) = (log_key(last), BytesMut::with_capacity(bytes + TRAILER_BYTES));
+    let (key, mut segment) = (number_key(last), BytesMut::with_capacity(bytes + TRAILER_BYTES));
     for entry in entries {
         segment.put_u32_le(entry.len() as u32);
         segment.put_slice(entry);
@@ -157,7 +169,7 @@ fn segment_write(last: u64, entries: &[Bytes]) -> Write {
 }
 
 fn removal(index: u64) -> Write {
-    Write::Record { key: Key::new(LOG, log_key(index)), record: None }
+    Write::Record { key: Key::new(LOG, number_key(index)), record: None }
 }
 
 /// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
@@ -190,8 +202,22 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_decode_exactly_or_are_refused(bytes in bytes()) {
-            prop_assert_eq!(read_segment(&log_key(1), &bytes), None);
+        fn a_staged_change_reads_back_unless_a_bit_is_flipped(
+            value in any::<Option<Vec<u8>>>(), bit in any::<prop::sample::Index>(),
+        ) {
+            let Write::Record { record: Some(stored), .. } = staged_write("key".into(), value.as_deref()) else {
+                unreachable!()
+            };
+            prop_assert_eq!(read_staged(b"key", &stored), Some(value.map(Bytes::from)));
+            prop_assert_eq!(read_staged(b"other", &stored), None);
+            let (bit, mut stored) = (bit.index(stored.len() * 8), stored.to_vec());
+            stored[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(read_staged(b"key", &stored.into()), None);
+        }
+
+        #[test]
+        fn any_bytes_decode_exactly_or_are_rejected(bytes in bytes()) {
+            prop_assert_eq!(read_segment(&number_key(1), &bytes), None);
             if let Ok(migration) = Migration::decode(bytes.clone()) {
                 prop_assert_eq!(Migration::encode(migration.as_ref()), bytes);
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::internal::outbox::{key_number, next_page};
 use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency, Work};
 use quorate_storage::{KeyspaceId, StateName, Storage, StorageError, Tenant};
@@ -284,7 +285,7 @@ impl Recovered {
                     reason: format!("{reason}; rejoin with empty storage or restore a backup"),
                 };
                 let entries = match &format_1 {
-                    Some(first) if key >= first => index_of(key).map(|index| vec![(index, stored.clone())]),
+                    Some(first) if key >= first => key_number(key).map(|index| vec![(index, stored.clone())]),
                     _ => read_segment(key, stored),
                 };
                 for (index, entry) in entries.ok_or_else(|| damaged("its key or checksum is wrong"))? {
@@ -292,29 +293,14 @@ impl Recovered {
                     recovered.log.push((index, epoch, entry.len()));
                 }
             }
-            match scanned.records.last() {
-                Some((last, _)) if !scanned.ended => from = after(last),
-                _ => return Ok(recovered),
-            }
+            let Some(next) = next_page(&scanned) else { return Ok(recovered) };
+            from = next;
         }
     }
 
     pub(crate) fn state(&self, name: StateName) -> Option<&Bytes> {
         self.states.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
     }
-}
-
-pub(crate) fn log_key(index: u64) -> Bytes {
-    Bytes::copy_from_slice(&index.to_be_bytes())
-}
-
-pub(crate) fn index_of(key: &Bytes) -> Option<u64> {
-    Some(u64::from_be_bytes(key.as_ref().try_into().ok()?))
-}
-
-/// The first key behind another.
-pub(crate) fn after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 /// The storage keyspace that holds the application's keys and values, unmodified.
@@ -328,12 +314,12 @@ pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
 /// The changes of a rollback or state transfer that are not installed yet, under their keys.
 pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
 
-/// The founder, the epoch, whose it is, and whether this node has led in it.
-pub(crate) const STATE_REIGN: StateName = StateName(0x100);
+/// The cluster instance, the epoch and its leader.
+pub(crate) const STATE_EPOCH: StateName = StateName(0x100);
 /// Where the log begins.
 pub(crate) const STATE_BASE: StateName = StateName(0x101);
-/// What the node lacks.
-pub(crate) const STATE_STANDING: StateName = StateName(0x102);
+/// How far the node is from being caught up.
+pub(crate) const STATE_SYNC: StateName = StateName(0x102);
 /// The position of the migration from format 1; empty when it is complete.
 pub(crate) const STATE_FORMAT: StateName = StateName(0x103);
 /// The store ID, the restore state and the leader's settings.

@@ -95,34 +95,35 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;
+mod context;
+mod election;
 mod entry;
+mod envelope;
 mod error;
-mod fill;
-mod follow;
+mod followers;
 mod format;
 mod handshake;
-mod install;
+mod held;
 mod io;
-mod lead;
 mod log;
 mod message;
 mod metadata;
 mod node;
-mod promote;
-mod read;
-mod receive;
-mod reign;
+mod pull;
+mod reads;
+mod records;
 mod repair;
 #[cfg(feature = "driver")]
 mod replica;
 mod restart;
-mod serve;
-mod staging;
-mod standing;
+mod resync;
 mod status;
+mod stored_log;
+mod sync_state;
 mod tentative;
 mod transfer;
 pub mod wire;
+mod writes;
 
 pub use config::{Acknowledge, Config, Start};
 pub use entry::{Change, Epoch, Mark};

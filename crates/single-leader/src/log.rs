@@ -33,9 +33,9 @@ pub struct Base {
 pub(crate) struct Log {
     base: Mark,
     base_offset: u64,
-    /// Of the whole log, what is gone included.
+    /// The epochs, including those of compacted entries.
     runs: Vec<Run>,
-    /// The offset behind each entry that is there.
+    /// The end offset of each retained entry.
     ends: VecDeque<u64>,
     /// The newest entries.
     tail: VecDeque<Bytes>,
@@ -48,7 +48,7 @@ impl Log {
         Self { base: mark, base_offset: offset, runs, ..Self::default() }
     }
 
-    /// The last entry that is gone from it.
+    /// The last compacted entry.
     pub(crate) fn base(&self) -> Mark {
         self.base
     }
@@ -65,7 +65,7 @@ impl Log {
         self.mark_at(self.base.index + self.ends.len() as u64)
     }
 
-    /// Of an entry that is there, or the one before the first.
+    /// The position of a retained entry, or the base for an earlier index.
     pub(crate) fn mark_at(&self, index: u64) -> Mark {
         match self.epoch_at(index) {
             Some(epoch) if index > self.base.index => Mark { epoch, index },
@@ -73,24 +73,24 @@ impl Log {
         }
     }
 
-    /// How many bytes of entries there were up to this index.
+    /// The total size of the entries up to `index`.
     pub(crate) fn offset_at(&self, index: u64) -> u64 {
         let Some(place) = index.checked_sub(self.base.index + 1) else { return self.base_offset };
         self.ends.get(place as usize).or(self.ends.back()).copied().unwrap_or(self.base_offset)
     }
 
-    /// How many bytes the entries take that are there.
+    /// The total size of the retained entries.
     pub(crate) fn bytes(&self) -> u64 {
         self.ends.back().map_or(0, |end| end - self.base_offset)
     }
 
-    /// Whether the entry is, or was, in this log. So little is known of what is long gone that it counts as contained.
+    /// Whether the entry is or was in this log. One from before the oldest known epoch counts as contained.
     pub(crate) fn contains(&self, mark: Mark) -> bool {
         mark.index <= self.last().index
             && (mark.index == 0 || self.epoch_at(mark.index).is_none_or(|epoch| epoch == mark.epoch))
     }
 
-    /// The latest place that this log can have in common with one that ends with, or contains, `mark`.
+    /// The last position that this log can share with one that contains `mark`.
     pub(crate) fn agree(&self, mark: Mark) -> Mark {
         let next = self.runs.partition_point(|run| run.epoch <= mark.epoch);
         let end = self.runs.get(next).map_or(self.last().index, |run| run.first - 1);
@@ -114,12 +114,12 @@ impl Log {
         }
     }
 
-    /// Whether it is known where each epoch began, up to the first entry of all.
+    /// Whether the start of each epoch is known, back to the first entry.
     pub(crate) fn is_known(&self) -> bool {
         self.runs.first().map_or(self.last().index == 0, |run| run.first == 1)
     }
 
-    /// Appends an entry, and keeps it at hand while it is one of the newest.
+    /// Appends an entry and caches it.
     pub(crate) fn push(&mut self, epoch: Epoch, entry: Bytes, tail_bytes_max: usize) -> u64 {
         let index = self.push_known(epoch, entry.len());
         self.tail_bytes += entry.len();
@@ -131,7 +131,7 @@ impl Log {
         index
     }
 
-    /// Appends an entry of which only the length is at hand.
+    /// Appends an entry without caching it.
     pub(crate) fn push_known(&mut self, epoch: Epoch, len: usize) -> u64 {
         let end = self.ends.back().copied().unwrap_or(self.base_offset) + len as u64;
         let index = self.base.index + self.ends.len() as u64 + 1;
@@ -152,7 +152,7 @@ impl Log {
         if self.tail.len() > self.ends.len() {
             self.tail_bytes -= self.tail.pop_front().map_or(0, |entry| entry.len());
         }
-        // Runs that ended long ago are forgotten.
+        // Bounds the history of epochs.
         let past = self.runs.partition_point(|run| run.first <= index);
         self.runs.drain(..past.saturating_sub(PAST_RUNS_MAX));
     }
@@ -167,7 +167,7 @@ impl Log {
         self.runs.retain(|run| run.first <= index);
     }
 
-    /// Entries from `first` up to and with `last`, if they are at hand: as many as fit, and at least one.
+    /// Returns one batch of the entries in `first..=last`, if they are cached.
     pub(crate) fn recent(&self, first: u64, last: u64, bytes_max: usize) -> Option<Vec<Bytes>> {
         let tail_first = self.last().index + 1 - self.tail.len() as u64;
         let skipped = first.checked_sub(tail_first)? as usize;
@@ -175,7 +175,7 @@ impl Log {
         Some(batch(self.tail.iter().skip(skipped).take(wanted).cloned(), bytes_max))
     }
 
-    /// `None` for what is before all that is known.
+    /// Returns `None` for an index before the oldest known epoch.
     pub(crate) fn epoch_at(&self, index: u64) -> Option<Epoch> {
         let next = self.runs.partition_point(|run| run.first <= index);
         next.checked_sub(1).map(|place| self.runs[place].epoch)
@@ -193,7 +193,7 @@ pub(crate) fn batch(entries: impl Iterator<Item = Bytes>, bytes_max: usize) -> V
     let mut bytes = 0;
     let fits = |entry: &Bytes| {
         let is_first = bytes == 0;
-        // With its length.
+        // Each entry has a length prefix.
         bytes += 4 + entry.len();
         is_first || bytes <= bytes_max
     };
@@ -224,5 +224,5 @@ pub(crate) fn read_base(reader: &mut Reader) -> Result<Base, WireError> {
     Ok(Base { mark, offset, runs })
 }
 
-/// How many epochs are remembered that have no entry in the log any more.
+/// How many epochs of compacted entries are kept.
 const PAST_RUNS_MAX: usize = 64;

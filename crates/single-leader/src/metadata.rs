@@ -1,28 +1,28 @@
-//! Verifies and decodes the metadata entries.
+//! The metadata entries and their encodings.
+
+use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
+use quorate_storage::Write;
 use quorate_storage::error::{ConfigError, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::owner;
 use quorate_storage::internal::wire::Reader;
-use quorate_storage::{StateName, Write};
 
+use super::config::{Acknowledge, Config};
+use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark};
 use super::format::Migration;
-use super::handshake::Settings;
-use super::io::{Recovered, STATE_BASE, STATE_FORMAT, STATE_GROUP, STATE_OWNER, STATE_REIGN, STATE_STANDING};
+use super::io::{Recovered, STATE_BASE, STATE_EPOCH, STATE_FORMAT, STATE_GROUP, STATE_OWNER, STATE_SYNC};
 use super::log::{Base, Log, read_base};
-use super::node::Node;
-use super::reign::{Reign, read_reign};
-use super::restart::Restore;
-use super::standing::Standing;
+use super::sync_state::SyncState;
 
 /// The metadata of format 1 or 2.
 pub(crate) struct Metadata {
     owner: Option<Bytes>,
     base: Base,
-    pub(crate) reign: Reign,
-    pub(crate) standing: Standing,
+    pub(crate) state: EpochState,
+    pub(crate) sync: SyncState,
     /// `None` in format 1 and in new storage.
     pub(crate) group: Option<Group>,
     pub(crate) migration: Option<Migration>,
@@ -41,38 +41,70 @@ pub(crate) struct Group {
     pub(crate) settings: Settings,
 }
 
+/// The current epoch and what this node has done in it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct EpochState {
+    /// The ID of the cluster instance and its log; zero while none is known.
+    pub(crate) history: StoreId,
+    pub(crate) epoch: Epoch,
+    /// The epoch's leader or candidate, if known.
+    pub(crate) leader: Option<NodeId>,
+    /// Whether this node has led in this epoch. If so, it resumes after a restart.
+    pub(crate) has_led: bool,
+    /// Whether this store has once held all that its node had acknowledged. From then on it knows what it lacks.
+    pub(crate) is_trusted: bool,
+    /// The last entry that this node can have acknowledged before it discarded entries.
+    pub(crate) floor: Mark,
+}
+
+/// How a node came to hold older data than it had acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Restore {
+    /// A peer has shown that the storage is an older copy.
+    Copy = 1,
+    /// The storage was restored from a backup file.
+    Backup = 2,
+}
+
+/// The settings that decide which nodes hold an acknowledged write.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Settings {
+    acknowledge: Acknowledge,
+    members: BTreeSet<NodeId>,
+}
+
 impl Metadata {
     pub(crate) fn read(recovered: &Recovered) -> Result<Self, WireError> {
         // Format 1 is decoded to the last byte, so an entry with a trailer cannot pass as format 1.
         let is_format_1 = [STATE_FORMAT, STATE_GROUP].iter().all(|name| recovered.state(*name).is_none());
-        let state = |name| match recovered.state(name) {
+        let entry = |name| match recovered.state(name) {
             stored if is_format_1 => Ok(stored.cloned()),
             stored => {
                 let verified = stored.and_then(|stored| Location::from(name).verify(stored));
                 verified.map(Some).ok_or(WireError::Field("checksum"))
             }
         };
-        let reign = state(STATE_REIGN)?.as_ref().map(read_reign).transpose()?;
-        let base = state(STATE_BASE)?.map(|bytes| read_base(&mut Reader::new(bytes))).transpose()?;
-        let standing = state(STATE_STANDING)?.as_ref().map(Standing::from_bytes).transpose()?;
+        let state = entry(STATE_EPOCH)?.as_ref().map(EpochState::decode).transpose()?;
+        let base = entry(STATE_BASE)?.map(|bytes| read_base(&mut Reader::new(bytes))).transpose()?;
+        let sync = entry(STATE_SYNC)?.as_ref().map(SyncState::decode).transpose()?;
         Ok(Self {
-            owner: state(STATE_OWNER)?,
+            owner: entry(STATE_OWNER)?,
             base: base.unwrap_or_default(),
-            standing: standing.unwrap_or(Standing::New { through: None }),
-            group: state(STATE_GROUP)?.map(Group::decode).transpose()?,
-            migration: match state(STATE_FORMAT)? {
+            sync: sync.unwrap_or(SyncState::New { through: None }),
+            group: entry(STATE_GROUP)?.map(Group::decode).transpose()?,
+            migration: match entry(STATE_FORMAT)? {
                 Some(bytes) => Migration::decode(bytes)?,
-                None => reign.is_some().then_some(Migration::START),
+                None => state.is_some().then_some(Migration::START),
             },
-            reign: reign.unwrap_or_default(),
+            state: state.unwrap_or_default(),
         })
     }
 
     /// Checks that the storage is this node's, and returns the entry that says so.
     pub(crate) fn bind(&self, node: NodeId) -> Result<Option<Bytes>, ConfigError> {
         // Format 1 names only the leader.
-        if self.reign.has_led && self.reign.leader != Some(node) {
-            return Err(owner::wrong_node(node, self.reign.leader));
+        if self.state.has_led && self.state.leader != Some(node) {
+            return Err(owner::wrong_node(node, self.state.leader));
         }
         Ok(match owner::bind(STATE_OWNER, self.owner.as_ref(), node)? {
             Some(Write::State { value, .. }) => Some(value),
@@ -83,7 +115,7 @@ impl Metadata {
     pub(crate) fn log(&self, recovered: &Recovered) -> Result<Log, ConfigError> {
         let mut log = Log::new(self.base.clone());
         // A log that is being erased need not be complete.
-        let entries = if self.standing == Standing::Clearing { &[] } else { &recovered.log[..] };
+        let entries = if self.sync == SyncState::Clearing { &[] } else { &recovered.log[..] };
         // The first segment can begin with compacted entries.
         for (index, epoch, len) in entries.iter().skip_while(|(index, ..)| *index <= self.base.mark.index) {
             if log.push_known(*epoch, *len) != *index {
@@ -98,12 +130,13 @@ impl Metadata {
 /// Whether these are the entries of a node that has caught up.
 #[cfg(feature = "driver")]
 pub(super) fn is_caught_up(recovered: &quorate_storage::Recovered) -> bool {
-    let stored = recovered.states.iter().find(|(name, _)| *name == STATE_STANDING);
-    stored.and_then(|(name, stored)| Location::from(*name).verify(stored)) == Some(Standing::Full.to_bytes())
+    let stored = recovered.states.iter().find(|(name, _)| *name == STATE_SYNC);
+    stored.and_then(|(name, stored)| Location::from(*name).verify(stored))
+        == Some(SyncState::CaughtUp.encode())
 }
 
 impl Group {
-    fn encode(&self) -> BytesMut {
+    pub(crate) fn encode(&self) -> BytesMut {
         let mut out = BytesMut::new();
         out.put_u128_le(self.store.get());
         out.put_u8(u8::from(self.is_unfollowed));
@@ -126,13 +159,60 @@ impl Group {
     }
 }
 
-impl Node {
-    pub(crate) fn write_group(&mut self) {
-        self.write_state(STATE_GROUP, &self.group.encode());
+impl EpochState {
+    pub(crate) fn encode(&self) -> BytesMut {
+        let mut out = BytesMut::new();
+        out.put_u128_le(self.history.get());
+        put_epoch(&mut out, self.epoch);
+        out.put_slice(&[self.is_trusted, self.has_led, self.leader.is_some()].map(u8::from));
+        out.put_u64_le(self.leader.map_or(0, NodeId::get));
+        put_mark(&mut out, self.floor);
+        out
     }
 
-    pub(crate) fn write_state(&mut self, name: StateName, value: &[u8]) {
-        self.stage.write(Write::State { name, value: Location::from(name).protect(value) });
+    fn decode(bytes: &Bytes) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes.clone());
+        let (history, epoch) = (StoreId::new(reader.u128()?), read_epoch(&mut reader)?);
+        let (is_trusted, has_led) = (reader.flag("trust")?, reader.flag("reign")?);
+        let is_known = reader.flag("leader")?;
+        let leader = Some(NodeId::new(reader.u64()?)).filter(|_| is_known);
+        let floor = read_mark(&mut reader)?;
+        reader.finish().map(|()| Self { history, epoch, leader, has_led, is_trusted, floor })
+    }
+}
+
+impl Settings {
+    pub(crate) fn of(config: &Config) -> Self {
+        Self { acknowledge: config.acknowledge, members: config.members.clone() }
+    }
+
+    pub(crate) fn are_of(&self, config: &Config) -> bool {
+        self.acknowledge == config.acknowledge && self.members == config.members
+    }
+
+    /// The field of `config` that conflicts with a leader that has these settings. During a rolling change of
+    /// members, the other nodes list more members than the leader, never fewer.
+    pub(crate) fn mismatch(&self, config: &Config) -> Option<&'static str> {
+        if self.acknowledge.replicas(config.others()) != config.acknowledge.replicas(config.others()) {
+            return Some("acknowledge");
+        }
+        (!self.members.is_subset(&config.members)).then_some("members")
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.put_u8(self.acknowledge.replicas(u8::MAX.into()) as u8);
+        out.put_u32_le(self.members.len() as u32);
+        self.members.iter().for_each(|member| out.put_u64_le(member.get()));
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let acknowledge = match reader.u8()? {
+            0 => Acknowledge::Asynchronous,
+            u8::MAX => Acknowledge::Synchronous,
+            replicas => Acknowledge::SemiSynchronous(replicas.into()),
+        };
+        let members = (0..reader.count(8)?).map(|_| reader.u64().map(NodeId::new));
+        Ok(Self { acknowledge, members: members.collect::<Result<_, _>>()? })
     }
 }
 
@@ -145,7 +225,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_changed_group_entry_decodes_or_is_refused(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+        fn a_changed_group_entry_decodes_or_is_rejected(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
             let (store, settings) = (StoreId::new(7), Settings::of(&Config::new(1, [1, 2])));
             let group = Group { store, is_unfollowed: true, restore: Some(Restore::Backup), settings };
             let mut bytes = group.encode();

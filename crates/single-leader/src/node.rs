@@ -1,136 +1,58 @@
-use std::collections::{BTreeMap, VecDeque};
+//! The node: owns the components, routes inputs to them, and runs the transitions that span several.
+
+mod epoch;
+mod receive;
+
 use std::hash::{Hash, Hasher};
+use std::time::Duration;
 
-use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
-use quorate_storage::KeyspaceId;
+use quorate_core::{BootId, Core, Fingerprint, Time};
 use quorate_storage::error::ConfigError;
+use quorate_storage::internal::outbox::ReadResult;
 use quorate_storage::internal::restored;
-use quorate_storage::internal::stage::Stage;
-use quorate_storage::io::{Finished, ReadId, Urgency, Work};
+use quorate_storage::io::{Finished, Urgency};
 
-use super::config::{Config, Start};
-use super::entry::{Epoch, Mark};
+use super::config::{Acknowledge, Config, Start};
+use super::context::{Ctx, Deferred, Outbox, Purpose, Role};
+use super::election::{Election, campaign};
+use super::entry::{Change, encode};
+use super::envelope::first_call;
 use super::error::Error;
-use super::follow::Pulling;
-use super::format::{Migration, Segments};
-use super::handshake::{Contact, Settings};
-use super::install::Installer;
+use super::followers::Followers;
+use super::format::{Segments, migrate, migrate_page};
+use super::handshake::Handshakes;
+use super::held::{Call, Held};
 use super::io::{Event, Input, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_OWNER};
-use super::lead::Writes;
-use super::log::Log;
-use super::message::{Body, Message};
-use super::metadata::{Group, Metadata};
-use super::promote::{Candidacy, Canvass};
-use super::read::Queries;
-use super::repair::Repairs;
-use super::restart::{Restart, Restore};
-use super::serve::Peer;
-use super::standing::Standing;
-use super::tentative::Tentative;
-use super::transfer::Fetch;
+use super::metadata::{EpochState, Group, Metadata, Restore, Settings};
+use super::pull::Puller;
+use super::reads::Reads;
+use super::records::{Installation, Records};
+use super::restart::Restart;
+use super::status::{Lag, Status};
+use super::stored_log::StoredLog;
+use super::sync_state::SyncState;
+use super::transfer::Transfers;
+use super::writes::Writes;
 
 /// A leader or follower as a sans-IO state machine. Most applications use [`Replica`](super::Replica), which runs it on
 /// Tokio.
 ///
-/// A driver follows the [`Core`] contract and executes each [`Work`] request.
+/// A driver follows the [`Core`] contract and executes each [`Output::Work`] request.
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(crate) config: Config,
-    pub(crate) boot: BootId,
-    pub(crate) store: StoreId,
-    pub(crate) now: Time,
-    /// The ID of the cluster instance and its log; zero while none is known.
-    pub(crate) history: StoreId,
-    pub(crate) epoch: Epoch,
-    /// Whose epoch it is, as far as is known.
-    pub(crate) leader: Option<NodeId>,
-    /// Whether this node has led in this epoch: then it goes on after a restart.
-    pub(crate) has_led: bool,
-    /// Whether the epoch is durable: nothing is said in it before.
-    pub(crate) speaks: bool,
-    pub(crate) role: Role,
-    pub(crate) log: Log,
-    /// Whether this store has ever had all that its node had acknowledged: then it always knows what it lacks.
-    pub(crate) is_trusted: bool,
-    /// The last entry that was here, and acknowledged, before everything was removed.
-    pub(crate) floor: Mark,
-    pub(crate) started: Time,
-    /// Up to which index the log is durable.
-    pub(crate) durable: u64,
-    /// Counts how often the log has lost its end: what was being written before says nothing of what is there now.
-    pub(crate) generation: u64,
-    /// The last index for which a promise was made.
-    promised: u64,
-    pub(crate) standing: Standing,
-    pub(crate) stage: Stage<Promise>,
-    pub(crate) out: VecDeque<Output>,
-    pub(crate) reading: BTreeMap<ReadId, Purpose>,
-    reads: u64,
-    pub(crate) contacts: BTreeMap<NodeId, Contact>,
-    pub(crate) group: Group,
-    pub(crate) segments: Segments,
-    /// While this is set, the node ignores messages and holds requests back.
-    pub(crate) migration: Option<Migration>,
-    pub(crate) restart: Restart,
-    pub(crate) repairs: Repairs,
-    pub(crate) installer: Installer,
-    /// Who has asked for entries in this epoch.
-    pub(crate) peers: BTreeMap<NodeId, Peer>,
-    pub(crate) claim_at: Time,
-    pub(crate) canvass: Option<Canvass>,
-    /// The last one. Each boot begins elsewhere.
-    pub(crate) canvasses: u64,
-    /// When this node offers to lead, unless it hears of a leader.
-    pub(crate) offer_at: Option<Time>,
-    pub(crate) pulling: Pulling,
-    pub(crate) writes: Writes,
-    pub(crate) queries: Queries,
-    pub(crate) tentative: Tentative,
-    dirty: bool,
-}
-
-/// What a node does in its epoch.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Role {
-    Leader,
-    Candidate(Candidacy),
-    Replica,
-}
-
-/// What may happen only once a write is durable.
-#[derive(Clone, Debug)]
-pub(crate) enum Promise {
-    /// The log is durable up to here, unless it has lost its end since.
-    Durable { generation: u64, index: u64 },
-    /// The epoch is durable.
-    Reign(Epoch),
-    /// A message goes out, unless there is another epoch.
-    Send { to: NodeId, epoch: Epoch, body: Box<Body> },
-    /// The node has caught up.
-    Full,
-    /// A promotion is complete.
-    Leads { id: RequestId, epoch: Epoch },
-}
-
-/// What a read is for.
-#[derive(Clone, Debug)]
-pub(crate) enum Purpose {
-    /// Entries behind this one, for a node that is behind those at hand.
-    Entries { to: NodeId, after: Mark },
-    /// The checksums for the [`Fetch`](Self::Fetch) that follows.
-    Checksums,
-    /// Records for a peer.
-    Fetch(Box<Fetch>),
-    /// A page in format 1.
-    Migrate,
-    /// Somebody's read.
-    Query(RequestId),
-    /// What is to be removed.
-    Clear(KeyspaceId),
-    /// A page that an installation erases or moves.
-    Install(KeyspaceId),
-    /// The end of the log, which was lost.
-    Rewind,
+    cx: Ctx,
+    handshakes: Handshakes,
+    restart: Restart,
+    election: Election,
+    followers: Followers,
+    transfers: Transfers,
+    puller: Puller,
+    records: Records,
+    writes: Writes,
+    reads: Reads,
+    held: Held,
+    /// Whether an input has arrived since the last turn.
+    is_dirty: bool,
 }
 
 impl Node {
@@ -148,8 +70,8 @@ impl Node {
         let metadata = Metadata::read(recovered)
             .map_err(|_| invalid("recovered", "stored metadata is corrupt or from a newer version"))?;
         let (owner, log) = (metadata.bind(config.node)?, metadata.log(recovered)?);
-        let Metadata { reign, standing, group, migration, .. } = metadata;
-        let is_new = reign.history.get() == 0;
+        let Metadata { state, sync, group, migration, .. } = metadata;
+        let is_new = state.history.get() == 0;
         if matches!(config.start, Start::Found { leader } if is_new && !config.members.contains(&leader)) {
             let error = invalid("start", "the initial leader must be in `members`");
             return Err(error.logged(format_args!("got {:?} and members {:?}", config.start, config.members)));
@@ -157,232 +79,274 @@ impl Node {
         let (store, settings, is_format_2) = (recovered.store, Settings::of(&config), group.is_some());
         let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });
         let is_backup = source.is_some() || group.store != store;
-        let mut node = Self {
+        let segments = Segments::recovered(recovered.log.iter().map(|(index, ..)| *index));
+        let mut cx = Ctx {
             boot,
             store,
             now,
-            history: reign.history,
-            epoch: reign.epoch,
-            leader: reign.leader,
-            has_led: reign.has_led,
-            speaks: true,
-            role: Role::Replica,
-            is_trusted: reign.is_trusted,
-            floor: reign.floor,
-            started: now,
-            durable: log.last().index,
-            promised: log.last().index,
-            generation: 0,
-            tentative: Tentative::inherit(log.last()),
-            segments: Segments::recovered(recovered.log.iter().map(|(index, ..)| *index)),
-            log,
-            standing,
-            stage: Stage::new(boot),
-            out: VecDeque::new(),
-            reading: BTreeMap::new(),
-            reads: 0,
-            contacts: BTreeMap::new(),
+            state,
             group: Group { store, ..group },
+            sync,
             migration,
-            restart: Restart::default(),
-            repairs: Repairs::default(),
-            installer: Installer::default(),
-            peers: BTreeMap::new(),
-            claim_at: now,
-            canvass: None,
-            canvasses: boot.get() >> 1,
-            offer_at: None,
-            pulling: Pulling::new(boot),
-            writes: Writes::default(),
-            queries: Queries::default(),
-            dirty: true,
+            role: Role::Follower,
+            is_epoch_durable: true,
+            is_unverified: false,
+            is_rolling_back: false,
+            is_staging: false,
+            last_fetch: first_call(boot),
+            log: StoredLog::new(log, segments, config.tail_bytes_max),
+            out: Outbox::new(boot, Output::Work),
             config,
         };
         if !is_format_2 {
-            owner.iter().for_each(|owner| node.write_state(STATE_OWNER, owner));
-            node.write_reign();
-            node.write_base();
-            node.write_standing();
+            owner.iter().for_each(|owner| cx.out.write_state(STATE_OWNER, owner));
+            cx.write_epoch_state();
+            cx.log.write_base(&mut cx.out);
+            cx.write_sync_state();
         }
-        node.write_group();
-        if is_backup {
-            node.stage.write(restored::handled());
-        }
+        cx.write_group();
+        cx.out.extend(is_backup.then(restored::handled));
+        let mut node = Self::with_context(cx);
         if is_backup && !is_new {
-            node.history = restored::Rename::of(&recovered.states)
-                .map_or(node.history, |rename| rename.store(node.history));
+            let history = &mut node.cx.state.history;
+            *history =
+                restored::Rename::of(&recovered.states).map_or(*history, |rename| rename.store(*history));
             node.restored(Restore::Backup);
         }
         node.migrate();
-        if is_new && node.config.start == (Start::Found { leader: node.config.node }) {
+        if is_new && node.cx.config.start == (Start::Found { leader: node.cx.config.node }) {
             node.bootstrap();
         }
         Ok(node)
     }
 
-    /// Starts a request.
-    pub(crate) fn execute(&mut self, id: RequestId, request: Request, deadline: Time) {
-        match request {
-            Request::Write { changes, acknowledge } => self.write(id, &changes, acknowledge, deadline),
-            Request::Read { keys, freshness } => self.query(id, keys, freshness, deadline),
-            Request::Promote(_) if self.history.get() == 0 => self.reply(id, Err(Error::Unfounded)),
-            Request::Promote(Promotion::Lossless) if self.role == Role::Leader => self.affirm(id, deadline),
-            Request::Promote(promotion) => self.promote(id, promotion, deadline),
+    fn with_context(cx: Ctx) -> Self {
+        Self {
+            handshakes: Handshakes::default(),
+            restart: Restart::default(),
+            election: Election::new(&cx),
+            followers: Followers::default(),
+            transfers: Transfers::default(),
+            puller: Puller::new(cx.boot),
+            records: Records::default(),
+            writes: Writes::default(),
+            reads: Reads::new(cx.log.last()),
+            held: Held::default(),
+            is_dirty: true,
+            cx,
         }
     }
 
-    fn finished(&mut self, finished: Finished) {
-        let id = match finished {
-            Finished::Persisted(id) => return self.stage.persisted(id),
-            Finished::Read { id, .. } | Finished::Scanned { id, .. } => id,
+    /// Returns the node's current status.
+    pub fn status(&self) -> Status {
+        let Self { cx, followers, puller, .. } = self;
+        let (last, leads, (leader_last, leader_offset)) = (cx.log.last(), cx.is_leader(), puller.leader_at());
+        let own = Lag {
+            entries: leader_last.saturating_sub(last.index),
+            bytes: leader_offset.saturating_sub(cx.log.offset_at(last.index)),
+            time: puller.fresh().map_or(Duration::MAX, |fresh| cx.now.since(fresh)),
         };
-        let Some(purpose) = self.reading.remove(&id) else { return };
-        match (purpose, finished) {
-            (Purpose::Checksums, checksums) => self.checksums_read(id, checksums),
-            (Purpose::Fetch(fetch), records) => self.records_read(*fetch, records),
-            (Purpose::Query(query), Finished::Read { records, .. }) => self.query_read(query, id, records),
-            (purpose, Finished::Scanned { scanned, .. }) => match purpose {
-                Purpose::Entries { to, after } => self.entries_read(to, after, id, &scanned),
-                Purpose::Clear(keyspace) => self.clear_read(id, keyspace, &scanned),
-                Purpose::Install(keyspace) => self.install_read(keyspace, scanned),
-                Purpose::Rewind => self.rewind_read(id, &scanned),
-                Purpose::Migrate => self.migrate_page(scanned),
-                _ => {}
-            },
+        let behind = |matched: u64| Lag {
+            entries: last.index.saturating_sub(matched),
+            bytes: cx.log.offset_at(last.index) - cx.log.offset_at(matched),
+            time: cx.log.written_after(matched).map_or(Duration::ZERO, |at| cx.now.since(at)),
+        };
+        Status {
+            node: cx.config.node,
+            store: cx.store,
+            epoch: cx.state.epoch,
+            leader: cx.state.leader,
+            leads,
+            last,
+            is_full: self.restart.is_ready(cx, puller.fresh().is_some()),
+            lag: if leads { Lag::default() } else { own },
+            replicas: followers
+                .iter()
+                .filter(|_| leads)
+                .map(|(node, peer)| (node, behind(peer.matched)))
+                .collect(),
+            exposed: if leads { followers.unreplicated(cx) } else { 0 },
+        }
+    }
+
+    /// Continues the migration. The node joins its group once that is complete.
+    fn migrate(&mut self) {
+        if migrate(&mut self.cx) {
+            self.restart.begin(&mut self.cx);
+            if !self.cx.is_leader() {
+                self.election.await_leader(&self.cx, self.puller.is_led(&self.cx));
+            }
+        }
+    }
+
+    fn execute(&mut self, Call { id, request, deadline }: Call) {
+        let cx = &mut self.cx;
+        match request {
+            Request::Write { changes, acknowledge } => self.write(id, &changes, acknowledge, deadline),
+            Request::Read { keys, freshness } => self.reads.submit(cx, id, keys, freshness, deadline),
+            Request::Promote(_) if !cx.has_log() => cx.reply(id, Err(Error::Unfounded)),
+            Request::Promote(Promotion::Lossless) if cx.is_leader() => {
+                self.reads.confirm_leadership(cx, id, deadline)
+            }
+            Request::Promote(Promotion::Forced) if cx.is_leader() => {
+                cx.reply(id, Ok(Reply::Leads(cx.state.epoch)))
+            }
+            Request::Promote(promotion) => {
+                if let Some(candidacy) = self.election.promote(cx, &self.restart, id, promotion, deadline) {
+                    self.become_candidate(candidacy);
+                }
+            }
+        }
+    }
+
+    fn write(&mut self, id: RequestId, changes: &[Change], acknowledge: Option<Acknowledge>, deadline: Time) {
+        let configured = self.cx.config.replicas();
+        let needed = acknowledge.map_or(configured, |mode| mode.replicas(self.cx.config.others()));
+        if let Err(error) = self.writes.admit(&self.cx, &self.followers, changes, needed) {
+            return self.cx.reply(id, Err(error));
+        }
+        if self.restart.is_inherited() {
+            self.renew_epoch();
+        }
+        self.append(changes);
+        let index = self.cx.log.last().index;
+        if configured > 0 {
+            self.reads.hold_back(changes, needed.min(configured), index);
+        }
+        self.writes.insert(id, index, needed, deadline);
+    }
+
+    fn append(&mut self, changes: &[Change]) {
+        let epoch = self.cx.state.epoch;
+        self.records.apply(&mut self.cx, epoch, encode(epoch, changes), changes);
+    }
+
+    fn finished(&mut self, finished: Finished) {
+        let cx = &mut self.cx;
+        let Some((id, purpose, result)) = cx.out.finished(finished) else { return };
+        match (purpose, result) {
+            (Purpose::Checksums, checksums) => Transfers::checksums_read(cx, id, checksums),
+            (Purpose::Fetch(fetch), records) => {
+                self.transfers.records_read(cx, &mut self.records.repairs, *fetch, records)
+            }
+            (Purpose::Client(request), ReadResult::Records(records)) => {
+                self.reads.records_read(cx, &mut self.records.repairs, request, id, records);
+            }
+            (Purpose::Entries { to, after }, ReadResult::Page(page)) => {
+                self.followers.entries_read(cx, id, to, after, &page)
+            }
+            (Purpose::Clear(keyspace), ReadResult::Page(page)) => {
+                self.puller.clear_read(cx, &mut self.followers, id, keyspace, page);
+            }
+            (Purpose::Rollback, ReadResult::Page(page)) => self.puller.rollback_read(cx, id, &page),
+            (Purpose::Install(keyspace), ReadResult::Page(page)) => {
+                match self.records.install_read(cx, keyspace, page) {
+                    Installation::Unchanged => {}
+                    Installation::Advanced => self.finish_catch_up(),
+                    Installation::Failed => self.puller.discard_open(),
+                }
+            }
+            (Purpose::Migrate, ReadResult::Page(page)) => {
+                migrate_page(cx, page);
+                self.migrate();
+            }
             _ => {}
         }
     }
 
-    /// Has the storage read something, as of everything that was written before.
-    pub(crate) fn read(&mut self, purpose: Purpose, work: impl FnOnce(ReadId) -> Work) -> ReadId {
-        self.seal();
-        self.reads += 1;
-        let id = ReadId(self.reads);
-        self.reading.insert(id, purpose);
-        self.out.push_back(Output::Work(work(id)));
-        id
-    }
-
-    fn keep(&mut self, promise: Promise) {
-        match promise {
-            Promise::Durable { generation, index } if generation == self.generation => {
-                self.durable = self.durable.max(index);
+    fn run_deferred(&mut self, action: Deferred) {
+        let (current, cx) = (self.cx.state.epoch, &mut self.cx);
+        match action {
+            Deferred::LogSynced { generation, index } => cx.log.synced(generation, index),
+            Deferred::EpochSynced(epoch) => cx.is_epoch_durable |= epoch == current,
+            Deferred::Send { to, epoch, payload } if epoch == current => {
+                cx.send_on(Urgency::Bulk, to, *payload)
             }
-            Promise::Reign(epoch) => self.speaks |= epoch == self.epoch,
-            Promise::Send { to, epoch, body } if epoch == self.epoch => self.send(to, *body, Urgency::Bulk),
-            Promise::Full => {
-                self.pulling.tell_again();
-                self.event(Event::Full);
+            Deferred::Send { .. } => {}
+            Deferred::CaughtUp => {
+                self.puller.acknowledge_again();
+                cx.event(Event::Full);
             }
-            Promise::Leads { id, epoch } => {
-                let result = if epoch == self.epoch { Ok(Reply::Leads(epoch)) } else { Err(Error::Outbid) };
-                self.reply(id, result);
+            Deferred::Promoted { id, epoch } => {
+                cx.reply(id, if epoch == current { Ok(Reply::Leads(epoch)) } else { Err(Error::Outbid) });
             }
-            Promise::Durable { .. } | Promise::Send { .. } => {}
         }
     }
 
-    /// Does whatever can be done now.
+    /// Advances all components until none can make progress.
     fn turn(&mut self) {
         loop {
-            while let Some(promise) = self.stage.kept() {
-                self.keep(promise);
+            while let Some(action) = self.cx.out.next_ready() {
+                self.run_deferred(action);
             }
-            if self.migration.is_some() {
-                self.release();
+            if self.cx.migration.is_some() {
+                self.release_held();
                 break;
             }
-            self.expire();
-            self.settle();
-            self.resume();
-            self.adopt_settings();
-            self.canvass();
-            self.campaign();
-            self.release();
-            self.claim();
-            self.acknowledge();
-            self.answer_queries();
-            self.advance_staging();
-            self.install();
-            self.follow();
-            self.repair();
-            self.serve();
-            if !self.stage.has_kept() {
+            self.advance_role();
+            self.release_held();
+            self.advance_data();
+            if !self.cx.out.has_ready() {
                 break;
             }
         }
-        self.seal();
+        self.cx.flush();
     }
 
-    /// Hands out what was written, with the promise that the log is durable then.
-    fn seal(&mut self) {
-        let last = self.log.last().index;
-        self.stage.extend(self.segments.close(last));
-        self.trim();
-        if last > self.promised {
-            self.promised = last;
-            self.stage.promise(Promise::Durable { generation: self.generation, index: last });
-            self.writes.appended(last, self.now);
+    fn advance_role(&mut self) {
+        self.writes.expire(&mut self.cx, &self.followers);
+        self.election.expire(&mut self.cx, &self.followers);
+        self.reads.expire(&mut self.cx, &self.followers);
+        self.finish_catch_up();
+        self.restart.advance(&mut self.cx, &mut self.handshakes, self.held.overrides());
+        self.handshakes.adopt_settings(&mut self.cx, self.puller.leader_at().0);
+        if let Some(candidacy) = self.election.advance_pre_vote(&mut self.cx, &self.restart) {
+            self.become_candidate(candidacy);
         }
-        self.out.extend(self.stage.seal().map(Output::Work));
-    }
-
-    /// Keeps the log within its bound. It may exceed it by an eighth, so that the base isn't written each time.
-    fn trim(&mut self) {
-        let max = self.config.log_bytes_max;
-        if self.log.bytes() > max.saturating_add(max / 8) {
-            self.trim_while(|log| log.bytes() > max);
+        if let Some(won) = campaign(&mut self.cx, &self.followers) {
+            self.become_leader();
+            let epoch = self.cx.state.epoch;
+            won.request().into_iter().for_each(|id| self.cx.out.defer(Deferred::Promoted { id, epoch }));
         }
     }
 
-    /// Drops the oldest entries. Who lacks them has to fetch all records.
-    pub(crate) fn trim_while(&mut self, goes_on: impl Fn(&Log) -> bool) {
-        if self.pulling.rewind.is_some() || self.migration.is_some() {
+    fn release_held(&mut self) {
+        for call in self.held.take() {
+            self.held.retry(&mut self.cx, call).into_iter().for_each(|call| self.execute(call));
+        }
+    }
+
+    fn advance_data(&mut self) {
+        let Self { cx, election, followers, puller, reads, records, restart, writes, .. } = self;
+        election.claim(cx, followers);
+        writes.acknowledge(cx, followers);
+        reads.advance(cx, followers, puller.fresh());
+        if let Some(since) = reads.awaited().filter(|since| puller.lacks_report(*since)) {
+            followers.confirm(cx, since);
+        }
+        puller.advance(cx, records, followers, restart, reads.awaited());
+        records.repairs.advance(cx, followers, puller.is_matched());
+        followers.serve(cx);
+    }
+
+    /// Marks the node as caught up once the durable log covers the fetched records.
+    fn finish_catch_up(&mut self) {
+        let cx = &mut self.cx;
+        if cx.is_resyncing() || cx.sync.through().is_none_or(|through| cx.log.durable() < through) {
             return;
         }
-        while goes_on(&self.log) && self.log.base().index < self.durable {
-            self.log.trim();
+        if !matches!(cx.sync, SyncState::New { .. }) && !cx.state.is_trusted {
+            return cx.set_sync_state(SyncState::New { through: None });
         }
-        self.stage.extend(self.segments.trim(self.log.base().index));
-        self.write_base();
-    }
-
-    /// The log is another one, which ends here.
-    pub(crate) fn log_replaced(&mut self) {
-        self.generation += 1;
-        self.promised = self.log.last().index;
-        self.durable = self.durable.min(self.promised);
-        self.writes.truncated(self.promised);
-        // Others may have what was here before: that is no acknowledgement of what will take its place.
-        let log = &self.log;
-        self.peers.values_mut().filter(|peer| !log.contains(peer.after)).for_each(|peer| peer.matched = 0);
-    }
-
-    pub(crate) fn send(&mut self, to: NodeId, body: Body, urgency: Urgency) {
-        let Self { history, store, boot, epoch, .. } = *self;
-        let message = Message { history, store, boot, epoch, body };
-        self.out.push_back(Output::Send { to, message, urgency });
-    }
-
-    pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, Error>) {
-        self.out.push_back(Output::Reply { id, result });
-    }
-
-    pub(crate) fn event(&mut self, event: Event) {
-        self.out.push_back(Output::Event(event));
-    }
-
-    pub(crate) fn refuse(&mut self, from: NodeId, reason: &'static str) {
-        self.event(Event::Refused { from, reason });
-    }
-
-    /// Whether the records are exactly what the log makes, and nothing is missing.
-    pub(crate) fn is_full(&self) -> bool {
-        self.standing == Standing::Full && !self.pulling.is_replacing()
-    }
-
-    pub(crate) fn last(&self) -> Mark {
-        self.log.last()
+        cx.set_sync_state(SyncState::CaughtUp);
+        if !std::mem::replace(&mut cx.state.is_trusted, true) {
+            cx.group.restore = None;
+            self.restart.end_probation(cx);
+            cx.write_epoch_state();
+            cx.write_group();
+        }
+        self.restart.caught_up(cx);
+        cx.out.defer(Deferred::CaughtUp);
     }
 }
 
@@ -391,40 +355,46 @@ impl Core for Node {
     type Output = Output;
 
     fn handle(&mut self, now: Time, input: Input) {
-        self.now = self.now.max(now);
-        self.dirty = true;
+        self.cx.now = self.cx.now.max(now);
+        self.is_dirty = true;
         match input {
-            Input::Message { from, message } if self.migration.is_none() => self.message(from, message),
+            Input::Message { from, message } if self.cx.migration.is_none() => self.receive(from, message),
             Input::Message { .. } | Input::Deadline => {}
             Input::Finished(finished) => self.finished(finished),
-            Input::Request { id, request, deadline } => self.submit(id, request, deadline),
+            Input::Request { id, request, deadline } => {
+                if let Some(call) = self.held.admit(&mut self.cx, Call { id, request, deadline }) {
+                    self.execute(call);
+                }
+            }
         }
     }
 
     fn poll(&mut self) -> Option<Output> {
-        if std::mem::take(&mut self.dirty) {
+        if std::mem::take(&mut self.is_dirty) {
             self.turn();
         }
-        self.out.pop_front()
+        self.cx.out.pop()
     }
 
     fn deadline(&self) -> Option<Time> {
-        if self.migration.is_some() {
-            return self.restart_deadline();
+        let cx = &self.cx;
+        let startup = self.held.deadline().into_iter().chain(self.restart.deadline(cx));
+        if cx.migration.is_some() {
+            return startup.min();
         }
-        let requests = [self.requests_deadline(), self.promotion_deadline(), self.restart_deadline()];
-        let times = [self.claims_deadline(), self.pull_deadline(), self.repairs.deadline()];
-        requests.into_iter().chain(times).flatten().chain(self.holds()).min()
+        let requests = [self.writes.deadline(), self.reads.deadline(), self.election.deadline(cx)];
+        let peers = [self.puller.deadline(cx), self.records.repairs.deadline(), self.followers.deadline(cx)];
+        requests.into_iter().chain(peers).flatten().chain(startup).min()
     }
 
     fn fingerprint(&self) -> u64 {
-        let mut hasher = Fingerprint::default();
-        (self.store, self.history, self.epoch, self.leader, self.has_led, self.speaks, &self.role)
-            .hash(&mut hasher);
-        (self.is_trusted, self.canvass.is_some(), self.offer_at.is_some()).hash(&mut hasher);
-        (&self.log, self.durable, &self.standing, self.stage.promised()).hash(&mut hasher);
-        for (node, peer) in &self.peers {
-            (node, peer.after, peer.matched, peer.is_full).hash(&mut hasher);
+        let (cx, mut hasher) = (&self.cx, Fingerprint::default());
+        let EpochState { history, epoch, leader, has_led, is_trusted, .. } = cx.state;
+        (cx.store, history, epoch, leader, has_led, cx.is_epoch_durable, &cx.role).hash(&mut hasher);
+        (is_trusted, self.election.fingerprint()).hash(&mut hasher);
+        (&*cx.log, cx.log.durable(), &cx.sync, cx.out.deferred()).hash(&mut hasher);
+        for (node, peer) in self.followers.iter() {
+            (node, peer.after, peer.matched, peer.is_caught_up).hash(&mut hasher);
         }
         hasher.finish()
     }

@@ -7,16 +7,18 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
-use quorate_storage::io::Urgency;
 
+use super::context::Ctx;
+use super::envelope::{Fetched, Payload};
+use super::followers::Followers;
+use super::format::record_writes;
 use super::io::Event;
-use super::message::{Body, Wanted};
-use super::node::{Node, Role};
+use super::message::Wanted;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {
     /// Corrupt keys, with the last log index at their detection.
-    pub(crate) keys: BTreeMap<Bytes, u64>,
+    keys: BTreeMap<Bytes, u64>,
     attempt: Option<Attempt>,
 }
 
@@ -38,70 +40,74 @@ impl Repairs {
     }
 
     /// Takes the reply to a repair request.
-    pub(crate) fn fetched(&mut self, call: u64, through: u64, records: &[(Bytes, Option<Bytes>)]) {
-        if let (Some(attempt), [(key, record)]) = (&mut self.attempt, records) {
+    pub(crate) fn on_fetched(&mut self, page: &Fetched) {
+        let Fetched { call, through, .. } = *page;
+        if let (Some(attempt), [(key, record)]) = (&mut self.attempt, &page.records[..]) {
             if attempt.call == call && attempt.key == key && through >= attempt.since {
                 attempt.copy = Some((through, record.as_deref().map(Bytes::copy_from_slice)));
             }
         }
     }
-}
 
-impl Node {
-    /// Reports a corrupt record and schedules its repair.
-    pub(crate) fn corrupt(&mut self, key: Bytes) {
-        if self.repairs.keys.len() < KEYS_MAX {
-            self.repairs.keys.entry(key.clone()).or_insert(self.log.last().index);
-        }
-        self.event(Event::Corrupt { key });
+    pub(crate) fn overwritten(&mut self, key: &Bytes) {
+        self.keys.remove(key);
     }
 
-    pub(crate) fn repair(&mut self) {
-        if !self.is_full() {
-            self.repairs = Repairs::default();
+    /// Reports a corrupt record and schedules its repair.
+    pub(crate) fn report(&mut self, cx: &mut Ctx, key: Bytes) {
+        if self.keys.len() < KEYS_MAX {
+            self.keys.entry(key.clone()).or_insert(cx.log.last().index);
         }
-        while let Some(mut attempt) = self.repairs.attempt.take().or_else(|| self.next_attempt()) {
-            if self.repairs.keys.get(&attempt.key) != Some(&attempt.since) {
+        cx.event(Event::Corrupt { key });
+    }
+
+    /// `is_matched` tells whether a follower's log is known to be a prefix of its leader's.
+    pub(crate) fn advance(&mut self, cx: &mut Ctx, followers: &Followers, is_matched: bool) {
+        if !cx.is_caught_up() {
+            *self = Self::default();
+        }
+        while let Some(mut attempt) = self.attempt.take().or_else(|| self.next_attempt(cx)) {
+            if self.keys.get(&attempt.key) != Some(&attempt.since) {
                 continue;
             }
-            let is_due = self.now >= attempt.resend_at;
-            if let Some((_, record)) = attempt.copy.take_if(|(through, _)| *through <= self.last().index) {
-                self.write_record(attempt.key.clone(), record);
-                self.event(Event::Repaired { key: attempt.key });
+            let is_due = cx.now >= attempt.resend_at;
+            if let Some((_, record)) = attempt.copy.take_if(|(through, _)| *through <= cx.log.last().index) {
+                self.overwritten(&attempt.key);
+                cx.out.extend(record_writes(attempt.key.clone(), record));
+                cx.event(Event::Repaired { key: attempt.key });
             } else if is_due && attempt.tries == TRIES_MAX {
                 // The next access finds it again.
-                self.repairs.keys.remove(&attempt.key);
+                self.keys.remove(&attempt.key);
             } else {
                 if is_due {
-                    self.request_copy(&mut attempt);
+                    attempt.request_copy(cx, followers, is_matched);
                 }
-                self.repairs.attempt = Some(attempt);
+                self.attempt = Some(attempt);
                 return;
             }
         }
     }
 
-    fn next_attempt(&mut self) -> Option<Attempt> {
-        let (key, since) = self.repairs.keys.first_key_value()?;
-        self.pulling.fetches += 1;
-        let (key, since, call) = (key.clone(), *since, self.pulling.fetches);
-        Some(Attempt { key, since, call, tries: 0, resend_at: self.now, copy: None })
+    fn next_attempt(&self, cx: &mut Ctx) -> Option<Attempt> {
+        let (key, since) = self.keys.first_key_value()?;
+        let (key, since, call) = (key.clone(), *since, cx.next_fetch_id());
+        Some(Attempt { key, since, call, tries: 0, resend_at: cx.now, copy: None })
     }
+}
 
+impl Attempt {
     /// Asks, in turn, the peers whose log is known to agree with this one.
-    fn request_copy(&mut self, attempt: &mut Attempt) {
-        let sources: Vec<NodeId> = if self.role == Role::Leader {
-            let current = self.peers.iter().filter(|(_, peer)| peer.is_full && peer.matched >= attempt.since);
-            current.map(|(node, _)| *node).collect()
+    fn request_copy(&mut self, cx: &mut Ctx, followers: &Followers, is_matched: bool) {
+        let sources: Vec<NodeId> = if cx.is_leader() {
+            followers.matched().filter(|(_, matched)| *matched >= self.since).map(|(node, _)| node).collect()
         } else {
-            self.upstream().filter(|_| self.pulling.is_matched()).into_iter().collect()
+            cx.upstream().filter(|_| is_matched).into_iter().collect()
         };
-        if let Some(to) = sources.iter().cycle().nth(attempt.tries as usize).filter(|_| self.speaks) {
-            let wanted = Wanted::Keys(vec![attempt.key.clone()]);
-            self.send(*to, Body::Fetch { call: attempt.call, wanted }, Urgency::Normal);
+        if let Some(to) = sources.iter().cycle().nth(self.tries as usize).filter(|_| cx.is_epoch_durable) {
+            cx.send(*to, Payload::Fetch { call: self.call, wanted: Wanted::Keys(vec![self.key.clone()]) });
         }
-        attempt.resend_at = self.now + self.config.backoff(attempt.tries);
-        attempt.tries += 1;
+        self.resend_at = cx.now + cx.config.backoff(self.tries);
+        self.tries += 1;
     }
 }
 

@@ -352,5 +352,5 @@ impl Hosted for Node {
     }
 }
 
-/// How long a call may take, unless told otherwise.
+/// The default request timeout.
 const WITHIN: Duration = Duration::from_secs(5);

@@ -3,7 +3,6 @@ use std::time::Duration;
 use quorate_core::{NodeId, StoreId};
 
 use super::entry::{Epoch, Mark};
-use super::node::{Node, Role};
 
 /// A snapshot of a node's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,35 +48,4 @@ pub struct Lag {
     ///
     /// On the leader: the approximate age of the oldest entry that the follower has not acknowledged.
     pub time: Duration,
-}
-
-impl Node {
-    /// Returns the node's current status.
-    pub fn status(&self) -> Status {
-        let (last, leads) = (self.last(), self.role == Role::Leader);
-        let (leader_last, leader_offset) = self.pulling.leader_at;
-        let own = Lag {
-            entries: leader_last.saturating_sub(last.index),
-            bytes: leader_offset.saturating_sub(self.log.offset_at(last.index)),
-            time: self.staleness(),
-        };
-        let behind = |matched: u64| Lag {
-            entries: last.index.saturating_sub(matched),
-            bytes: self.log.offset_at(last.index) - self.log.offset_at(matched),
-            time: self.writes.written_after(matched).map_or(Duration::ZERO, |at| self.now.since(at)),
-        };
-        let replicas = self.peers.iter().map(|(node, peer)| (*node, behind(peer.matched)));
-        Status {
-            node: self.config.node,
-            store: self.store,
-            epoch: self.epoch,
-            leader: self.leader,
-            leads,
-            last,
-            is_full: self.is_ready(),
-            lag: if leads { Lag::default() } else { own },
-            replicas: if leads { replicas.collect() } else { Vec::new() },
-            exposed: if leads { self.exposed() } else { 0 },
-        }
-    }
 }

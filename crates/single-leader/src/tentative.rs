@@ -4,25 +4,26 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::context::Ctx;
 use super::entry::{Change, Mark};
-use super::node::{Node, Role};
+use super::followers::Followers;
 
-/// An entry counts once so many replicas have it.
+/// The number of followers that must hold an index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Need {
     pub(crate) replicas: usize,
     pub(crate) index: u64,
 }
 
-/// What a read shows.
+/// The log positions that a read depends on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sight {
-    /// The records are as of this entry.
+pub(crate) struct Visibility {
+    /// The position of the snapshot.
     pub(crate) at: Mark,
-    /// The last entry that could matter to these keys, or that enough replicas have: a reader who goes on from there
-    /// waits for nothing that may be lost.
-    pub(crate) sure: Mark,
-    /// Without this, the read might show what is lost afterwards.
+    /// The last entry that affects these keys or is acknowledged. A later read from there waits for nothing that can be
+    /// lost.
+    pub(crate) safe: Mark,
+    /// The acknowledgement that the read must wait for.
     pub(crate) need: Option<Need>,
 }
 
@@ -33,9 +34,10 @@ pub(crate) struct Tentative {
     /// The same in the order of the log.
     order: VecDeque<(u64, Bytes)>,
     bytes: usize,
-    /// Where the log ended when this node began to lead, or was started. Who had what of it isn't known.
+    /// The last index when this node started or became the leader. It is unknown which of those entries were
+    /// acknowledged.
     inherited: u64,
-    /// There were too many keys to remember those that were changed up to here.
+    /// The last index whose keys were evicted to bound memory.
     forgotten: u64,
 }
 
@@ -45,10 +47,10 @@ impl Tentative {
         Self { inherited: last.index, ..Self::default() }
     }
 
-    /// An entry is written that counts once so many replicas have it.
+    /// Tracks the keys of a new entry until so many followers hold it.
     pub(crate) fn changed(&mut self, changes: &[Change], replicas: usize, index: u64) {
         for Change { key, .. } in changes {
-            // Its own memory: the key may be a slice of something larger.
+            // A slice could keep a larger buffer alive.
             let key = Bytes::copy_from_slice(key);
             self.bytes += KEY_COST + key.len();
             self.order.push_back((index, key.clone()));
@@ -59,7 +61,7 @@ impl Tentative {
         }
     }
 
-    /// Enough replicas have everything up to this entry.
+    /// Releases the keys of the entries up to the acknowledged `index`.
     pub(crate) fn settled(&mut self, index: u64) {
         while self.order.front().is_some_and(|(first, _)| *first <= index) {
             self.forget_first();
@@ -74,38 +76,42 @@ impl Tentative {
         }
         Some(index)
     }
-}
 
-impl Node {
-    /// What a read of these keys shows that begins now. `is_strict` if it may show nothing that can be lost, whoever
-    /// wrote it.
-    pub(crate) fn sight(&self, keys: &[Bytes], after: Option<Mark>, is_strict: bool) -> Sight {
-        let at = self.last();
-        let replicas = self.config.acknowledge.replicas(self.config.others());
-        if self.role != Role::Leader || replicas == 0 {
-            return Sight { at, sure: at, need: None };
+    /// Returns what a read that starts now depends on. A strict read also waits for inherited entries.
+    pub(crate) fn visibility(
+        &self,
+        cx: &Ctx,
+        followers: &Followers,
+        keys: &[Bytes],
+        after: Option<Mark>,
+        is_strict: bool,
+    ) -> Visibility {
+        let at = cx.log.last();
+        let replicas = cx.config.replicas();
+        if !cx.is_leader() || replicas == 0 {
+            return Visibility { at, safe: at, need: None };
         }
-        let Tentative { inherited, forgotten, .. } = self.tentative;
-        let settled = self.acknowledged(replicas);
-        // What was here before is shown as it is: nobody waits for its acknowledgement any more.
+        let Tentative { inherited, forgotten, .. } = *self;
+        let settled = followers.acknowledged(cx, replicas);
+        // Other reads return inherited entries, because no client awaits their acknowledgement.
         let unknown = if is_strict { forgotten.max(inherited) } else { forgotten };
-        let (mut sure, mut need) = (settled.max(inherited).max(after.map_or(0, |mark| mark.index)), None);
+        let (mut safe, mut need) = (settled.max(inherited).max(after.map_or(0, |mark| mark.index)), None);
         let unknown = (unknown > settled).then_some(Need { replicas, index: unknown });
-        for own in keys.iter().filter_map(|key| self.tentative.keys.get(key).copied().or(unknown)) {
-            sure = sure.max(own.index);
-            if own.index > self.acknowledged(own.replicas) {
+        for own in keys.iter().filter_map(|key| self.keys.get(key).copied().or(unknown)) {
+            safe = safe.max(own.index);
+            if own.index > followers.acknowledged(cx, own.replicas) {
                 let known = need.unwrap_or(own);
                 let (replicas, index) = (known.replicas.max(own.replicas), known.index.max(own.index));
                 need = Some(Need { replicas, index });
             }
         }
-        Sight { at, sure: self.log.mark_at(sure), need }
+        Visibility { at, safe: cx.log.mark_at(safe), need }
     }
 }
 
-/// How many bytes of keys are remembered. Beyond that, keys are held back that were not changed.
+/// Beyond this size, reads of untracked keys wait too.
 const BYTES_MAX: usize = 8 << 20;
-/// What a key takes beside its bytes.
+/// The memory that a key uses in addition to its bytes.
 const KEY_COST: usize = 128;
 
 #[cfg(test)]
@@ -113,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_remembered_is_bounded_and_nothing_is_taken_for_settled() {
+    fn memory_is_bounded_and_evicted_keys_stay_unacknowledged() {
         let mut tentative = Tentative::default();
         let key = |index: u64| Bytes::from(format!("{index:0>4000}"));
         for index in 1..=3000 {

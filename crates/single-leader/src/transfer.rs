@@ -1,23 +1,31 @@
 //! Serves verified records for state transfer and repair.
 //!
-//! A page is resent only when it is known to be lost. A repeated request gets a small [`Body::Canvass`] on the page's
+//! A page is resent only when it is known to be lost. A repeated request gets a small [`Payload::Probe`] on the page's
 //! lane, and a request that follows the answer to that shows the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_storage::io::{Finished, ReadId, Work};
-use quorate_storage::{Key, Scanned};
+use quorate_storage::Scanned;
+use quorate_storage::internal::keys::after;
+use quorate_storage::internal::outbox::{Read, ReadResult, next_page};
+use quorate_storage::io::ReadId;
 
+use super::context::{Ctx, Purpose};
+use super::envelope::{Fetched, Payload};
 use super::format::is_intact;
-use super::io::{CHECKSUMS, RECORDS, after};
-use super::message::{Body, Wanted};
-use super::node::{Node, Promise, Purpose, Role};
+use super::io::{CHECKSUMS, RECORDS};
+use super::message::Wanted;
+use super::repair::Repairs;
+
+/// The ID and state of each peer's latest request for records.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Transfers(BTreeMap<NodeId, (u64, Page)>);
 
 /// The state of a peer's request for records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Page {
+enum Page {
     Reading,
     InFlight,
     /// A repeated request is served again.
@@ -33,85 +41,79 @@ pub(crate) struct Fetch {
     /// The requested keys; empty for a scan.
     keys: Vec<Bytes>,
     /// The result of the preceding read.
-    pub(crate) checksums: Option<Finished>,
+    checksums: Option<ReadResult>,
 }
 
 /// A page and the start of the next one, or the corrupt keys in it.
 type Verified = Result<(Vec<(Bytes, Option<Bytes>)>, Option<Bytes>), BTreeSet<Bytes>>;
 
-impl Node {
-    pub(crate) fn fetch_requested(&mut self, to: NodeId, call: u64, wanted: Wanted) {
-        let is_in_step =
-            self.peers.contains_key(&to) || self.role == Role::Replica && self.pulling.is_matched();
-        if !self.may_serve(to) || !self.is_full() || !is_in_step {
-            return;
-        }
-        let contact = self.contacts.entry(to).or_default();
-        match contact.page {
+impl Transfers {
+    pub(crate) fn forget(&mut self, node: NodeId) {
+        self.0.remove(&node);
+    }
+
+    pub(crate) fn on_fetch(&mut self, cx: &mut Ctx, to: NodeId, call: u64, wanted: Wanted) {
+        match self.0.get(&to).copied() {
             Some((latest, Page::InFlight)) if latest == call => {
-                return self.send_bulk(to, Body::Canvass { call });
+                return cx.send_after_sync(to, Payload::Probe { call });
             }
             Some((latest, page)) if latest > call || (latest, page) == (call, Page::Reading) => return,
-            _ => contact.page = Some((call, Page::Reading)),
+            _ => _ = self.0.insert(to, (call, Page::Reading)),
         }
         let (from, keys) = match wanted {
             Wanted::From(from) => (Some(from), Vec::new()),
             Wanted::Keys(keys) => (None, keys.into_iter().take(FETCH_KEYS_MAX).collect()),
         };
-        let bytes_max = self.config.batch_bytes_max;
-        let work = |keyspace, id| match from.clone() {
-            Some(from) => Work::Scan { id, keyspace, from, bytes_max },
-            None => {
-                let keys = keys.iter().map(|key| Key::new(keyspace, key.clone())).collect();
-                Work::Read { id, keys, bytes_max }
-            }
-        };
+        let [checksums, records] = [CHECKSUMS, RECORDS].map(|keyspace| match &from {
+            Some(from) => Read::Scan(keyspace, from.clone()),
+            None => Read::keys(keyspace, keys.iter().cloned()),
+        });
         // No write comes between the two reads.
-        self.read(Purpose::Checksums, |id| work(CHECKSUMS, id));
-        let fetch = Fetch { to, call, through: self.last().index, keys: keys.clone(), checksums: None };
-        self.read(Purpose::Fetch(Box::new(fetch)), |id| work(RECORDS, id));
+        cx.read(Purpose::Checksums, checksums, cx.config.batch_bytes_max);
+        let fetch = Fetch { to, call, through: cx.log.last().index, keys, checksums: None };
+        cx.read(Purpose::Fetch(Box::new(fetch)), records, cx.config.batch_bytes_max);
     }
 
-    pub(crate) fn checksums_read(&mut self, id: ReadId, checksums: Finished) {
-        if let Some(Purpose::Fetch(fetch)) = self.reading.get_mut(&ReadId(id.0 + 1)) {
+    pub(crate) fn checksums_read(cx: &mut Ctx, id: ReadId, checksums: ReadResult) {
+        if let Some(Purpose::Fetch(fetch)) = cx.out.purpose_after(id) {
             fetch.checksums = Some(checksums);
         }
     }
 
-    pub(crate) fn records_read(&mut self, fetch: Fetch, records: Finished) {
+    pub(crate) fn records_read(
+        &mut self,
+        cx: &mut Ctx,
+        repairs: &mut Repairs,
+        fetch: Fetch,
+        records: ReadResult,
+    ) {
         let Fetch { to, call, through, keys, checksums } = fetch;
+        let Some((_, page)) = self.0.get_mut(&to).filter(|latest| **latest == (call, Page::Reading)) else {
+            return;
+        };
         let verified = match (records, checksums) {
-            (Finished::Read { records, .. }, Some(Finished::Read { records: checksums, .. })) => {
+            (ReadResult::Records(records), Some(ReadResult::Records(checksums))) => {
                 verify_keys(keys, records, &checksums)
             }
-            (Finished::Scanned { scanned, .. }, Some(Finished::Scanned { scanned: checksums, .. })) => {
-                verify_scan(scanned, checksums, self.config.batch_bytes_max)
+            (ReadResult::Page(records), Some(ReadResult::Page(checksums))) => {
+                verify_scan(records, checksums, cx.config.batch_bytes_max)
             }
             _ => Err(BTreeSet::new()),
         };
-        if !self.advance_page(
-            to,
-            call,
-            Page::Reading,
-            verified.as_ref().map_or(Page::Settled, |_| Page::InFlight),
-        ) {
-            return;
-        }
+        *page = if verified.is_ok() { Page::InFlight } else { Page::Settled };
         match verified {
-            Ok((records, next)) => self.send_bulk(to, Body::Fetched { call, through, records, next }),
-            Err(keys) => keys.into_iter().for_each(|key| self.corrupt(key)),
+            Ok((records, next)) => {
+                cx.send_after_sync(to, Payload::Fetched(Fetched { call, through, records, next }))
+            }
+            Err(keys) => keys.into_iter().for_each(|key| repairs.report(cx, key)),
         }
     }
 
-    /// Changes the state of a request, if it is the peer's latest and in state `from`.
-    pub(crate) fn advance_page(&mut self, node: NodeId, call: u64, from: Page, to: Page) -> bool {
-        let contact = self.contacts.get_mut(&node).filter(|contact| contact.page == Some((call, from)));
-        contact.map(|contact| contact.page = Some((call, to))).is_some()
-    }
-
-    /// Waits for the sync, because no peer may get records that a crash could still undo here.
-    fn send_bulk(&mut self, to: NodeId, body: Body) {
-        self.stage.promise(Promise::Send { to, epoch: self.epoch, body: Box::new(body) });
+    /// The probe followed the page, so the page has arrived or is lost.
+    pub(crate) fn probe_answered(&mut self, from: NodeId, call: u64) {
+        if let Some((_, page)) = self.0.get_mut(&from).filter(|latest| **latest == (call, Page::InFlight)) {
+            *page = Page::Settled;
+        }
     }
 }
 
@@ -127,8 +129,7 @@ fn verify_keys(keys: Vec<Bytes>, records: Vec<Option<Bytes>>, checksums: &[Optio
 
 /// The page ends where the first of the two scans does, or at `bytes_max` on the wire.
 fn verify_scan(records: Scanned, checksums: Scanned, bytes_max: usize) -> Verified {
-    let end = |scan: &Scanned| scan.records.last().filter(|_| !scan.ended).map(|(key, _)| after(key));
-    let mut next = end(&records).into_iter().chain(end(&checksums)).min();
+    let mut next = next_page(&records).into_iter().chain(next_page(&checksums)).min();
     let is_covered = |(key, _): &(Bytes, Bytes)| next.as_ref().is_none_or(|next| key < next);
     let mut checksums: BTreeMap<Bytes, Bytes> = checksums.records.into_iter().filter(is_covered).collect();
     let mut page: Vec<_> = records.records.into_iter().filter(is_covered).collect();

@@ -142,7 +142,7 @@ fn read_body(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
         5 => Body::Fetch { call: reader.u64()?, wanted: Wanted::Keys(read_strings(reader, Key::BYTES_MAX)?) },
         6 => {
             let (call, length) = (reader.u64()?, reader.length()?);
-            Body::Fetch { call, wanted: Wanted::From(reader.bytes(within(length, PLACE_BYTES_MAX)?)?) }
+            Body::Fetch { call, wanted: Wanted::From(reader.bytes(within(length, CURSOR_BYTES_MAX)?)?) }
         }
         7 => {
             let (call, through) = (reader.u64()?, reader.u64()?);
@@ -151,7 +151,8 @@ fn read_body(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
             for _ in 0..count {
                 lengths.push((within(reader.length()?, Key::BYTES_MAX)?, reader.optional_length()?));
             }
-            let next = reader.optional_length()?.map(|length| within(length, PLACE_BYTES_MAX)).transpose()?;
+            let next =
+                reader.optional_length()?.map(|length| within(length, CURSOR_BYTES_MAX)).transpose()?;
             let mut records = Vec::with_capacity(count);
             for (key, record) in lengths {
                 records.push((reader.bytes(key)?, reader.optional_bytes(record)?));
@@ -169,18 +170,18 @@ fn read_body(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
     })
 }
 
-/// Their number, their lengths, and themselves.
+/// Reads a count, that many lengths, then the byte strings.
 fn read_strings(reader: &mut Reader, bytes_max: usize) -> Result<Vec<Bytes>, WireError> {
     let count = reader.count(4)?;
     let lengths = (0..count).map(|_| within(reader.length()?, bytes_max)).collect::<Result<Vec<_>, _>>()?;
     lengths.into_iter().map(|length| reader.bytes(length)).collect()
 }
 
-/// The length of a key, or of another string that has a limit.
+/// Checks a length against its limit.
 fn within(length: usize, bytes_max: usize) -> Result<usize, WireError> {
     if length > bytes_max { Err(WireError::Field("length")) } else { Ok(length) }
 }
 
-/// A place between two keys is the first behind one.
-const PLACE_BYTES_MAX: usize = Key::BYTES_MAX + 1;
+/// A scan cursor is a key plus one byte.
+const CURSOR_BYTES_MAX: usize = Key::BYTES_MAX + 1;
 const VERSION: u8 = 1;

@@ -5,6 +5,8 @@ pub mod clock;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod keys;
+#[cfg(feature = "leaders")]
+pub mod outbox;
 pub mod owner;
 pub mod restored;
 pub mod retired;

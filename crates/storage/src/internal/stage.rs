@@ -30,18 +30,9 @@ impl<P> Stage<P> {
         self.staged.push(write);
     }
 
-    /// Adds several writes to the batch.
-    pub fn extend(&mut self, writes: impl IntoIterator<Item = Write>) {
-        self.staged.extend(writes);
-    }
-
     /// The sequence of the batch that holds the newest write.
     pub fn newest(&self) -> u64 {
         self.sealed + u64::from(!self.staged.is_empty())
-    }
-
-    pub fn is_durable(&self, sequence: u64) -> bool {
-        sequence <= self.persisted
     }
 
     /// Holds something back until everything that was written so far is durable.
