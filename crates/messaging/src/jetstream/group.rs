@@ -51,6 +51,7 @@ impl RemoteGroup {
         check_name("group", name)?;
         config.validate()?;
         let (topic_config, StreamInfo { state, .. }) = topic.load().await?;
+        topic.note_existing();
         if topic_config.retention == Retention::UntilAcked {
             let (names, own) = (topic.api.consumer_names(&topic.stream).await?, format!("{name}~"));
             topic_config

@@ -60,10 +60,7 @@ impl RemoteTopic {
         let may_be_overwritten =
             info.is_none() && self.api.may_be_clustered() && !self.api.is_at_least([2, 12, 0]);
         let old = match info {
-            Some(info) => {
-                self.api.note_existing(&self.stream);
-                info.config
-            }
+            Some(info) => info.config,
             None => {
                 let side = self.side_config(self.replicas.unwrap_or(0));
                 let side = self.store(side, config.bytes_max / 4, Existing::Keep).await?;
@@ -72,6 +69,7 @@ impl RemoteTopic {
                 self.store(main, config.bytes_max, Existing::Keep).await?
             }
         };
+        self.note_existing();
         let StoredTopic(stored) = format::settings(&old.description, &self.stream)?;
         if existing == Existing::Keep {
             return Ok(stored);
@@ -90,11 +88,18 @@ impl RemoteTopic {
             let held = self.api.info(&self.side_stream).await?.state.bytes;
             self.store(self.side_config(main.num_replicas), held.max(config.bytes_max / 4), Existing::Update)
                 .await?;
+            self.note_existing();
             let held = self.api.info(&self.stream).await?.state.bytes;
             self.store(main, held.max(config.bytes_max), Existing::Update).await?;
         }
         self.admission.reset();
         Ok(config.clone())
+    }
+
+    /// One server has confirmed the topic. Others, even the cluster's leader, may not have created it yet.
+    pub(super) fn note_existing(&self) {
+        self.api.note_existing(&self.side_stream);
+        self.api.note_existing(&self.stream);
     }
 
     pub(super) async fn delete(&self) -> Result<()> {

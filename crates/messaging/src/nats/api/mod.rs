@@ -333,9 +333,12 @@ impl Api {
     async fn try_call<T: DeserializeOwned>(&self, verb: &str, target: &str, body: &Value) -> Result<T> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let stream = target.split('.').next().unwrap_or(target);
+        // A cluster turns a repeated creation into a lookup, which may reach a server that lacks the stream so far.
+        let is_creation = verb == "STREAM.CREATE";
         match parse(&self.request(&self.subject(verb, target), None, body).await?) {
             Err(failure)
-                if failure.is(&[ErrorCode::STREAM_NOT_FOUND]) && self.recent.contains(stream)
+                if failure.is(&[ErrorCode::STREAM_NOT_FOUND])
+                    && (is_creation || self.recent.contains(stream))
                     || failure.is(&[ErrorCode::CONSUMER_NOT_FOUND]) && self.recent.contains(target) =>
             {
                 Err(Failure::transient(Outcome::NotDone, failure.into_source()))
