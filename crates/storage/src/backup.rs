@@ -63,6 +63,8 @@ impl BackupError {
     }
 }
 
+quorate_core::impl_has_outcome!(BackupError);
+
 /// Restores a backup file into empty storage, for the node that made the backup. Blocks on I/O.
 ///
 /// The file comes from `backup` on a `Store`, `Replica` or `Site`.

@@ -12,6 +12,7 @@ use thiserror::Error;
 
 #[cfg(feature = "driver")]
 pub use self::{start::StartError, stop::StopReason};
+use crate::internal::config::{Broken, Rule, first_broken};
 
 /// Why bytes could not be decoded. Drivers treat such a message as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -67,15 +68,9 @@ impl ConfigError {
 
     /// Returns the first check that fails.
     #[doc(hidden)]
-    pub fn check(checks: &[FieldCheck<'_>]) -> Result<(), Self> {
-        match checks.iter().find(|(_, _, holds, _)| !holds) {
-            Some(&(field, value, _, reason)) => {
-                Err(Self { field, reason }.logged(format_args!("got {value:?}")))
-            }
-            None => Ok(()),
-        }
+    pub fn check(rules: &[Rule<'_>]) -> Result<(), Self> {
+        first_broken(rules).map_err(Broken::logged)
     }
 }
 
-/// A field's name, its value, whether the value is valid, and the requirement.
-type FieldCheck<'a> = (&'static str, &'a dyn fmt::Debug, bool, &'static str);
+quorate_core::impl_has_outcome!(ConfigError, WireError, crate::StorageError);

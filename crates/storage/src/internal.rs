@@ -2,6 +2,7 @@
 
 pub mod checksum;
 pub mod clock;
+pub mod config;
 #[cfg(feature = "driver")]
 pub mod driver;
 pub mod keys;
@@ -16,7 +17,7 @@ pub mod shared;
 pub mod stage;
 pub mod wire;
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "backup")]
 pub use crate::backup::source::{HintSource, Source};
 
 /// The `tracing` target of all replication styles, so that one log filter serves whichever crate a program uses.

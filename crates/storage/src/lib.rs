@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "backup")]
 pub mod backup;
 #[cfg(feature = "testing")]
 pub mod conformance;

@@ -1,4 +1,4 @@
-#[cfg(any(feature = "driver", feature = "redb"))]
+#[cfg(any(feature = "backup", feature = "redb"))]
 pub(crate) mod file;
 mod memory;
 #[cfg(feature = "redb")]

@@ -30,3 +30,5 @@ impl StartError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(StartError);

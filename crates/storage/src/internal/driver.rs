@@ -2,18 +2,24 @@
 
 pub mod alarms;
 pub mod health;
-#[cfg(feature = "leaders")]
+#[cfg(all(feature = "leaders", feature = "backup"))]
 pub mod host;
+#[cfg(feature = "leaders")]
 pub mod network;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Outcome};
-use quorate_driver::{Builder, Host};
+use bytes::Bytes;
+use quorate_core::{Core, NodeId, Outcome};
+use quorate_driver::network::Network;
+use quorate_driver::{Builder, Host, Inbox};
+use quorate_transport::{Body, Lane, ProtocolId, Transport};
 use tokio::task::spawn_blocking;
 
 use crate::StorageError;
+use crate::error::{ConfigError, StartError, WireError};
+use crate::io::Urgency;
 
 /// The event loop's stop reason.
 pub type Stop = quorate_driver::StopReason<Arc<StorageError>>;
@@ -41,6 +47,48 @@ pub async fn recover<R: Send + 'static>(
     })
 }
 
+/// Delivers the protocol's messages to `inbox`. They are decoded on the transport's task.
+pub fn connect<H: Host>(
+    transport: Arc<dyn Transport>,
+    protocol: ProtocolId,
+    inbox: &Inbox<H>,
+    decode: impl Fn(NodeId, Bytes) -> Result<<H::Core as Core>::Input, WireError> + Send + Sync + 'static,
+) -> Result<Network, StartError> {
+    Network::to_inbox(transport, protocol, inbox, move |from, message| decode(from.node, message.body))
+        .map_err(|error| StartError::Transport(error.to_string()))
+}
+
+/// Sends a message or drops it. The core resends what still matters.
+pub fn send(network: &Network, to: NodeId, head: Bytes, slices: Vec<Bytes>, urgency: Urgency) {
+    let lane = if urgency == Urgency::Bulk { Lane::Bulk } else { Lane::Normal };
+    let _ = network.send(to, network.message(Body::with_slices(head, slices)).on_lane(lane));
+}
+
+/// Rejects a transport that belongs to another node.
+pub fn check_node(transport: &dyn Transport, node: NodeId) -> Result<(), ConfigError> {
+    let local = transport.local().node;
+    if local == node {
+        return Ok(());
+    }
+    let error = ConfigError { field: "node", reason: "must equal the transport's node ID" };
+    Err(error.logged(format_args!("got {node}, the transport's is {local}")))
+}
+
+/// Rejects named byte limits that allow a message too long for the transport, which would block replication.
+pub fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), ConfigError> {
+    let room = transport.body_max().saturating_sub(HEAD_BYTES_MAX);
+    match limits.iter().find(|(_, bytes)| *bytes > room) {
+        Some((field, bytes)) => {
+            let error =
+                ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" };
+            Err(error.logged(format_args!("got {bytes} bytes, `body_max` is {}", transport.body_max())))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Space reserved in a message for everything but its records or entries.
+const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How many peer messages may wait for a turn.
 const MESSAGES_MAX: usize = 65_536;
 /// How often the wall clock and the failure detector are read, and the status is published.

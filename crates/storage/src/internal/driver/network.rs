@@ -10,8 +10,8 @@ use quorate_transport::{
     Body, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Registration, SendError, Transport,
 };
 
-use crate::error::WireError;
-use crate::error::{ConfigError, StartError};
+pub use super::{check_node, fit};
+use crate::error::{StartError, WireError};
 use crate::internal::LOG_TARGET;
 use crate::io::Urgency;
 
@@ -56,29 +56,6 @@ impl Network {
     }
 }
 
-/// Rejects a transport that belongs to another node.
-pub fn check_node(transport: &dyn Transport, node: NodeId) -> Result<(), ConfigError> {
-    let local = transport.local().node;
-    if local == node {
-        return Ok(());
-    }
-    let error = ConfigError { field: "node", reason: "must equal the transport's node ID" };
-    Err(error.logged(format_args!("got {node}, the transport's is {local}")))
-}
-
-/// Rejects named byte limits that allow a message too long for the transport, which would block replication.
-pub fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), ConfigError> {
-    let room = transport.body_max().saturating_sub(HEAD_BYTES_MAX);
-    match limits.iter().find(|(_, bytes)| *bytes > room) {
-        Some((field, bytes)) => {
-            let error =
-                ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" };
-            Err(error.logged(format_args!("got {bytes} bytes, `body_max` is {}", transport.body_max())))
-        }
-        None => Ok(()),
-    }
-}
-
 struct Receiver<H: Host, D> {
     inbox: Inbox<H>,
     decode: D,
@@ -110,7 +87,5 @@ where
     }
 }
 
-/// Space reserved in a message for everything but its records or entries.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 /// What a queued message counts for beyond its body.
 const MESSAGE_OVERHEAD_BYTES: usize = 128;
