@@ -1,16 +1,17 @@
 //! The settings of a node.
 
+#[cfg(feature = "serde")]
+mod serial;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{CheckConfig, InvalidConfig, NodeId};
 use quorate_storage::KeyspaceId;
-use quorate_storage::error::ConfigError;
+use quorate_storage::internal::config::{Broken, Rule, first_broken};
 
 use crate::keyspace::{Keyspace, Manner};
 use crate::view::{Strategy, View, ZonedRendezvous};
-#[cfg(feature = "driver")]
-use quorate_storage::Key;
 
 /// Configuration of one node of a leaderless store.
 ///
@@ -26,6 +27,8 @@ use quorate_storage::Key;
 /// let mut config = Config::new(nodes[0], view).keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
 /// config.repair = Repair::Blocking;
 /// ```
+///
+/// With the `serde` feature it can be [loaded from a file](crate::manual::operations#load-a-configuration).
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's ID.
@@ -101,7 +104,7 @@ pub struct Config {
 impl Config {
     /// Creates a configuration with no keyspaces and defaults for a single data centre.
     pub fn new(node: NodeId, view: View) -> Self {
-        // All owners' siblings together fit into a message of 4 MiB.
+        // The siblings of all replicas together fit in a message of 4 MiB.
         let record_bytes_max = (640 << 10).min((4000 << 10) / unions(view.replicas));
         Self {
             node,
@@ -144,12 +147,12 @@ impl Config {
         self
     }
 
-    /// How long a message can be that holds a record.
+    /// The maximum size of a message that holds a record.
     #[cfg(feature = "driver")]
     pub(crate) fn message_bytes_max(&self, replicas: u8) -> usize {
         let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner == Manner::Causal);
         let times = if has_causal { unions(replicas) } else { 1 };
-        self.record_bytes_max.saturating_mul(times).saturating_add(Key::BYTES_MAX + 1024)
+        self.record_bytes_max.saturating_mul(times).saturating_add(quorate_storage::Key::BYTES_MAX + 1024)
     }
 
     /// How long a starting node waits for silent peers.
@@ -157,98 +160,47 @@ impl Config {
         self.resend_after.saturating_mul(5).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        self.view.validate().map_err(|error| error.logged(format_args!("got {:?}", self.view)))?;
-        let bytes_max = 1 << 30;
-        let (milli, year) = (Duration::from_millis(1), Duration::from_secs(365 * 24 * 3600));
-        let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
-        let merged = |keyspace: &Keyspace| keyspace.merge.is_some() && keyspace.manner != Manner::Causal;
-        let entropy = self.anti_entropy.unwrap_or_default();
-        // A hint may hold a value that was deleted after it: the deletion must still be there when it is handed over.
-        let pause = if let HandOff::After(pause) = self.hand_off { pause } else { Duration::ZERO };
-        let oldest = self.hints.life.saturating_add(self.operation_max).saturating_add(pause);
-        let outlives = oldest < self.tombstones_after;
-        let hedges = match self.ask {
-            AskFirst::Enough { hedge: Hedge::Live { percent_max } } => (1..=100).contains(&percent_max),
-            _ => true,
+    pub(crate) fn validate(&self) -> Result<(), Broken> {
+        self.view.validate().map_err(|error| Broken { error, value: format!("{:?}", self.view) })?;
+        let Self { hints, drift_max, tombstones_after: grace, siblings_max, keyspaces, .. } = self;
+        let AntiEntropy { every, bytes_per_second, sums_bytes, .. } = &self.anti_entropy.unwrap_or_default();
+        let hedged = match self.ask {
+            AskFirst::Enough { hedge: Hedge::Live { percent_max } } => percent_max,
+            _ => 1,
         };
-        ConfigError::check(&[
-            ("ask.hedge.percent_max", &self.ask, hedges, "must be between 1 and 100"),
+        // A tombstone must outlive the hints that hold the deleted value.
+        let pause = if let HandOff::After(pause) = self.hand_off { pause } else { Duration::ZERO };
+        let oldest_hint = hints.life.saturating_add(self.operation_max).saturating_add(pause);
+        let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
+        let merges_fit = keyspaces.values().all(|it| it.merge.is_none() || it.manner == Manner::Causal);
+        let hour = Duration::from_secs(3600);
+        first_broken(&[
+            ("ask.hedge.percent_max", &hedged, (1..=100).contains(&hedged), "must be between 1 and 100"),
             (
                 "hints.life",
-                &self.hints.life,
-                outlives,
+                &hints.life,
+                oldest_hint < *grace,
                 "must be less than `tombstones_after` minus `operation_max` minus the `hand_off` delay",
             ),
-            (
-                "hints.bytes_per_second",
-                &self.hints.bytes_per_second,
-                self.hints.bytes_per_second >= 1024,
-                "must be 1 KiB or more",
-            ),
-            (
-                "drift_max",
-                &self.drift_max,
-                self.drift_max <= Duration::from_secs(3600),
-                "must be at most an hour",
-            ),
-            ("anti_entropy.every", &entropy.every, entropy.every >= milli, "must be a millisecond or longer"),
+            kibibyte_or_more("hints.bytes_per_second", &hints.bytes_per_second),
+            ("drift_max", drift_max, *drift_max <= hour, "must be at most an hour"),
+            millisecond_or_more("anti_entropy.every", every),
             (
                 "anti_entropy.every",
-                &entropy.every,
-                entropy.every <= year,
+                every,
+                *every <= 365 * 24 * hour,
                 "must be at most a year; `None` turns it off",
             ),
-            (
-                "anti_entropy.sums_bytes",
-                &entropy.sums_bytes,
-                entropy.sums_bytes >= 4096,
-                "must be 4 KiB or more",
-            ),
-            (
-                "anti_entropy.bytes_per_second",
-                &entropy.bytes_per_second,
-                entropy.bytes_per_second >= 1024,
-                "must be 1 KiB or more",
-            ),
-            (
-                "tombstones_after",
-                &self.tombstones_after,
-                self.tombstones_after >= Duration::from_secs(1),
-                "must be a second or longer",
-            ),
-            (
-                "tombstones_after",
-                &self.tombstones_after,
-                self.tombstones_after > self.operation_max,
-                "must be longer than `operation_max`",
-            ),
-            (
-                "resend_after",
-                &self.resend_after,
-                self.resend_after >= milli,
-                "must be a millisecond or longer",
-            ),
-            (
-                "operation_max",
-                &self.operation_max,
-                self.operation_max >= milli,
-                "must be a millisecond or longer",
-            ),
+            ("anti_entropy.sums_bytes", sums_bytes, *sums_bytes >= 4096, "must be 4 KiB or more"),
+            kibibyte_or_more("anti_entropy.bytes_per_second", bytes_per_second),
+            ("tombstones_after", grace, grace.as_secs() >= 1, "must be a second or longer"),
+            ("tombstones_after", grace, *grace > self.operation_max, "must be longer than `operation_max`"),
+            millisecond_or_more("resend_after", &self.resend_after),
+            millisecond_or_more("operation_max", &self.operation_max),
             ("operations_max", &self.operations_max, self.operations_max >= 1, "must be at least one"),
             ("requests_max", &self.requests_max, self.requests_max >= 1, "must be at least one"),
-            (
-                "value_bytes_max",
-                &self.value_bytes_max,
-                self.value_bytes_max <= bytes_max,
-                "must be at most 1 GiB",
-            ),
-            (
-                "record_bytes_max",
-                &self.record_bytes_max,
-                self.record_bytes_max <= bytes_max,
-                "must be at most 1 GiB",
-            ),
+            gibibyte_or_less("value_bytes_max", &self.value_bytes_max),
+            gibibyte_or_less("record_bytes_max", &self.record_bytes_max),
             (
                 "record_bytes_max",
                 &self.record_bytes_max,
@@ -257,26 +209,35 @@ impl Config {
             ),
             (
                 "siblings_max",
-                &self.siblings_max,
-                (1..=65_535).contains(&self.siblings_max),
+                siblings_max,
+                (1..=65_535).contains(siblings_max),
                 "must be between 1 and 65,535",
             ),
-            (
-                "fill_bytes_per_second",
-                &self.fill_bytes_per_second,
-                self.fill_bytes_per_second >= 1024,
-                "must be 1 KiB or more",
-            ),
-            ("fill_bytes_max", &self.fill_bytes_max, self.fill_bytes_max >= 1024, "must be 1 KiB or more"),
-            (
-                "keyspaces",
-                &self.keyspaces,
-                !self.keyspaces.values().any(merged),
-                "only causal keyspaces can have a merge function",
-            ),
-            ("keyspaces", &self.keyspaces, self.keyspaces.len() <= 4096, "must have at most 4,096 entries"),
+            kibibyte_or_more("fill_bytes_per_second", &self.fill_bytes_per_second),
+            kibibyte_or_more("fill_bytes_max", &self.fill_bytes_max.into()),
+            ("keyspaces", keyspaces, merges_fit, "only causal keyspaces can have a merge function"),
+            ("keyspaces", &keyspaces.len(), keyspaces.len() <= 4096, "must have at most 4,096 entries"),
         ])
     }
+}
+
+/// Starting a node also checks the config against the transport and the stored state.
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.validate()?)
+    }
+}
+
+fn kibibyte_or_more<'a>(field: &'static str, bytes: &'a u64) -> Rule<'a> {
+    (field, bytes, *bytes >= 1024, "must be 1 KiB or more")
+}
+
+fn gibibyte_or_less<'a>(field: &'static str, bytes: &'a usize) -> Rule<'a> {
+    (field, bytes, *bytes <= 1 << 30, "must be at most 1 GiB")
+}
+
+fn millisecond_or_more<'a>(field: &'static str, duration: &'a Duration) -> Rule<'a> {
+    (field, duration, duration.as_millis() >= 1, "must be a millisecond or longer")
 }
 
 /// How long to wait for the reply to a request with a payload of `bytes`.
@@ -284,8 +245,8 @@ pub(crate) fn reply_timeout(resend_after: Duration, bytes: usize) -> Duration {
     resend_after.saturating_mul(1 + (bytes >> 16) as u32)
 }
 
-/// How many times as long as one owner admits a causal record may become, when owners admit writes at the same time: during a
-/// change there are twice as many.
+/// The factor by which a causal record can exceed one replica's limit when all replicas accept writes concurrently. A
+/// membership change doubles the replicas.
 pub(crate) fn unions(replicas: u8) -> usize {
     2 * usize::from(replicas.max(1))
 }
@@ -297,9 +258,15 @@ pub(crate) fn unions(replicas: u8) -> usize {
 /// [`Placed`](crate::Placed) ring or slot table produces fewer sets.
 #[doc(alias = "anti-entropy")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct AntiEntropy {
     /// Interval between comparisons of each pair of replicas. Replicas that agree exchange one message each way per
     /// replica set. Default: 10 s; range: 1 ms to 1 year.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub every: Duration,
     /// Rate limit for the records that this node sends, on the bulk lane. Default: 8 MiB/s; minimum: 1 KiB/s.
     pub bytes_per_second: u64,
@@ -328,6 +295,7 @@ impl Default for AntiEntropy {
 
 /// Whether a node with empty storage bootstraps or joins. Ignored if the storage has been used before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Start {
     /// Bootstrap a new cluster. Use it only on the first start of the initial members.
     #[doc(alias = "bootstrap")]
@@ -340,6 +308,7 @@ pub enum Start {
 /// Read repair policy: what a read does when it finds stale replicas.
 #[doc(alias = "read repair")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Repair {
     /// Update a quorum before returning, so that quorum reads are monotonic. Costs one more round trip when replicas
     /// differ.
@@ -352,6 +321,11 @@ pub enum Repair {
 
 /// Read fan-out: how many replicas a read contacts initially.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum AskFirst {
     /// All replicas: the lowest latency and the highest load.
     Everyone,
@@ -365,8 +339,14 @@ pub enum AskFirst {
 /// When a hedged read contacts one more replica (Dean and Barroso 2013, "The Tail at Scale").
 #[doc(alias("hedged read", "speculative retry"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum Hedge {
     /// After a fixed delay.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     After(Duration),
     /// After the 95th percentile of the last 30 s of response times. The 99th would be set by the stalls themselves
     /// when 1% of replies stall.
@@ -383,6 +363,11 @@ impl Hedge {
 
 /// Hinted handoff limits, applied to each target replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct HintLimits {
     /// Maximum bytes of hints. Further writes reach the replica by anti-entropy. Default: 64 MiB.
     pub bytes_max: u64,
@@ -390,6 +375,7 @@ pub struct HintLimits {
     ///
     /// It must be less than [`Config::tombstones_after`] minus [`Config::operation_max`] minus the [`Config::hand_off`]
     /// delay, or a hint could restore a deleted value.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub life: Duration,
     /// Replay rate limit. Default: 4 MiB/s; minimum: 1 KiB/s.
     pub bytes_per_second: u64,
@@ -404,10 +390,12 @@ impl Default for HintLimits {
 /// Hinted handoff policy for replicas that have not acknowledged a write when it returns.
 #[doc(alias("hinted handoff", "hinted_handoff"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum HandOff {
     /// Store no hints; rely on read repair and anti-entropy.
     Never,
     /// The coordinator stores a hint for each replica that is still silent after this delay. Hints do not count toward
     /// the consistency level.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     After(Duration),
 }

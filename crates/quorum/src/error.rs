@@ -1,7 +1,7 @@
 //! Errors of operations, procedures and starts.
 
 use quorate_core::NodeId;
-pub use quorate_core::Outcome;
+pub use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 pub use quorate_storage::error::{ConfigError, WireError};
 #[cfg(feature = "driver")]
 pub use quorate_storage::error::{StartError, StopReason};
@@ -115,6 +115,8 @@ impl Error {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(Error, crate::Conflict);
 
 /// Why a replica rejected a request. The replica changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]

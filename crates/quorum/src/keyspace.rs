@@ -18,6 +18,7 @@ pub use crate::store::{Causal, Changed, Consensus, LastWriter, Page, Register, S
 /// replicas reject a mismatch.
 #[doc(alias("consistency mode", "consistency model"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Manner {
     /// Concurrent writes are kept as siblings until a client that has read them writes again. An acknowledged write
     /// survives as long as one replica that holds it does; at level `ONE` there may be only one.

@@ -63,7 +63,9 @@ pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias = "consistency level")]
 pub use level::Level;
-pub use quorate_core::{ClusterId, NodeId};
+pub use quorate_core::{CheckConfig, ClusterId, NodeId};
+#[cfg(feature = "driver")]
+pub use quorate_driver::Handle;
 pub use quorate_storage as storage;
 pub use quorate_storage::{KeyspaceId, MemoryStorage};
 #[cfg(feature = "driver")]

@@ -189,6 +189,20 @@ impl Node {
         self.membership.outcome(&self.cx, &self.peers, view, waited)
     }
 
+    /// Why the node should get no requests, if there is a reason.
+    pub(crate) fn unfit(&self) -> Option<&'static str> {
+        let peers = self.cx.peers();
+        if self.cx.view.member(self.cx.config.node).is_none() {
+            Some("the node is not a member")
+        } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
+            Some("the node's cluster, view or placement differs from that of all other members")
+        } else if !self.cx.standing.is_full {
+            Some("the node is waiting for state transfer, or for its cluster to be bootstrapped")
+        } else {
+            self.peers.is_starting().then_some("the node is waiting for its peers' handshakes")
+        }
+    }
+
     pub(crate) fn unstored_hints(&self) -> usize {
         self.handoff.unstored()
     }

@@ -7,6 +7,8 @@ mod handle;
 mod host;
 mod keyspaces;
 mod members;
+#[cfg(feature = "metrics")]
+mod metrics;
 mod scan;
 mod seeds;
 mod session;
@@ -21,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
+use quorate_driver::handle::{Events, Observer, Stop, Unhealthy, Watch};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_storage::backup::BackupError;
 use quorate_storage::error::StopReason;
@@ -38,7 +41,7 @@ pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::Typed;
 use crate::hints::stored::HINTS;
-use crate::io::Input;
+use crate::io::{Event, Input};
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
 use crate::node::recovery::is_caught_up;
@@ -68,7 +71,9 @@ pub struct Store(pub(crate) Arc<Shared>);
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
     pub(crate) driver: Driver<StoreHost>,
-    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) observer: Observer<Status, Event>,
+    /// Why the node may not serve.
+    pub(crate) unfit: watch::Receiver<Option<&'static str>>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) is_ready: watch::Receiver<bool>,
     pub(crate) times: watch::Receiver<AnswerTimes>,
@@ -131,7 +136,7 @@ impl Store {
 
     /// Returns the node's status. Its counts can be 100 ms old. Takes a lock.
     pub fn status(&self) -> Status {
-        self.0.status.borrow().clone()
+        self.0.observer.status()
     }
 
     /// Returns the progress of hinted handoff, repair and state transfer. It can be 100 ms old. Takes a lock.
@@ -220,10 +225,10 @@ impl Store {
         if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }
     }
 
-    async fn wait_for(&self, is_so: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        let mut status = self.0.status.clone();
+    async fn wait_for(&self, is_reached: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        let mut status = self.0.observer.receiver().clone();
         // Drops the guard before the next await, so that the future is `Send`.
-        let found = status.wait_for(is_so).await.ok().map(|status| status.clone());
+        let found = status.wait_for(is_reached).await.ok().map(|status| status.clone());
         match found {
             Some(status) => Ok(status),
             None => Err(self.ended().await),
@@ -272,6 +277,38 @@ impl Store {
             }
             Some(_) => Ok(handle::Handle::new(self.clone(), keyspace)),
         }
+    }
+}
+
+/// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
+/// members. It stays healthy without a quorum, because operations at a weaker level still succeed.
+impl quorate_driver::Handle for Store {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.0.observer.status()
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        self.0.observer.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.0.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.0.driver.health()?;
+        self.0.unfit.borrow().map_or(Ok(()), |reason| Err(Unhealthy::new(reason)))
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.0.driver.shutdown().await.into_stop()
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.0.driver.stopped().await.into_stop()
     }
 }
 
@@ -342,3 +379,5 @@ impl KeyspaceError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(KeyspaceError, StoreError);

@@ -11,6 +11,7 @@ use quorate_core::{BootId, Rng, StoreId, Time};
 use quorate_storage::error::{ConfigError, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::clock::StampClock;
+use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::owner::wrong_node;
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::internal::{restored, retired};
@@ -51,7 +52,7 @@ impl Node {
         seed: u64,
         now: Time,
     ) -> Result<Self, ConfigError> {
-        config.validate()?;
+        config.validate().map_err(Broken::logged)?;
         let source = restored::source(&recovered.states).map_err(|_| ConfigError {
             field: "recovered",
             reason: "a restore did not finish; restore the backup again into empty storage",

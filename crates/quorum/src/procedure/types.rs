@@ -241,3 +241,5 @@ impl ProcedureError {
 fn list(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
 }
+
+quorate_core::impl_has_outcome!(ProcedureError);

@@ -1,5 +1,4 @@
 use quorate_core::{Liveness, NodeId};
-use quorate_storage::internal::LOG_TARGET;
 
 /// The source of a store's suspicions.
 pub(crate) enum Detector {
@@ -28,7 +27,7 @@ impl Detector {
             match detector.watch(node) {
                 Ok(()) | Err(quorate_failure_detector::Error::Oneself { .. }) => {}
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %node, %error, "the failure detector cannot watch a member")
+                    tracing::warn!(target: quorate_storage::internal::LOG_TARGET, %node, %error, "the failure detector cannot watch a member")
                 }
             }
         }

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use quorate_clocks::TimeSource;
 use quorate_core::{NodeId, Time};
+use quorate_driver::handle::Publisher;
+use quorate_driver::network::Network;
 use quorate_driver::{Context, Host};
 use quorate_storage::StorageError;
 use quorate_storage::error::StopReason;
 use quorate_storage::internal::LOG_TARGET;
-use quorate_storage::internal::driver::Stop;
 use quorate_storage::internal::driver::alarms::{Alarm, Events};
 use quorate_storage::internal::driver::health::HealthChecks;
-use quorate_storage::internal::driver::network::Network;
+use quorate_storage::internal::driver::{self, Stop};
 use quorate_storage::internal::keys::NumberMap;
 use tokio::sync::{oneshot, watch};
 
@@ -56,7 +57,10 @@ pub(crate) struct StoreHost {
     hints: SharedHintCounts,
     /// When the hint queue was last given the time.
     hints_timed: Option<Time>,
-    pub(super) status: watch::Sender<Status>,
+    #[cfg(feature = "metrics")]
+    metrics: super::metrics::Metrics,
+    pub(super) publisher: Publisher<Status, Event>,
+    pub(super) unfit: watch::Sender<Option<&'static str>>,
     pub(super) view: watch::Sender<View>,
     pub(super) is_ready: watch::Sender<bool>,
     pub(super) times: watch::Sender<AnswerTimes>,
@@ -96,7 +100,10 @@ impl StoreHost {
             hints_timed: None,
             published: (status.epoch, status.is_full, status.filled, false),
             is_ready: watch::Sender::new(false),
-            status: watch::Sender::new(status),
+            #[cfg(feature = "metrics")]
+            metrics: super::metrics::Metrics::new(status.node),
+            publisher: Publisher::new(status),
+            unfit: watch::Sender::new(core.unfit()),
             view: watch::Sender::new(core.view().clone()),
             times: watch::Sender::default(),
             progress: watch::Sender::new(progress(core, &hints)),
@@ -125,8 +132,8 @@ impl StoreHost {
     }
 
     /// Logs a state transfer that makes no progress, at doubling intervals.
-    fn warn_of_stall(&mut self, now: Time) {
-        let (status, transferred) = (self.status.borrow(), self.progress.borrow().transferred);
+    fn warn_of_stall(&mut self, now: Time, status: &Status) {
+        let transferred = self.progress.borrow().transferred;
         if status.lacks.is_empty() || transferred != self.stall.0 {
             self.stall = (transferred, now, STALL);
         } else if now.since(self.stall.1) >= self.stall.2 {
@@ -171,6 +178,8 @@ impl Host for StoreHost {
                 let id = OperationId(self.operations);
                 operation.deadline = now + within;
                 self.waiting.insert(id, reply);
+                #[cfg(feature = "metrics")]
+                self.metrics.started(id, now);
                 cx.handle(Input::Operate { id, operation });
             }
         }
@@ -180,14 +189,19 @@ impl Host for StoreHost {
         match output {
             Output::Send { to, message, urgency } => {
                 let (head, slices) = self.encoder.encode(&message);
-                self.network.send(to, head, slices, urgency);
+                driver::send(&self.network, to, head, slices, urgency);
             }
             Output::Reply { id, result } => {
+                #[cfg(feature = "metrics")]
+                self.metrics.finished(id, cx.now(), &result);
                 if let Some(reply) = self.waiting.remove(&id) {
                     let _ = reply.send(result);
                 }
             }
-            Output::Event(event) => self.events.emit(&event, alarm(&event)),
+            Output::Event(event) => {
+                self.events.emit(&event, alarm(&event));
+                self.publisher.emit(event);
+            }
             output => {
                 // A hint's age counts from now.
                 if matches!(output, Output::KeepHint { .. }) && self.hints_timed != Some(cx.now()) {
@@ -233,14 +247,19 @@ impl Host for StoreHost {
         if *self.self_describing.borrow() != self_describing {
             self.self_describing.send_replace(self_describing);
         }
+        if ticked {
+            self.warn_of_stall(now, &status);
+            #[cfg(feature = "metrics")]
+            self.metrics.sample(&status, &self.progress.borrow());
+        }
         // The counts of work in flight change in each turn, so they wait for a tick.
         if awaited != self.published || ticked {
             self.published = awaited;
-            self.status.send_replace(status);
+            let unfit = cx.core().unfit();
+            // A change of health wakes the watchers too.
+            let has_health_changed = self.unfit.send_replace(unfit) != unfit;
+            self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
             self.is_ready.send_replace(awaited.3);
-        }
-        if ticked {
-            self.warn_of_stall(now);
         }
         if !self.commands.is_empty() {
             self.commands.finish(cx.core_mut(), now);

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
-use quorate_storage::error::StartError;
-use quorate_transport::{AddressError, Handler, Incoming, NodeIdentity, ProtocolId, Transport};
+use quorate_driver::network::Network;
+use quorate_storage::error::{StartError, WireError};
+use quorate_transport::{AddressError, ProtocolId, Transport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -23,8 +25,10 @@ pub(super) async fn discover(
     seeds: &[String],
 ) -> Result<(View, Addresses), StartError> {
     let (found, mut answers) = mpsc::channel(1);
-    let registered = transport.register(protocol, Arc::new(Answers(found)));
-    let _registration = registered.map_err(|error| StartError::Transport(error.to_string()))?;
+    let registered = Network::receive(Arc::clone(transport), protocol, move |_, message| {
+        decode_found(message.body).map(|answer| _ = answer.map(|answer| found.try_send(answer)))
+    });
+    let _network = registered.map_err(|error| StartError::Transport(error.to_string()))?;
     let (failed, mut failures) = mpsc::channel(seeds.len());
     let mut asking = JoinSet::new();
     for seed in seeds {
@@ -71,17 +75,13 @@ pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
     Addresses(address.map(|address| (transport.local().node, (0, address))).into_iter().collect())
 }
 
-struct Answers(mpsc::Sender<(View, Addresses)>);
-
-impl Handler for Answers {
-    fn on_message(&self, _: NodeIdentity, incoming: Incoming) {
-        let extension = wire::decode(incoming.body).ok().and_then(|message| Extension::decode(&message));
-        if let Some(Ok(Extension::Control(control))) = extension {
-            if let Control::Found(found, addresses) = *control {
-                let _ = self.0.try_send((found.view, addresses));
-            }
+fn decode_found(body: Bytes) -> Result<Option<(View, Addresses)>, WireError> {
+    if let Some(Extension::Control(control)) = Extension::decode(&wire::decode(body)?).transpose()? {
+        if let Control::Found(found, addresses) = *control {
+            return Ok(Some((found.view, addresses)));
         }
     }
+    Ok(None)
 }
 
 /// Gives the transport the addresses that it lacks. Those from the application or from gossip stay.

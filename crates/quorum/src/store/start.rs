@@ -5,7 +5,6 @@ use quorate_clocks::{TimeSource, WallSource};
 use quorate_core::{BootId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
 use quorate_storage::internal::driver::alarms::Events;
-use quorate_storage::internal::driver::network::{Network, check_node};
 use quorate_storage::internal::shared::SharedStorage;
 use quorate_storage::internal::{Source, driver, restored};
 use quorate_storage::{KeyspaceId, Storage, Tenant};
@@ -183,7 +182,8 @@ impl Builder {
         self
     }
 
-    /// Sets a callback for events. It runs on the node's task and must not block.
+    /// Sets a callback for events. It runs on the node's task and must not block. Unlike
+    /// [`Handle::events`](crate::Handle::events), it misses none, not even those of the start.
     #[must_use]
     pub fn observer(mut self, observer: impl FnMut(&Event) + Send + 'static) -> Self {
         self.observer = Box::new(observer);
@@ -214,7 +214,7 @@ impl Builder {
             observer,
             ..
         } = self;
-        check_node(&*transport, config.node)?;
+        driver::check_node(&*transport, config.node)?;
         let shared = SharedStorage::new(storage);
         let (local, storage, limits) = (*transport.local(), shared.downgrade(), config.hints);
         let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
@@ -265,14 +265,15 @@ impl Builder {
         core.addresses().0.extend(own_address(&*transport).0);
         let builder = driver::builder::<StoreHost>(config.node, config.operations_max);
         let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
-        let network = Network::register(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
+        let network = driver::connect(Arc::clone(&transport), protocol, builder.inbox(), decode)?;
         let mut addresses = AddressBook::new(transport, protocol, self.seeds);
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
         let host = StoreHost::new(&core, network, addresses, events, wall, liveness, disk.hints.clone());
         Ok(Store(Arc::new(Shared {
             node: config.node,
-            status: host.status.subscribe(),
+            observer: host.publisher.observer(),
+            unfit: host.unfit.subscribe(),
             view: host.view.subscribe(),
             is_ready: host.is_ready.subscribe(),
             times: host.times.subscribe(),

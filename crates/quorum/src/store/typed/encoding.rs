@@ -37,7 +37,7 @@ impl Handle {
             match timeout(self.within.min(shared.operation_max), watch.wait_for(Option::is_some)).await {
                 Ok(Ok(known)) => *known == Some(true),
                 Ok(Err(_)) => return Err(StoreError::NotRunning),
-                Err(_) if shared.status.borrow().is_full => return Err(Error::TooLate.into()),
+                Err(_) if shared.observer.receiver().borrow().is_full => return Err(Error::TooLate.into()),
                 Err(_) => return Err(Error::Refused(Refusal::Filling).into()),
             };
         Ok(Writer { handle: self.remaining(started), is_self_describing })
