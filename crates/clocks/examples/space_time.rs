@@ -9,7 +9,8 @@
 
 use std::fmt::Write;
 
-use quorate_clocks::{Causality, LamportClock, LamportStamp, VectorClock, VersionVector};
+use quorate_clocks::lamport::LamportStamp;
+use quorate_clocks::{Causality, LamportClock, VectorClock, VersionVector};
 use quorate_core::{NodeId, StoreId};
 
 /// The events from left to right: the process and, for a receive event, the index of the send event.

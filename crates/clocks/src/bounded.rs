@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use quorate_core::Time;
 
+use crate::config::{Invalid, rejected, require};
 use crate::sync::{Alone, AtomicU64, Ordering, fence};
 use crate::wire::Reader;
 use crate::{Error, TimeSource};
@@ -102,6 +103,15 @@ impl Default for BoundedConfig {
     }
 }
 
+impl BoundedConfig {
+    pub(crate) fn validate(&self) -> Result<(), Invalid<'_>> {
+        let waits = !self.wait_max.is_zero() && self.wait_max <= WAIT_MAX;
+        require(self.drift_ppm <= DRIFT_PPM_MAX, "drift_ppm", &self.drift_ppm, "at most 100,000")?;
+        require(self.error <= ERROR_MAX, "error", &self.error, "at most a day")?;
+        require(waits, "wait_max", &self.wait_max, "longer than zero, and at most a day")
+    }
+}
+
 /// A TrueTime-style clock that returns an uncertainty interval and supports commit wait.
 ///
 /// The interval contains the true time as long as the configured error and drift hold. It widens at the drift rate
@@ -109,7 +119,9 @@ impl Default for BoundedConfig {
 ///
 /// ```
 /// use core::time::Duration;
-/// use quorate_clocks::{BoundedClock, BoundedConfig, ManualSource, Time, TimeSource};
+/// use quorate_clocks::bounded::BoundedConfig;
+/// use quorate_clocks::source::{ManualSource, TimeSource};
+/// use quorate_clocks::{BoundedClock, Time};
 /// let source = ManualSource::new(Time::from_millis(1_000));
 /// let clock = BoundedClock::new(&source, BoundedConfig::default())?;
 /// let written = clock.now().latest();
@@ -148,16 +160,7 @@ impl<S: TimeSource> BoundedClock<S> {
     ///
     /// [`Error::Config`] if a field is out of range.
     pub fn new(source: S, config: BoundedConfig) -> Result<Self, Error> {
-        let refused = |field, reason| Err(Error::Config { field, reason });
-        if config.drift_ppm > DRIFT_PPM_MAX {
-            return refused("drift_ppm", "at most 100,000");
-        }
-        if config.error > ERROR_MAX {
-            return refused("error", "at most a day");
-        }
-        if config.wait_max.is_zero() || config.wait_max > WAIT_MAX {
-            return refused("wait_max", "longer than zero, and at most a day");
-        }
+        config.validate().map_err(rejected)?;
         let clock = Self {
             origin: Alone::new(0),
             earliest: Alone::new(0),

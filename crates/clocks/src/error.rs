@@ -244,3 +244,5 @@ impl Error {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

@@ -160,7 +160,8 @@ impl LamportClock {
 /// to and from [`LamportClock`] to store or send the clock.
 ///
 /// ```
-/// use quorate_clocks::{NodeId, SharedLamportClock};
+/// use quorate_clocks::lamport::SharedLamportClock;
+/// use quorate_clocks::NodeId;
 ///
 /// let clock = SharedLamportClock::new(NodeId::new(1));
 /// std::thread::scope(|scope| {

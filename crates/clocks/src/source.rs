@@ -191,7 +191,8 @@ impl TimeSource for CachedSource {
 /// A mock clock that tests can move forwards and backwards.
 ///
 /// ```
-/// use quorate_clocks::{HybridClock, HybridConfig, ManualSource, Time};
+/// use quorate_clocks::source::ManualSource;
+/// use quorate_clocks::{HybridClock, HybridConfig, Time};
 ///
 /// let source = ManualSource::new(Time::from_millis(5_000));
 /// let clock = HybridClock::new(&source, HybridConfig::default());

@@ -396,3 +396,16 @@ fn intervals_order_only_what_is_apart() {
     assert_eq!(Interval::new(Time::from_nanos(2), Time::from_nanos(1)), None);
     assert_eq!(interval(1, 4).width(), Duration::from_nanos(3));
 }
+
+#[cfg(feature = "std")]
+#[test]
+fn check_config_reports_the_field_value_and_range() {
+    use quorate_clocks::delivery::CausalConfig;
+    use quorate_core::{CheckConfig, InvalidConfig};
+
+    assert_eq!(BoundedConfig::default().check().and(CausalConfig::default().check()), Ok(()));
+    let bounded = BoundedConfig { drift_ppm: 100_001, ..BoundedConfig::default() };
+    assert_eq!(bounded.check(), Err(InvalidConfig::new("drift_ppm", 100_001, "at most 100,000")));
+    let causal = CausalConfig { ahead_max: 0, ..CausalConfig::default() };
+    assert_eq!(causal.check(), Err(InvalidConfig::new("ahead_max", 0, "at least 1")));
+}

@@ -5,6 +5,7 @@ use quorate_core::StoreId;
 
 use super::message::CausalMessage;
 use super::received::{Received, Refused};
+use crate::config::{Invalid, rejected, require};
 use crate::{Dot, Error, Retired, VersionVector};
 
 /// The limits of a [`CausalBuffer`].
@@ -35,6 +36,15 @@ impl Default for CausalConfig {
     }
 }
 
+impl CausalConfig {
+    pub(crate) fn validate(&self) -> Result<(), Invalid<'_>> {
+        let actors = (1..=VersionVector::ACTORS_MAX).contains(&self.actors_max);
+        require(self.waiting_max > 0, "waiting_max", &self.waiting_max, "at least 1")?;
+        require(self.ahead_max > 0, "ahead_max", &self.ahead_max, "at least 1")?;
+        require(actors, "actors_max", &self.actors_max, "from 1 to 65,535")
+    }
+}
+
 /// A causal broadcast buffer: holds each message until everything its sender had sent or delivered is delivered.
 ///
 /// Pass messages to [`receive`](Self::receive) in any order, duplicates included, and take them from
@@ -43,7 +53,8 @@ impl Default for CausalConfig {
 /// as delivered immediately.
 ///
 /// ```
-/// use quorate_clocks::{CausalBuffer, CausalConfig, StoreId};
+/// use quorate_clocks::delivery::CausalConfig;
+/// use quorate_clocks::{CausalBuffer, StoreId};
 /// let new = |actor| CausalBuffer::new(StoreId::new(actor), CausalConfig::default());
 /// let (mut a, mut b, mut c) = (new(1)?, new(2)?, new(3)?);
 /// let question = a.broadcast("who is there?")?;
@@ -135,15 +146,7 @@ impl<T> CausalBuffer<T> {
     ///
     /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds `actors_max`.
     pub fn resume(actor: StoreId, delivered: VersionVector, config: CausalConfig) -> Result<Self, Error> {
-        if config.waiting_max == 0 {
-            return Err(Error::Config { field: "waiting_max", reason: "at least 1" });
-        }
-        if config.ahead_max == 0 {
-            return Err(Error::Config { field: "ahead_max", reason: "at least 1" });
-        }
-        if config.actors_max == 0 || config.actors_max > VersionVector::ACTORS_MAX {
-            return Err(Error::Config { field: "actors_max", reason: "from 1 to 65,535" });
-        }
+        config.validate().map_err(rejected)?;
         if delivered.len() > config.actors_max {
             return Err(Error::TooManyActors { limit: config.actors_max });
         }

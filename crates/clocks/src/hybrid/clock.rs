@@ -135,7 +135,9 @@ impl<S: TimeSource> HybridClock<S> {
     /// # Example
     ///
     /// ```
-    /// use quorate_clocks::{Error, HybridClock, HybridConfig, HybridStamp, ManualSource, Time};
+    /// use quorate_clocks::hybrid::HybridStamp;
+    /// use quorate_clocks::source::ManualSource;
+    /// use quorate_clocks::{Error, HybridClock, HybridConfig, Time};
     ///
     /// let clock = HybridClock::new(ManualSource::new(Time::from_millis(1_000)), HybridConfig::default());
     /// let slightly_ahead = HybridStamp::at(Time::from_millis(1_100));

@@ -17,7 +17,7 @@ impl HybridStamp {
     /// timestamps. RFC 3339 ends with the year 9999; later years get ISO 8601's `+` and five digits, and do not sort.
     ///
     /// ```
-    /// use quorate_clocks::HybridStamp;
+    /// use quorate_clocks::hybrid::HybridStamp;
     /// let stamp = HybridStamp::new(1_700_000_000_123, 7).expect("fits in 48 bits");
     /// assert_eq!(stamp.to_rfc3339(), "2023-11-14T22:13:20.123000107Z");
     /// assert_eq!(HybridStamp::parse_rfc3339(&stamp.to_rfc3339()), Ok(stamp));

@@ -19,7 +19,7 @@ use crate::wire::Reader;
 /// Subtracting two timestamps gives the `Duration` between their milliseconds.
 ///
 /// ```
-/// use quorate_clocks::HybridStamp;
+/// use quorate_clocks::hybrid::HybridStamp;
 /// let stamp = HybridStamp::new(1_700_000_000_000, 7).expect("fits in 48 bits");
 /// assert_eq!(stamp.to_string(), "001700000000000.00007");
 /// assert_eq!("001700000000000.00007".parse(), Ok(stamp));

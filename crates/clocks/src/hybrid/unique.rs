@@ -14,7 +14,8 @@ use crate::{Error, HybridStamp};
 /// node: `@10` comes before `@9`.
 ///
 /// ```
-/// use quorate_clocks::{HybridStamp, NodeId, UniqueStamp};
+/// use quorate_clocks::hybrid::{HybridStamp, UniqueStamp};
+/// use quorate_clocks::NodeId;
 ///
 /// let same = HybridStamp::new(1_700_000_000_000, 0).expect("fits in 48 bits");
 /// let (first, second) = (UniqueStamp::new(same, NodeId::new(1)), UniqueStamp::new(same, NodeId::new(2)));

@@ -43,7 +43,8 @@ use crate::{DottedSet, Error};
 /// # Example
 ///
 /// ```
-/// use quorate_clocks::{Retired, StoreId, VersionVector};
+/// use quorate_clocks::vector::Retired;
+/// use quorate_clocks::{StoreId, VersionVector};
 ///
 /// let departed = StoreId::new(1);
 /// let stale = VersionVector::from_counts([(departed, 3)])?;
