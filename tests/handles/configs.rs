@@ -6,7 +6,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
-fn check<C: CheckConfig + Serialize + DeserializeOwned>(required: Value, field: &str, rejected: Value) {
+pub(crate) fn check<C: CheckConfig + Serialize + DeserializeOwned>(
+    required: Value,
+    field: &str,
+    rejected: Value,
+) {
     let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
     let with = |field: &str, value: Value| {
         let mut fields = required.clone();

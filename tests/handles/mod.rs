@@ -2,5 +2,6 @@
 
 mod configs;
 mod contract;
+mod raft;
 mod recorder;
 mod runtime;

@@ -1,12 +1,17 @@
+//! A node's settings, and how to check and load them.
+
+mod check;
+#[cfg(feature = "serde")]
+mod file;
+
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use quorate_core::NodeId;
+pub use quorate_core::{CheckConfig, InvalidConfig};
 
 use crate::entry::Membership;
 use crate::error::{ConfigError, SettingError, UnusableAddress};
-use crate::membership::is_valid_address;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
 ///
@@ -20,6 +25,21 @@ use crate::membership::is_valid_address;
 /// config.check()?;
 /// # Ok::<(), quorate_raft::SettingError>(())
 /// ```
+///
+/// # Loading
+///
+/// With the `serde` feature, a config loads from any serde format. Only `node` is required, and an unknown field is an
+/// error. Loading does not [`check`](Config::check) the values.
+///
+/// ```toml
+/// node = 1
+/// members = [{ node = 1, address = "db1:7000" }, { node = 2, address = "db2:7000" }, { node = 3, address = "db3:7000" }]
+/// election_timeout_min = "1s"
+/// election_timeout_max = "2s"
+/// ```
+///
+/// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead: `bootstrap`, a list of
+/// IDs, and `addresses`, in the form of `members`. Saving fails if a voter in `bootstrap` has an opaque value.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -315,85 +335,13 @@ impl Config {
     ///
     /// [`SettingError`] gives the first invalid field, its range and its value.
     pub fn check(&self) -> Result<(), SettingError> {
-        let check = |ok: bool, field, reason, value: fmt::Arguments| {
-            if ok { Ok(()) } else { Err(SettingError::new(field, reason, value)) }
-        };
-        let lists_itself = self.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&self.node));
-        let listed: Vec<u64> = self.initial_members().into_iter().map(NodeId::get).collect();
-        check(
-            lists_itself,
-            "bootstrap",
-            "must include this node",
-            format_args!("{listed:?} on node {}", self.node),
-        )?;
-        if let Some(UnusableAddress { node, address, reason }) = &self.repeated {
-            let value = format!("{address:?} for node {node} ({reason})");
-            return Err(SettingError::new("addresses", "must give each node one address", value));
-        }
-        let mut seen = BTreeMap::new();
-        for (node, address) in self.addresses.iter().filter(|(_, address)| !address.is_empty()) {
-            let reason = "must have at most 512 bytes each and no control characters";
-            check(
-                is_valid_address(address),
-                "addresses",
-                reason,
-                format_args!("{address:?} for node {node}"),
-            )?;
-            if let Some(other) = seen.insert(address, node) {
-                let value = format!("{address:?} for nodes {other} and {node}");
-                return Err(SettingError::new("addresses", "must give each node a different address", value));
-            }
-        }
-        let version = self.format_version;
-        check(matches!(version, 1 | 2), "format_version", "must be 1 or 2", format_args!("{version}"))?;
-        let revision = self.format_revision;
-        check(revision <= 1, "format_revision", "must be 0 or 1", format_args!("{revision}"))?;
-        let nonzero = |ok, field| check(ok, field, "must not be zero", format_args!("0"));
-        nonzero(!self.change_timeout.is_zero(), "change_timeout")?;
-        nonzero(!self.heartbeat_interval.is_zero(), "heartbeat_interval")?;
-        let (min, max) = (self.election_timeout_min, self.election_timeout_max);
-        check(
-            self.heartbeat_interval.saturating_mul(3) <= min,
-            "heartbeat_interval",
-            "must be at most a third of election_timeout_min",
-            format_args!("{:?} (election_timeout_min is {min:?})", self.heartbeat_interval),
-        )?;
-        check(
-            min < max,
-            "election_timeout_max",
-            "must be above election_timeout_min",
-            format_args!("{max:?} (election_timeout_min is {min:?})"),
-        )?;
-        check(
-            self.disk_stall_max >= max,
-            "disk_stall_max",
-            "must be at least election_timeout_max",
-            format_args!("{:?} (election_timeout_max is {max:?})", self.disk_stall_max),
-        )?;
-        let drift = self.lease_drift_ppm.unwrap_or(0);
-        check(drift <= 250_000, "lease_drift_ppm", "must be at most 250000", format_args!("{drift}"))?;
-        nonzero(!self.proposal_timeout.is_zero(), "proposal_timeout")?;
-        nonzero(!self.read_timeout.is_zero(), "read_timeout")?;
-        let limits = [
-            (self.command_bytes_max, "command_bytes_max"),
-            (self.proposals_max, "proposals_max"),
-            (self.reads_max, "reads_max"),
-            (self.uncommitted_bytes_max, "uncommitted_bytes_max"),
-            (self.append_bytes_max, "append_bytes_max"),
-            (self.inflight_messages_max, "inflight_messages_max"),
-            (self.inflight_bytes_max, "inflight_bytes_max"),
-            (self.apply_bytes_max, "apply_bytes_max"),
-            (self.snapshot_chunk_bytes, "snapshot_chunk_bytes"),
-            (self.snapshot_part_bytes, "snapshot_part_bytes"),
-            (self.sessions_max, "sessions_max"),
-        ];
-        for (limit, field) in limits {
-            nonzero(limit > 0, field)?;
-        }
-        nonzero(!self.clock_skew_max.is_zero(), "clock_skew_max")?;
-        nonzero(self.divergence_check_interval != Some(Duration::ZERO), "divergence_check_interval")?;
-        nonzero(!self.session_timeout.is_zero(), "session_timeout")?;
-        nonzero(self.after_entries() > 0, "snapshot_after_entries")?;
-        nonzero(self.snapshot_after_bytes > 0, "snapshot_after_bytes")
+        check::check(self).map_err(SettingError::from)
+    }
+}
+
+/// Applies the same rules as [`Config::check`].
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        check::check(self).map_err(InvalidConfig::from)
     }
 }

@@ -271,6 +271,11 @@ impl Engine {
             format_revision: committed.revision.is_some().into(),
             application_version: committed.application_version(),
             has_bincode_data: self.snapshots.has_bincode_data(state),
+            availability: self.readiness.availability(
+                state,
+                self.snapshots.download_progress(),
+                self.is_asleep(),
+            ),
         }
     }
 
@@ -295,6 +300,12 @@ impl Engine {
     /// Whether the node has stopped its timers; see [`Config::sleep_after`].
     pub fn is_asleep(&self) -> bool {
         self.sleep.is_asleep()
+    }
+
+    /// Makes an idle follower ask a new leader how far behind it is, for [`Status::availability`].
+    #[cfg(feature = "driver")]
+    pub(crate) fn monitor_lag(&mut self) {
+        self.readiness.is_monitored = true;
     }
 
     #[cfg(feature = "driver")]

@@ -237,3 +237,5 @@ impl StartError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(AdminError, ProposeError, ReadError, StartError);

@@ -32,7 +32,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod config;
+pub mod config;
 pub mod conformance;
 #[cfg(all(feature = "driver", feature = "typed"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "driver", feature = "typed"))))]
@@ -56,6 +56,7 @@ mod read_token;
 mod recovery;
 mod session;
 mod state_machine;
+pub mod status;
 mod storage;
 #[cfg(feature = "typed")]
 mod typed;
@@ -92,6 +93,8 @@ pub use node::Node;
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use node::{Draws, Session};
 pub use quorate_core::{BootId, Core, NodeId, Outcome, StoreId, Time};
+#[cfg(feature = "driver")]
+pub use quorate_driver::Handle;
 pub use raft::Raft;
 pub use read_token::{ParseTokenError, ReadToken};
 #[cfg(feature = "driver")]

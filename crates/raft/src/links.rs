@@ -165,6 +165,8 @@ impl InboxError {
     }
 }
 
+quorate_core::impl_has_outcome!(InboxError);
+
 impl Inbox {
     pub(crate) fn new<S: StateMachine>(inbox: quorate_driver::Inbox<RaftHost<S>>) -> Self {
         Self(Arc::new(inbox))

@@ -1,5 +1,6 @@
 mod admin;
 mod backup;
+mod handle;
 mod reads;
 mod sessions;
 

@@ -140,4 +140,6 @@ impl RecoveryError {
     }
 }
 
+quorate_core::impl_has_outcome!(BackupError, RecoveryError);
+
 const PREDECESSORS_KEPT: usize = 8;

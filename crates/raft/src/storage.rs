@@ -267,3 +267,5 @@ impl StorageError {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(StorageError);

@@ -57,6 +57,8 @@ impl WireError {
     }
 }
 
+quorate_core::impl_has_outcome!(WireError);
+
 /// Encodes a message in format 1. Returns the header and the payloads to send after it.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(HEAD_BYTES + 64);

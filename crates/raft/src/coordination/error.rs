@@ -60,3 +60,5 @@ impl LockError {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(LockError);

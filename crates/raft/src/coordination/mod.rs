@@ -6,6 +6,7 @@
 
 mod claim;
 mod error;
+mod handle;
 mod lease;
 mod monitor;
 mod observer;
@@ -13,6 +14,7 @@ mod table;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use quorate_transport::Transport;
@@ -41,6 +43,8 @@ struct Shared {
     /// Each release in progress holds a receiver.
     releasing: watch::Sender<()>,
     monitor: AbortHandle,
+    /// Whether `Handle::shutdown` was called.
+    is_stopping: AtomicBool,
 }
 
 impl Coordinator {
@@ -71,7 +75,13 @@ impl Coordinator {
     pub fn new(node: Node<LockTable>) -> Self {
         let (publish, progress) = watch::channel(monitor::Progress::default());
         let monitor = tokio::spawn(monitor::run(node.clone(), publish)).abort_handle();
-        Self(Arc::new(Shared { node, progress, releasing: watch::Sender::new(()), monitor }))
+        Self(Arc::new(Shared {
+            node,
+            progress,
+            releasing: watch::Sender::new(()),
+            monitor,
+            is_stopping: false.into(),
+        }))
     }
 
     /// Waits for the lock. Waiters are served in order of arrival, and the lock is not reentrant.
@@ -151,7 +161,8 @@ impl Coordinator {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the node may keep running.
+    /// If the future is dropped, the node may keep running. [`Handle::shutdown`](crate::Handle::shutdown) continues in
+    /// that case.
     pub async fn shutdown(&self) -> StopReason {
         let _ = tokio::time::timeout(RELEASE_WAIT, self.0.releasing.closed()).await;
         self.node().shutdown().await

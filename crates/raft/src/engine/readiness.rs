@@ -1,13 +1,14 @@
 //! Whether this node can answer calls: it may have been removed, or be far behind the leader.
 //!
-//! A forwarded proposal ends with an unknown outcome if this node does not apply it in time. So a follower keeps its
-//! proposals back while it catches up, and refuses them if that will take too long.
+//! A forwarded proposal ends with an unknown outcome if this node does not apply it in time. So a follower holds its
+//! proposals while it catches up, and refuses them if that will take too long.
 
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
 use super::state::State;
+use super::status::Availability;
 use crate::entry::Index;
 use crate::envelope::{Control, Header};
 use crate::error::{Misconfiguration, ProposeError, ReadError};
@@ -17,14 +18,16 @@ use crate::membership::Report;
 pub(super) struct Readiness {
     /// The version of a committed configuration that has removed this node.
     removed: Option<Index>,
-    /// The highest commit index that the present leader has named.
+    /// The highest commit index that the current leader has reported.
     leader_commit: Option<Index>,
-    /// Since when a call has waited to learn `leader_commit`.
+    /// When the node first asked the leader for `leader_commit`.
     asked: Option<Time>,
     next_query: Time,
     gap: Option<Gap>,
     /// Whether the node has recently kept up with this leader, so that a new gap is likely to be brief.
     keeps_up: bool,
+    /// Whether to ask for `leader_commit` even if no call waits. Heartbeats do not carry it.
+    pub(super) is_monitored: bool,
 }
 
 /// The bytes received of a leader's snapshot and the total, if one is arriving.
@@ -41,7 +44,7 @@ struct Gap {
 impl Readiness {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
-            *self = Self::default();
+            *self = Self { is_monitored: self.is_monitored, ..Self::default() };
         }
     }
 
@@ -49,7 +52,7 @@ impl Readiness {
         self.leader_commit = self.leader_commit.max(Some(index));
     }
 
-    /// Follows the gap to the leader, and asks for a report while calls wait and this node's place is in doubt.
+    /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership is unknown.
     pub(super) fn update(&mut self, state: &mut State, has_calls: bool) {
         let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {
             return;
@@ -62,7 +65,8 @@ impl Readiness {
             self.gap = (to > commit).then_some(Gap { from: commit, to, since: now });
             self.keeps_up |= to <= commit;
         }
-        if !has_calls || state.identity().instance.is_none() || now < self.next_query {
+        let is_wanted = has_calls || (self.is_monitored && self.leader_commit.is_none());
+        if !is_wanted || state.identity().instance.is_none() || now < self.next_query {
             return;
         }
         if self.leader_commit.is_none() || !state.is_member(state.node()) {
@@ -72,7 +76,7 @@ impl Readiness {
         }
     }
 
-    /// Takes from a leader's report what it says about this node.
+    /// Reads this node's lag and membership from a leader's report.
     pub(super) fn report_received(&mut self, state: &State, from: NodeId, header: &Header, report: &Report) {
         let (node, committed) = (state.node(), &report.configuration);
         let lag = report.replicas.get(&node).and_then(|replica| replica.lag);
@@ -104,6 +108,21 @@ impl Readiness {
         let is_long = |gap: Gap| state.now.since(gap.since) >= state.config.proposal_timeout / 5;
         (leader_commit.is_none() && asked.is_some_and(is_asking))
             || gap.is_some_and(|gap| !keeps_up || download.is_some() || is_long(gap))
+    }
+
+    pub(super) fn availability(&self, state: &State, download: Download, is_asleep: bool) -> Availability {
+        let is_loading = state.log.last() == 0 || state.attachment.replaying.is_some();
+        if self.is_removed(state) {
+            Availability::NotMember
+        } else if state.leader().is_none() {
+            Availability::NoLeader
+        } else if is_loading || (!is_asleep && self.is_catching_up(state, download)) {
+            Availability::CatchingUp
+        } else if state.is_member(state.node()) {
+            Availability::Ready
+        } else {
+            Availability::NotMember
+        }
     }
 
     /// Whether, at the rate seen so far, closing the gap would take more than half of `timeout`.

@@ -39,4 +39,22 @@ pub struct Status {
     /// Whether the node may hold serde values in bincode, in its log, snapshot or sessions. Their types must not change
     /// until this is false on all members.
     pub has_bincode_data: bool,
+    /// Whether the node can answer proposals and linearizable reads.
+    pub availability: Availability,
+}
+
+/// Whether a node can answer proposals and linearizable reads, as far as it knows.
+#[doc(alias("health", "readiness"))]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Availability {
+    /// The node is a voter or a learner, knows a leader and keeps up with it.
+    Ready,
+    /// The node knows no leader: an election is in progress, or no majority is reachable.
+    NoLeader,
+    /// The node is replaying its log after a start, or is far behind the leader. Under a custom driver, a
+    /// restarted follower learns its lag only from its first append or call.
+    CatchingUp,
+    /// The node was removed, or has not been added yet.
+    NotMember,
 }

@@ -1,15 +1,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_transport::{
-    AddressError, Body, Handler, Incoming, Lane, Message as Carried, NodeIdentity, ProtocolId, Registration,
-    Transport,
-};
+use quorate_driver::network::Network;
+use quorate_transport::{AddressError, Body, Incoming, Lane, ProtocolId, Transport};
 use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
@@ -71,7 +69,7 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 pub struct TransportGroups(Arc<Groups>);
 
 struct Groups {
-    transport: Arc<dyn Transport>,
+    network: Network,
     router: Arc<Router>,
     /// Whether the task that sends the coalesced heartbeats was started.
     coalesces: AtomicBool,
@@ -79,15 +77,14 @@ struct Groups {
     addressed: RwLock<BTreeMap<NodeId, Option<u64>>>,
     /// The task that follows the transport's events. Dropping the set ends it.
     strangers: OnceLock<JoinSet<()>>,
-    _registration: Registration,
 }
 
 impl Groups {
     fn follow_strangers(&self) -> JoinSet<()> {
         let (router, mut task) = (Arc::clone(&self.router), JoinSet::new());
         task.spawn(strangers::follow(
-            Arc::downgrade(&self.transport),
-            self.transport.events(),
+            Arc::downgrade(self.network.transport()),
+            self.network.transport().events(),
             move |dialled, found| {
                 let inboxes = router.inboxes.read().unwrap_or_else(PoisonError::into_inner);
                 inboxes.values().for_each(|inbox| inbox.0.notify(EngineInput::Stranger { dialled, found }));
@@ -99,7 +96,7 @@ impl Groups {
     fn send_batches(&self, batches: impl IntoIterator<Item = (NodeId, Bytes)>) {
         for (to, batch) in batches {
             // A refused batch counts as message loss.
-            let _ = self.transport.try_send(to, Carried::new(RAFT_PROTOCOL, batch).on_lane(Lane::Control));
+            let _ = self.network.send(to, self.network.message(batch).on_lane(Lane::Control));
         }
     }
 }
@@ -120,7 +117,6 @@ async fn send_heartbeats(groups: Weak<Groups>, tick: Duration, timeout: Duration
 #[derive(Default)]
 struct Router {
     inboxes: RwLock<BTreeMap<u64, Inbox>>,
-    refused: AtomicU64,
     heartbeats: Heartbeats,
 }
 
@@ -132,16 +128,17 @@ impl TransportGroups {
     /// [`StartError::Transport`] if the protocol is already registered or the transport is closed.
     pub fn new(transport: Arc<dyn Transport>) -> Result<Self, StartError> {
         let router = Arc::new(Router::default());
-        let registration = transport
-            .register(RAFT_PROTOCOL, Arc::clone(&router) as Arc<dyn Handler>)
-            .map_err(|error| StartError::Transport(error.to_string()))?;
+        let receiver = Arc::clone(&router);
+        let network = Network::receive(transport, RAFT_PROTOCOL, move |from, message| {
+            receiver.receive(from.node, message)
+        })
+        .map_err(|error| StartError::Transport(error.to_string()))?;
         Ok(Self(Arc::new(Groups {
-            transport,
+            network,
             router,
             coalesces: false.into(),
             addressed: RwLock::default(),
             strangers: OnceLock::new(),
-            _registration: registration,
         })))
     }
 
@@ -152,7 +149,7 @@ impl TransportGroups {
 
     /// The number of received messages that failed to decode.
     pub fn refused(&self) -> u64 {
-        self.0.router.refused.load(Ordering::Relaxed)
+        self.0.network.undecodable()
     }
 }
 
@@ -208,12 +205,12 @@ impl Links for TransportLinks {
             return Ok(());
         }
         let body = Body::with_slices(header, slices);
-        let carried = Carried::new(RAFT_PROTOCOL, body).on_channel(self.group).on_lane(lane);
-        groups.transport.try_send(to, carried).map_err(|_| Box::new(envelope))
+        let message = groups.network.message(body).on_channel(self.group).on_lane(lane);
+        groups.network.send(to, message).map_err(|_| Box::new(envelope))
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
-        match self.groups.0.transport.set_peer_address(node, address) {
+        match self.groups.0.network.transport().set_peer_address(node, address) {
             Ok(()) => {
                 let mut addressed = self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner);
                 addressed.entry(node).or_insert(Some(self.group)).take_if(|group| *group != self.group);
@@ -227,20 +224,20 @@ impl Links for TransportLinks {
     }
 
     fn check_address(&self, address: &str) -> Result<(), String> {
-        match self.groups.0.transport.check_peer_address(address) {
+        match self.groups.0.network.transport().check_peer_address(address) {
             Err(AddressError::Invalid { cause, .. }) => Err(cause.to_string()),
             _ => Ok(()),
         }
     }
 
     fn knows_peer(&self, node: NodeId) -> bool {
-        let Groups { transport, addressed, .. } = &*self.groups.0;
-        transport.has_peer_address(node)
+        let Groups { network, addressed, .. } = &*self.groups.0;
+        network.transport().has_peer_address(node)
             && addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node) != Some(&Some(self.group))
     }
 
     fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.groups.0.transport.duplicate_nodes()
+        self.groups.0.network.transport().duplicate_nodes()
     }
 
     fn stop(&self) {
@@ -250,11 +247,18 @@ impl Links for TransportLinks {
     }
 
     fn message_bytes_max(&self) -> usize {
-        self.groups.0.transport.body_max()
+        self.groups.0.network.transport().body_max()
     }
 }
 
 impl Router {
+    fn receive(&self, from: NodeId, message: Incoming) -> Result<(), WireError> {
+        match message.body.first() {
+            Some(&heartbeats::TAG) => self.route_batch(from, message.body),
+            _ => self.route(from, message.channel, message.body),
+        }
+    }
+
     fn inbox(&self, group: u64) -> Option<Inbox> {
         self.inboxes.read().unwrap_or_else(PoisonError::into_inner).get(&group).cloned()
     }
@@ -290,25 +294,6 @@ impl Router {
     }
 }
 
-impl Handler for Router {
-    fn on_message(&self, from: NodeIdentity, incoming: Incoming) {
-        let routed = match incoming.body.first() {
-            Some(&heartbeats::TAG) => self.route_batch(from.node, incoming.body),
-            _ => self.route(from.node, incoming.channel, incoming.body),
-        };
-        if let Err(error) = routed {
-            // Log at powers of two, so that a peer cannot flood the log.
-            let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
-            if refused.is_power_of_two() {
-                tracing::warn!(
-                    peer = %from.node, %error, refused,
-                    "dropped a Raft message that failed to decode; check the peer's version"
-                );
-            }
-        }
-    }
-}
-
 fn lane(payload: &Payload) -> Lane {
     match payload {
         Payload::PreVote { .. }
@@ -331,6 +316,6 @@ fn lane(payload: &Payload) -> Lane {
 
 impl fmt::Debug for TransportGroups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "TransportGroups({})", self.0.transport.local())
+        write!(f, "TransportGroups({})", self.0.network.transport().local())
     }
 }

@@ -1,8 +1,9 @@
-//! Calls on a node that was removed or is far behind.
+//! The health of a node that was removed or is far behind, and calls on it.
 
 use std::time::Duration;
 
-use quorate_raft::{AdminError, Change, Config, Misconfiguration, Outcome, ProposeError, ReadError};
+use quorate_raft::status::Availability;
+use quorate_raft::{AdminError, Change, Config, Handle, Misconfiguration, Outcome, ProposeError, ReadError};
 use quorate_transport::{Faults, LinkQueue};
 use tokio::time::{sleep, timeout};
 
@@ -131,5 +132,61 @@ async fn calls_wait_for_a_node_that_catches_up_soon() {
         let (fleet, a) = behind(config, is_wiped, 350_000).await;
         let (written, read) = tokio::join!(fleet[a].propose(command("x")), fleet[a].read(|_| ()));
         assert_eq!((written, read), (Ok(66), Ok(())));
+    }
+}
+
+async fn until(fleet: &Fleet, id: u64, availability: Availability) {
+    soon(fleet[id].wait(|status| status.availability == availability)).await.unwrap();
+    let is_stopped = fleet[id].health().map_err(|why| why.is_stopped());
+    assert_eq!(is_stopped, if availability == Availability::Ready { Ok(()) } else { Err(false) });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_unhealthy_without_a_majority() {
+    for survivor in 0..2 {
+        let mut fleet = Fleet::formed(0, three).await;
+        let mut roles = fleet.roles();
+        roles.swap(0, survivor);
+        let [survivor, a, b] = roles;
+        until(&fleet, survivor, Availability::Ready).await;
+        fleet.kill(a);
+        fleet.kill(b);
+        until(&fleet, survivor, Availability::NoLeader).await;
+        fleet.start([a]).await;
+        until(&fleet, survivor, Availability::Ready).await;
+        until(&fleet, a, Availability::Ready).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_removed_node_is_unhealthy_until_it_is_added_as_a_learner() {
+    let fleet = Fleet::formed(0, three).await;
+    let [leader, a, _] = fleet.roles();
+    fleet[leader].change_members(Change::new().remove(a)).await.unwrap();
+    until(&fleet, a, Availability::NotMember).await;
+    pass(60).await;
+    assert_eq!(fleet[a].status().availability, Availability::NotMember);
+    fleet[leader].change_members(Change::new().add_learner(a, "")).await.unwrap();
+    until(&fleet, a, Availability::Ready).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_node_is_unhealthy_until_it_has_caught_up() {
+    for (config, is_wiped) in
+        [false, true].into_iter().flat_map(|it| [three, compacting].map(|config| (config, it)))
+    {
+        let (fleet, a) = behind(config, is_wiped, 40_000).await;
+        until(&fleet, a, Availability::Ready).await;
+        assert!(fleet[a].status().commit > 64, "wiped: {is_wiped}, {:?}", fleet[a].status());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_stay_healthy_under_load() {
+    let fleet = Fleet::formed(0, three).await;
+    pass(1).await;
+    for id in (1..=3).cycle().take(90) {
+        fleet[id].propose(command("x")).await.unwrap();
+        fleet.nodes.values().for_each(|node| assert_eq!(node.health(), Ok(())));
     }
 }

@@ -1,0 +1,49 @@
+//! The handle contract of a [`Node`].
+
+use quorate_driver::Handle;
+use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+
+use super::Node;
+use crate::engine::status::Availability;
+use crate::engine::{Event, Status};
+use crate::state_machine::StateMachine;
+
+/// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The error in
+/// [`Stop::Failed`] is a [`StopReason`](crate::StopReason).
+impl<S: StateMachine> Handle for Node<S> {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        Node::status(self)
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        Node::watch(self).into()
+    }
+
+    /// Yields the same events as [`Node::events`]. A reader may fall 64 events behind before it misses any.
+    fn events(&self) -> Events<Event> {
+        Node::events(self).into()
+    }
+
+    /// Succeeds while the node runs and is [`Availability::Ready`]. It sends no message, so a partition is noticed
+    /// after an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.0.driver.health()?;
+        Err(Unhealthy::new(match Node::status(self).availability {
+            Availability::Ready => return Ok(()),
+            Availability::NoLeader => "no leader is known; check that a majority is reachable",
+            Availability::CatchingUp => "this node is catching up with the log",
+            Availability::NotMember => "this node is not a member; add it with a membership change",
+        }))
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.0.driver.shutdown().await.into_stop()
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.0.driver.stopped().await.into_stop()
+    }
+}

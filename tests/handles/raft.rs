@@ -1,0 +1,159 @@
+//! Raft's node, its lock coordinator and its config.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use quorate_core::{CheckConfig, HasOutcome, Outcome};
+use quorate_driver::handle::Stop;
+use quorate_raft::coordination::{Coordinator, LockError, LockTable};
+use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Node, ProposeError, ReadError};
+use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
+use quorate_transport::MemoryNetwork;
+use serde_json::{Value, json};
+
+use super::contract::{check, check_lag};
+use super::recorder::with_metrics;
+
+const TTL: Duration = Duration::from_secs(5);
+
+async fn start<S: StateMachine>(network: &MemoryNetwork, mut config: Config, machine: S) -> Node<S> {
+    config.snapshot_on_thread = false;
+    let (storage, transport) =
+        (Memory::new(u128::from(config.node.get())), Arc::new(network.join(config.node)));
+    Node::start(config, storage, machine, transport).await.unwrap()
+}
+
+async fn alone<S: StateMachine>(config: Config, machine: S) -> Node<S> {
+    start(&MemoryNetwork::new(1.into()), config.bootstrap([1]), machine).await
+}
+
+/// Commits a configuration, which causes an event.
+async fn move_node(node: &Node<LockTable>) {
+    let address = format!("memory:{}", node.status().commit);
+    node.change_members(Change::new().set_address(1, address)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn node() {
+    with_metrics("raft", async {
+        let node = alone(Config::new(1), LockTable::default()).await;
+        check_lag(&node, async || move_node(&node).await).await;
+        check(&node, async || move_node(&node).await).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn coordinator() {
+    let coordinator = Coordinator::new(alone(Config::new(1), LockTable::default()).await);
+    check_lag(&coordinator, async || move_node(coordinator.node()).await).await;
+    check(&coordinator, async || move_node(coordinator.node()).await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_shutdown_releases_dropped_leases_and_stops_the_coordinator() {
+    let coordinator = Coordinator::new(alone(Config::new(1), LockTable::default()).await);
+    let lease = coordinator.lock("a", TTL).await.unwrap();
+    let before = coordinator.status().commit;
+    drop(lease);
+    assert!(Handle::shutdown(&coordinator).now_or_never().is_none());
+    assert!(coordinator.health().is_err_and(|why| why.is_stopped()));
+    assert!(matches!(tokio::time::timeout(TTL, coordinator.stopped()).await, Ok(Stop::Shutdown)));
+    assert!(coordinator.status().commit > before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_coordinator_in_format_1_is_unhealthy() {
+    let mut config = Config::new(1);
+    config.format_version = 1;
+    let coordinator = Coordinator::new(alone(config, LockTable::default()).await);
+    assert_eq!(coordinator.lock("a", TTL).await.unwrap_err(), LockError::NoClock);
+    // The response comes before the status that shows its entry as applied.
+    coordinator.node().wait(|status| status.applied == status.last.index).await.unwrap();
+    assert_eq!(coordinator.node().health(), Ok(()));
+    assert!(coordinator.health().is_err_and(|why| !why.is_stopped()));
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Panics;
+
+impl SerdeStateMachine for Panics {
+    type Command = u8;
+    type Response = u8;
+
+    fn apply(&mut self, _: u8, _: &ApplyContext) -> u8 {
+        panic!("injected");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_can_be_downcast_to_its_stop_reason() {
+    let node = alone(Config::new(1), Panics).await;
+    assert_eq!(HasOutcome::outcome(&node.propose(1).await.unwrap_err()), Outcome::Unknown);
+    let Stop::Failed(error) = Handle::stopped(&node).await else { panic!("not a failure") };
+    assert!(matches!(error.downcast_ref(), Some(StopReason::StateMachine(_))), "{error}");
+    assert!(node.health().is_err_and(|why| why.is_stopped() && why.to_string().contains("injected")));
+}
+
+#[test]
+fn call_errors_have_outcomes() {
+    let errors: [(&dyn HasOutcome, _); 4] = [
+        (&ProposeError::ResponseLost, Outcome::Done),
+        (&ReadError::TimedOut, Outcome::NotDone),
+        (&AdminError::TimedOut, Outcome::Unknown),
+        (&LockError::Full, Outcome::NotDone),
+    ];
+    errors.into_iter().for_each(|(error, outcome)| assert_eq!(error.outcome(), outcome));
+}
+
+fn members(list: &[(u64, &str)]) -> Value {
+    list.iter().map(|(node, address)| json!({ "node": node, "address": address })).collect()
+}
+
+#[test]
+fn config() {
+    let required = json!({ "node": 1, "members": members(&[(1, "a:1"), (2, "b:1")]), "sleep_after": "10s" });
+    for (field, rejected) in [
+        ("heartbeat_interval", json!("250ms")),
+        ("election_timeout_max", json!("250ms")),
+        ("disk_stall_max", json!("250ms")),
+        ("lease_drift_ppm", json!(250_001)),
+        ("format_version", json!(3)),
+        ("reads_max", json!(0)),
+    ] {
+        super::configs::check::<Config>(required.clone(), field, rejected);
+    }
+}
+
+#[test]
+fn a_loaded_config_equals_the_built_one() {
+    let list = [(1, "a:1"), (2, "b:1")];
+    let mut with_addresses = Config::new(1);
+    with_addresses.addresses.insert(1.into(), "a:1".into());
+    for (fields, built) in [
+        (json!({ "node": 1 }), Config::new(1)),
+        (json!({ "node": 1, "members": members(&list) }), Config::new(1).members(list)),
+        (json!({ "node": 3, "members": members(&list) }), Config::new(3).members(list)),
+        (json!({ "node": 1, "bootstrap": [1, 2] }), Config::new(1).bootstrap([1, 2])),
+        (json!({ "node": 1, "addresses": members(&list[..1]) }), with_addresses),
+    ] {
+        for fields in [fields, json!(built)] {
+            let loaded: Config = serde_json::from_value(fields).unwrap();
+            assert_eq!(format!("{loaded:?}"), format!("{built:?}"));
+        }
+    }
+}
+
+#[test]
+fn an_ambiguous_config_is_rejected() {
+    let load = serde_json::from_value::<Config>;
+    assert_eq!(load(json!({})).unwrap_err().to_string(), "missing field `node`");
+    assert!(load(json!({ "node": 1, "members": [], "bootstrap": [1] })).is_err());
+    let repeated = load(json!({ "node": 1, "members": members(&[(1, "a:1"), (1, "b:1")]) })).unwrap();
+    assert_eq!(CheckConfig::check(&repeated).unwrap_err().field(), "addresses");
+
+    let mut opaque = Config::new(1).bootstrap([1]);
+    opaque.bootstrap.as_mut().unwrap().voters.insert(1.into(), "value".into());
+    assert!(serde_json::to_value(opaque).is_err());
+}
