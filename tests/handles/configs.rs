@@ -5,8 +5,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
+/// Checks what [`check_loading`] does, and that a saved config loads.
 pub(crate) fn check<C: CheckConfig + Serialize + DeserializeOwned>(
+    required: Value,
+    field: &str,
+    rejected: Value,
+) {
+    let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
+    check_loading::<C>(required.clone(), field, rejected);
+    let saved = json!(load(&required).unwrap());
+    assert_eq!(json!(load(&saved).expect("a saved config loads")), saved);
+    assert!(!saved.to_string().contains("\"nanos\""), "durations are text: {saved}");
+}
+
+/// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
+pub(crate) fn check_loading<C: CheckConfig + DeserializeOwned>(
     required: Value,
     field: &str,
     rejected: Value,
@@ -14,15 +27,10 @@ pub(crate) fn check<C: CheckConfig + Serialize + DeserializeOwned>(
     let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
     let with = |field: &str, value: Value| {
         let mut fields = required.clone();
-        fields[field] = value;
+        *field.split('.').fold(&mut fields, |parent, name| &mut parent[name]) = value;
         load(&fields)
     };
-    let config = load(&required).expect("missing fields have defaults");
-    assert_eq!(config.check(), Ok(()));
-
-    let saved = json!(config);
-    assert_eq!(json!(load(&saved).expect("a saved config loads")), saved);
-    assert!(!saved.to_string().contains("\"nanos\""), "durations are text: {saved}");
+    assert_eq!(load(&required).expect("missing fields have defaults").check(), Ok(()));
 
     let error = with("misspelt", json!(1)).err().expect("an unknown field is an error");
     assert!(error.to_string().contains("misspelt"), "{error}");

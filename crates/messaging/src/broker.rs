@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::config::{DURATION_MAX, within};
 use crate::error::{Error, Result, ensure, group_label};
+use crate::settings::{DURATION_MAX, within};
 use crate::{GroupConfig, Message, TopicConfig};
 
 /// Stores topics and tracks what each consumer group has acknowledged.

@@ -131,6 +131,8 @@ impl Error {
     }
 }
 
+quorate_core::impl_has_outcome!(Error);
+
 /// Fails with [`Error::Invalid`] unless `holds`.
 pub(crate) fn ensure(holds: bool, field: &'static str, reason: impl FnOnce() -> String) -> Result<()> {
     if holds { Ok(()) } else { Err(Error::Invalid { field, reason: reason() }) }

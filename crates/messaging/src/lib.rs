@@ -1,41 +1,33 @@
-//! Work queues and publish/subscribe with at-least-once delivery. The same code runs in memory, on a write-ahead log
-//! and on NATS JetStream.
+//! [durability]: manual::jetstream#durability
+//! [full disk]: manual::operations#full-disk
+//! [older servers]: manual::jetstream#older-servers
+//! [what the client adds]: manual::jetstream#what-the-client-adds
+//! [resources of the embedded broker]: manual::operations#resources-of-the-embedded-broker
+//! [metrics]: manual::operations#metrics
+//! [operations]: manual::operations
+//! [design]: manual::design
+//! [jetstream]: manual::jetstream
 //!
-//! | Task | Type |
-//! |---|---|
-//! | Choose where messages are stored | [`Embedded`], `JetStream`, or your own [`Broker`] |
-//! | Hand each job to one worker | [`Queue`] |
-//! | Send each event to several services | [`Topic`], [`Group`] |
-//! | Process messages | [`Worker`], or the [`Consumer`] stream |
-//! | Run a job later | [`Queue::publish_after`], [`Queue::publish_at`] |
-//! | Inspect or clear a backlog | [`Group::list`], [`Group::oldest_age`], [`Group::purge`] |
-//! | Inspect and replay failed messages | [`Group::dead_letters`], [`Group::replay`], [`Group::replay_all`] |
-//!
-//! ```
-//! use std::sync::Arc;
-//! use quorate_messaging::{Embedded, Message, Queue};
-//!
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let emails = Queue::<String>::attach(Arc::new(Embedded::memory()), "emails").await?;
-//! emails.publish(Message::new("ada@example.com".to_owned()).with_id("welcome-17")).await?;
-//!
-//! let delivery = emails.consumer().receive().await?;
-//! assert_eq!(delivery.body, "ada@example.com");
-//! delivery.ack().await?;
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! The features are `wal` (default), `jetstream`, `metrics` and `conformance`. The crate's `README.md` lists
-//! guarantees, limits and the differences between the brokers.
+#![cfg_attr(feature = "wal", doc = include_str!("../README.md"))]
+#![cfg_attr(not(feature = "wal"), doc = "Work queues and publish/subscribe with at-least-once delivery.")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod broker;
-mod config;
 #[cfg(feature = "conformance")]
 pub mod conformance;
+pub mod handle;
+pub mod manual;
+#[cfg(feature = "jetstream")]
+pub mod nats;
+#[cfg(feature = "wal")]
+pub mod salvage {
+    //! What [`Embedded::salvage`](crate::Embedded::salvage) recovered from a damaged directory, and what it lost.
+
+    pub use crate::embedded::{Loss, SalvageReport};
+}
+pub mod settings;
+
 mod consumer;
 mod embedded;
 mod error;
@@ -44,8 +36,6 @@ mod handover;
 #[cfg(feature = "jetstream")]
 mod jetstream;
 mod message;
-#[cfg(feature = "jetstream")]
-pub mod nats;
 mod queue;
 mod stored;
 mod subject;
@@ -53,28 +43,28 @@ mod telemetry;
 mod topic;
 mod worker;
 
-pub use broker::{Broker, DeadLetter, Published, Stats};
+pub use broker::Broker;
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use config::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 pub use consumer::{Consumer, Delivery};
 pub use embedded::Embedded;
-#[cfg(feature = "wal")]
-pub use embedded::{Loss, SalvageReport};
 pub use error::{BoxError, Error};
 pub use group::Group;
 #[cfg(feature = "jetstream")]
-pub use jetstream::{JetStream, JetStreamConfig};
+pub use jetstream::JetStream;
 pub use message::{Message, Payload, Raw};
 pub use queue::Queue;
-pub use quorate_core::Outcome;
+pub use quorate_core::{CheckConfig, Outcome};
+pub use quorate_driver::Handle;
 pub use topic::Topic;
 pub use worker::{Failure, Worker};
 
-#[cfg(all(doctest, feature = "wal"))]
-#[doc = include_str!("../README.md")]
-struct Readme;
-
-#[cfg(all(doctest, feature = "wal"))]
-#[doc = include_str!("../docs/operations.md")]
-struct Operations;
+// Paths of earlier releases.
+#[cfg(feature = "jetstream")]
+#[doc(hidden)]
+pub use jetstream::JetStreamConfig;
+#[doc(hidden)]
+pub use {
+    broker::{DeadLetter, Published, Stats},
+    settings::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig},
+};

@@ -12,7 +12,8 @@ use crate::{
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
-/// use quorate_messaging::{Embedded, GroupConfig, Message, Queue, TopicConfig};
+/// use quorate_messaging::settings::{GroupConfig, TopicConfig};
+/// use quorate_messaging::{Embedded, Message, Queue};
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), quorate_messaging::Error> {

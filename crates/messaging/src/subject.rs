@@ -6,9 +6,11 @@ use crate::error::{Error, Result, ensure};
 pub(crate) fn check_name(field: &'static str, name: &str) -> Result<()> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     ensure((1..=64).contains(&name.len()) && name.bytes().all(allowed), field, || {
-        format!("{name:?} is not 1 to 64 ASCII letters, digits, `-` and `_`")
+        format!("{name:?} is not {NAME_RULE}")
     })
 }
+
+pub(crate) const NAME_RULE: &str = "1 to 64 ASCII letters, digits, `-` and `_`";
 
 pub(crate) fn check_subject(subject: &str) -> Result<()> {
     check(subject, |token, _| token.contains(WILDCARDS).then_some("only filters may contain `*` or `>`"))

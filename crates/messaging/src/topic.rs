@@ -11,7 +11,8 @@ use crate::{Broker, Group, GroupConfig, Message, Payload, Published, TopicConfig
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_messaging::{Embedded, GroupConfig, Message, Topic};
+/// use quorate_messaging::settings::GroupConfig;
+/// use quorate_messaging::{Embedded, Message, Topic};
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), quorate_messaging::Error> {

@@ -6,14 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_driver::handle::{Publisher, Task};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::broker::{Session, Settlement};
-use crate::config::within;
 use crate::consumer::Held;
 use crate::error::{BoxError, Error, Result};
+use crate::handle::{RunningWorker, WorkerEvent, WorkerStatus};
+use crate::settings::{OutOfRange, in_range};
 use crate::{Group, Message, Payload, telemetry};
 
 /// Runs a handler for each of a group's messages, each in its own task.
@@ -87,11 +90,48 @@ impl<T: Payload> Worker<T> {
         H: Fn(Message<T>) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        within("concurrency", self.concurrency, 1..=1_000_000)?;
-        within("handler_timeout", self.handler_timeout, Duration::from_nanos(1)..=Duration::MAX)?;
-        let (cancel, cancelled) = watch::channel(());
-        let shared =
-            Arc::new(Shared { slots: Semaphore::new(self.concurrency), worker: self, handler, cancelled });
+        self.check_ranges().map_err(OutOfRange::into_error)?;
+        self.serve(shutdown, handler, Publisher::new(WorkerStatus::default())).await
+    }
+
+    /// Like [`run`](Self::run), but in the background until the returned [`Handle`](crate::Handle) is shut down or
+    /// dropped.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a bad setting.
+    ///
+    /// # Panics
+    /// Outside a Tokio runtime.
+    pub fn start<H, F>(self, handler: H) -> Result<RunningWorker>
+    where
+        H: Fn(Message<T>) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.check_ranges().map_err(OutOfRange::into_error)?;
+        let publisher = Publisher::new(WorkerStatus::default());
+        let observer = publisher.observer();
+        let task =
+            Task::spawn(|shutdown| async move { self.serve(shutdown.requested(), handler, publisher).await });
+        Ok(RunningWorker { observer, task })
+    }
+
+    fn check_ranges(&self) -> Result<(), OutOfRange> {
+        in_range("concurrency", self.concurrency, 1..=1_000_000)?;
+        in_range("handler_timeout", self.handler_timeout, Duration::from_nanos(1)..=Duration::MAX)
+    }
+
+    async fn serve<H, F>(
+        self,
+        shutdown: impl Future,
+        handler: H,
+        publisher: Publisher<WorkerStatus, WorkerEvent>,
+    ) -> Result<()>
+    where
+        H: Fn(Message<T>) -> F + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        let ((cancel, cancelled), slots) = (watch::channel(()), Semaphore::new(self.concurrency));
+        let shared = Arc::new(Shared { slots, worker: self, handler, cancelled, publisher });
         let (mut tasks, mut session) = (JoinSet::new(), None);
         let result = tokio::select! {
             biased;
@@ -113,6 +153,12 @@ impl<T: Payload> Worker<T> {
             }
         }
         result
+    }
+}
+
+impl<T: Payload> CheckConfig for Worker<T> {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.check_ranges().map_err(OutOfRange::into_invalid_config)
     }
 }
 
@@ -144,6 +190,7 @@ struct Shared<T, H> {
     handler: H,
     slots: Semaphore,
     cancelled: watch::Receiver<()>,
+    publisher: Publisher<WorkerStatus, WorkerEvent>,
 }
 
 impl<T: Payload, H, F> Shared<T, H>
@@ -159,6 +206,7 @@ where
     ) -> Error {
         loop {
             let Err(error) = self.dispatch_session(tasks, current).await;
+            self.report(Some(error.clone()));
             if !error.is_transient() {
                 return error;
             }
@@ -174,6 +222,7 @@ where
     ) -> Result<std::convert::Infallible> {
         *current = None;
         let session = current.insert(self.worker.group.clone().join().await?);
+        self.report(None);
         loop {
             drop(self.slots.acquire().await);
             let batch = Held::fetch(Arc::clone(session), self.slots.available_permits()).await?;
@@ -193,13 +242,18 @@ where
             Settlement::Ack => "ok",
             Settlement::Nack { reason, .. } | Settlement::DeadLetter(reason) => {
                 tracing::warn!(topic, group = group.name(), sequence, reason, "a message failed");
+                self.publisher.emit(WorkerEvent::Failed { sequence, reason: reason.clone() });
                 "failed"
             }
             _ => "cancelled",
         };
         telemetry::record_handled(topic, group.name(), result);
+        let is_ack = matches!(settlement, Settlement::Ack);
         if let Err(error) = held.settle(settlement).await {
             tracing::warn!(topic, group = group.name(), sequence, %error, "cannot settle a message");
+            self.publisher.emit(WorkerEvent::Unsettled { sequence, error });
+        } else if is_ack {
+            self.publisher.emit(WorkerEvent::Acknowledged { sequence });
         }
         self.slots.add_permits(1);
     }
@@ -224,6 +278,13 @@ where
             },
             _ = cancelled.changed() => Settlement::Release,
         }
+    }
+
+    fn report(&self, error: Option<Error>) {
+        self.publisher.update_status(|status| {
+            *status = WorkerStatus { is_joined: error.is_none(), error };
+            true
+        });
     }
 
     async fn report_stats(&self) {

@@ -16,8 +16,29 @@ use crate::SECOND;
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// Once the flag is set, settlements get no answer.
-struct Minimal<T>(T, Arc<AtomicBool>);
+struct Minimal<T>(T, Arc<Link>);
+
+#[derive(Default)]
+pub(crate) struct Link {
+    /// Settlements get no answer.
+    is_cut: bool,
+    /// Joins, fetches and settlements fail.
+    pub(crate) is_down: AtomicBool,
+}
+
+impl Link {
+    pub(crate) fn broker(self: &Arc<Self>) -> Arc<dyn Broker> {
+        Arc::new(Minimal(Embedded::memory(), Arc::clone(self)))
+    }
+
+    fn check(&self) -> Result<()> {
+        let source = Arc::new(std::io::Error::other("the link is down"));
+        match self.is_down.load(SeqCst) {
+            true => Err(Error::Unavailable { outcome: Outcome::NotDone, source }),
+            false => Ok(()),
+        }
+    }
+}
 
 #[async_trait]
 impl Broker for Minimal<Embedded> {
@@ -37,6 +58,7 @@ impl Broker for Minimal<Embedded> {
         self.0.publish(topic, message).await
     }
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
+        self.1.check()?;
         Ok(Arc::new(Minimal(self.0.consume(topic, group).await?, Arc::clone(&self.1))))
     }
     async fn dead_letters(
@@ -59,10 +81,12 @@ impl Broker for Minimal<Embedded> {
 #[async_trait]
 impl Session for Minimal<Arc<dyn Session>> {
     async fn fetch(&self, max: usize) -> Result<Vec<Lease>> {
+        self.1.check()?;
         self.0.fetch(max).await
     }
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()> {
-        if self.1.load(SeqCst) {
+        self.1.check()?;
+        if self.1.is_cut {
             std::future::pending::<()>().await;
         }
         self.0.settle(lease, settlement).await
@@ -70,7 +94,7 @@ impl Session for Minimal<Arc<dyn Session>> {
 }
 
 fn minimal(is_cut: bool) -> Arc<dyn Broker> {
-    Arc::new(Minimal(Embedded::memory(), Arc::new(is_cut.into())))
+    Arc::new(Link { is_cut, ..Link::default() }).broker()
 }
 
 async fn one_job(is_cut: bool) -> Queue<u32> {

@@ -10,6 +10,7 @@ mod custom;
 #[cfg(feature = "wal")]
 mod durable;
 mod embedded;
+mod health;
 #[cfg(feature = "metrics")]
 mod metrics;
 #[cfg(feature = "wal")]

@@ -23,8 +23,8 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::config::within;
 use crate::error::{Error, Result};
+use crate::settings::within;
 use crate::{Broker, Consumer, Group, GroupConfig, Payload, Queue, Stats, Topic, TopicConfig};
 
 /// The checks, with their topics created.

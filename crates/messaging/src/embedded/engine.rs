@@ -53,6 +53,14 @@ impl Engine {
         self.state.now
     }
 
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.state.disk_full
+    }
+
+    pub(super) fn failure(&self) -> Option<&Error> {
+        self.failure.as_ref()
+    }
+
     pub(super) fn step(&mut self, now: u64, requests: Vec<Request>) {
         self.state.now = now;
         let _ = self.attempt(State::tick);

@@ -1,4 +1,5 @@
-//! The stored records, in postcard encoding. `docs/design.md` describes the layout. Times are Unix milliseconds.
+//! The stored records, in postcard encoding. [Design](crate::manual::design) describes the layout.
+//! Times are Unix milliseconds.
 
 use std::time::{Duration, UNIX_EPOCH};
 

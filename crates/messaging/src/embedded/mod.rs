@@ -19,10 +19,13 @@ mod topics;
 mod wal;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
-use tokio::sync::{mpsc, oneshot, watch};
+use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use self::engine::{Engine, Names, Request};
@@ -33,6 +36,7 @@ use self::state::State;
 use self::store::MemoryStore;
 use crate::broker::{Due, Lease, Resolution, Session, Settlement};
 use crate::error::{Error, Result};
+use crate::handle::{BrokerEvent, BrokerStatus};
 use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig, handover};
 
 /// A [`Broker`] inside this process, in memory or on a write-ahead log. Clones share it.
@@ -41,11 +45,20 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicCon
 /// error, every call fails with [`Error::Storage`] until the broker is closed and opened again.
 ///
 /// It runs as a task on the current Tokio runtime, until it is [closed](Self::close) or all its handles are dropped.
+/// As a [`Handle`], it is unhealthy while its disk is full, and an I/O error stops it.
 #[derive(Clone, Debug)]
 pub struct Embedded {
     /// `None` asks the task to close.
     requests: mpsc::Sender<Option<Request>>,
-    closed: watch::Receiver<Option<Result<()>>>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    task: Task,
+    observer: Observer<BrokerStatus, BrokerEvent>,
+    /// Whether the application has closed the broker, as opposed to an error stopping it.
+    is_closed: AtomicBool,
 }
 
 impl Embedded {
@@ -65,21 +78,27 @@ impl Embedded {
     /// # Errors
     /// [`Error::Storage`] or [`Error::DiskFull`] if the last changes are not stored. The broker stops anyway.
     pub async fn close(&self) -> Result<()> {
-        let _ = self.requests.send(None).await;
-        let mut closed = self.closed.clone();
-        let result = closed.wait_for(Option::is_some).await.map_err(|_| interrupted())?;
-        result.clone().unwrap_or(Ok(()))
+        match self.shutdown().await {
+            Stop::Shutdown => Ok(()),
+            Stop::Failed(error) => Err(error.downcast_ref().cloned().unwrap_or_else(interrupted)),
+            _ => Err(interrupted()),
+        }
     }
 
     fn start(engine: Engine, steps: Steps) -> Self {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
-        let (report, closed) = watch::channel(None);
-        tokio::spawn(async move { report.send(Some(run(Box::new(engine), inbox, steps).await)) });
-        Self { requests, closed }
+        let publisher = Publisher::new(BrokerStatus::default());
+        let observer = publisher.observer();
+        // The inbox carries the shutdown, so that it follows the calls in progress.
+        let task = Task::spawn(|_| run(Box::new(engine), inbox, steps, publisher));
+        Self { requests, shared: Arc::new(Shared { task, observer, is_closed: false.into() }) }
     }
 
     async fn submit(&self, request: Request) -> Result<()> {
-        self.requests.send(Some(request)).await.map_err(|_| Error::Closed)
+        self.requests.send(Some(request)).await.map_err(|_| {
+            let is_closed = self.shared.is_closed.load(Ordering::Relaxed);
+            self.status().error.filter(|_| !is_closed).unwrap_or(Error::Closed)
+        })
     }
 
     async fn call<T: Send + 'static>(
@@ -99,6 +118,49 @@ impl Embedded {
     ) -> Result<T> {
         let (topic, group) = (topic.to_owned(), group.to_owned());
         self.call(move |state| operation(state, &topic, &group)).await
+    }
+}
+
+impl Handle for Embedded {
+    type Status = BrokerStatus;
+    type Event = BrokerEvent;
+
+    fn status(&self) -> BrokerStatus {
+        self.shared.observer.status()
+    }
+
+    fn watch(&self) -> Watch<BrokerStatus> {
+        self.shared.observer.watch()
+    }
+
+    fn events(&self) -> Events<BrokerEvent> {
+        self.shared.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.shared.task.health()?;
+        match self.status() {
+            BrokerStatus { error: Some(error), .. } => Err(Unhealthy::stopped(error)),
+            BrokerStatus { is_disk_full: true, .. } => Err(Unhealthy::new("the broker's disk is full")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.shared.is_closed.store(true, Ordering::Relaxed);
+        if let Err(TrySendError::Full(_)) = self.requests.try_send(None) {
+            // A task of its own, so that the shutdown continues if this future is dropped.
+            let requests = self.requests.clone();
+            match tokio::runtime::Handle::try_current() {
+                Ok(runtime) => drop(runtime.spawn(async move { _ = requests.send(None).await })),
+                Err(_) => _ = requests.send(None).await,
+            }
+        }
+        self.shared.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.shared.task.stopped().await
     }
 }
 
@@ -262,9 +324,10 @@ async fn run(
     mut engine: Box<Engine>,
     mut inbox: mpsc::Receiver<Option<Request>>,
     steps: Steps,
+    publisher: Publisher<BrokerStatus, BrokerEvent>,
 ) -> Result<()> {
     let (started, epoch) = (Instant::now(), engine.now());
-    let mut batch = Vec::new();
+    let (mut batch, mut is_disk_full) = (Vec::new(), false);
     loop {
         let timer = engine.next_timer();
         // A long wait is cut short, so that no stored time can overflow the clock.
@@ -283,11 +346,31 @@ async fn run(
             engine
         };
         engine = steps.run(step).await?;
+        // A caller that gets an error must find it in the status. Answering can fail too.
+        report(&engine, &publisher, &mut is_disk_full);
         engine.answer();
+        if engine.failure().is_some() {
+            report(&engine, &publisher, &mut is_disk_full);
+            inbox.close();
+        }
         // Many of the callers are about to call again. Letting them run first puts them in one commit.
         tokio::task::yield_now().await;
     }
     steps.run(move || engine.close()).await?
+}
+
+/// Publishes a failure, or a change from `was_disk_full`.
+fn report(engine: &Engine, publisher: &Publisher<BrokerStatus, BrokerEvent>, was_disk_full: &mut bool) {
+    let is_disk_full = engine.is_disk_full();
+    if let Some(error) = engine.failure() {
+        publisher.update_status(|status| status.error.replace(error.clone()).is_none());
+    } else if std::mem::replace(was_disk_full, is_disk_full) != is_disk_full {
+        publisher.update_status(|status| {
+            status.is_disk_full = is_disk_full;
+            true
+        });
+        publisher.emit(if is_disk_full { BrokerEvent::DiskFull } else { BrokerEvent::DiskFreed });
+    }
 }
 
 fn interrupted() -> Error {

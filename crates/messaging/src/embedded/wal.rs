@@ -12,8 +12,8 @@ use super::engine::Engine;
 use super::format::RELOCATED;
 use super::store::Store;
 use super::{Embedded, unix_millis};
-use crate::config::within;
 use crate::error::{Error, Result, ensure};
+use crate::settings::within;
 
 impl Embedded {
     /// Opens or creates a durable broker in a directory, which only one broker can use at a time. It reads all stored

@@ -18,17 +18,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use quorate_core::{CheckConfig, InvalidConfig};
 
 use self::dead_letters::DeadLetters;
 use self::group::RemoteGroup;
 use self::session::RemoteSession;
 use self::topic::RemoteTopic;
 use crate::broker::{Due, Resolution, Session};
-use crate::config::within;
 use crate::error::{BoxError, Error, Result, ensure, topic_label};
 use crate::nats::Connection;
 use crate::nats::api::Api;
-use crate::subject::check_name;
+use crate::settings::{OutOfRange, in_range};
+use crate::subject::{NAME_RULE, check_name};
 use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig};
 
 /// A [`Broker`] on NATS JetStream 2.9 or later, which many processes can share. Clones share a connection.
@@ -57,7 +58,14 @@ pub struct JetStream {
 }
 
 /// Settings of a [`JetStream`] broker.
+///
+/// With the `serde` feature, each field is optional, an unknown field is an error, and durations are text such as `"2s"`.
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct JetStreamConfig {
     /// The prefix of stream names and subjects, which keeps applications on one cluster apart: 1 to 64 ASCII letters,
@@ -68,10 +76,34 @@ pub struct JetStreamConfig {
     pub replicas: Option<usize>,
     /// The wait for the first answer: 1 ms to 1 hour. Each retry waits half as long again. Raise it on a slow link.
     /// Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub request_timeout: Duration,
     /// How long a request is retried before [`Error::Unavailable`]: `request_timeout` to 1 hour. A call can make
     /// several requests. Default: 30 s, which covers a leader election.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub retry_timeout: Duration,
+}
+
+impl JetStreamConfig {
+    fn check_ranges(&self) -> Result<(), OutOfRange> {
+        let hour = Duration::from_secs(3600);
+        in_range("replicas", self.replicas.unwrap_or(1), 1..=5)?;
+        in_range("request_timeout", self.request_timeout, Duration::from_millis(1)..=hour)?;
+        in_range("retry_timeout", self.retry_timeout, self.request_timeout..=hour)
+    }
+}
+
+impl CheckConfig for JetStreamConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        let namespace = &self.namespace;
+        InvalidConfig::require(
+            check_name("namespace", namespace).is_ok(),
+            "namespace",
+            namespace,
+            NAME_RULE,
+        )?;
+        self.check_ranges().map_err(OutOfRange::into_invalid_config)
+    }
 }
 
 impl Default for JetStreamConfig {
@@ -100,11 +132,8 @@ impl JetStream {
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, or if the client has not connected yet.
     pub fn with_connection(connection: impl Into<Connection>, config: JetStreamConfig) -> Result<Self> {
-        let hour = Duration::from_secs(3600);
         check_name("namespace", &config.namespace)?;
-        within("replicas", config.replicas.unwrap_or(1), 1..=5)?;
-        within("request_timeout", config.request_timeout, Duration::from_millis(1)..=hour)?;
-        within("retry_timeout", config.retry_timeout, config.request_timeout..=hour)?;
+        config.check_ranges().map_err(OutOfRange::into_error)?;
         let api = Arc::new(Api::new(connection.into(), config.request_timeout, config.retry_timeout));
         ensure(api.payload_max() > 0, "client", || "it has not connected yet".to_owned())?;
         Ok(Self { api, config, topics: Arc::default() })

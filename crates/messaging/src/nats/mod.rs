@@ -32,7 +32,7 @@ use crate::subject::check_name;
 ///
 /// ```no_run
 /// use quorate_messaging::nats::Connection;
-/// use quorate_messaging::{JetStream, JetStreamConfig};
+/// use quorate_messaging::{JetStream, settings::JetStreamConfig};
 ///
 /// # async fn connect() -> Result<(), quorate_messaging::Error> {
 /// let connection = Connection::connect("nats://shop:secret@127.0.0.1:4222").await?.with_domain("hub")?;

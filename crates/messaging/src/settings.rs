@@ -1,18 +1,28 @@
-//! Settings. `stored.rs` has the layouts in which they are stored.
+//! The settings of topics, groups and brokers.
+
+// `stored.rs` has the layouts in which they are stored.
+
+#[cfg(feature = "serde")]
+mod file;
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use quorate_core::{CheckConfig, InvalidConfig};
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "serde")]
+pub use self::file::QueueConfig;
 use crate::error::{Error, Result, ensure, group_label, topic_label};
+#[cfg(feature = "jetstream")]
+pub use crate::jetstream::JetStreamConfig;
 use crate::subject::check_filter;
 
 /// What a topic or queue stores. Opening it again applies new values, except for `retention`.
 ///
 /// ```
-/// use quorate_messaging::{Overflow, TopicConfig};
+/// use quorate_messaging::settings::{Overflow, TopicConfig};
 /// let mut config = TopicConfig::default();
 /// config.bytes_max = 64 << 20;
 /// config.overflow = Overflow::DropOldest;
@@ -125,13 +135,17 @@ impl TopicConfig {
     /// # Errors
     /// [`Error::Invalid`].
     pub fn validate(&self) -> Result<()> {
+        self.check_ranges().map_err(OutOfRange::into_error)
+    }
+
+    fn check_ranges(&self) -> Result<(), OutOfRange> {
         let periods = Duration::from_millis(100)..=DURATION_MAX;
-        within("messages_max", self.messages_max, 1..=u64::MAX)?;
-        within("bytes_max", self.bytes_max, 1..=u64::MAX)?;
-        within("age_max", self.age_max.unwrap_or(DURATION_MAX), periods.clone())?;
-        within("message_bytes_max", self.message_bytes_max, 1..=8 << 20)?;
-        within("dedup_window", self.dedup_window, periods)?;
-        within("dedup_ids_max", self.dedup_ids_max, 1..=u64::MAX)
+        in_range("messages_max", self.messages_max, 1..=u64::MAX)?;
+        in_range("bytes_max", self.bytes_max, 1..=u64::MAX)?;
+        in_range("age_max", self.age_max.unwrap_or(DURATION_MAX), periods.clone())?;
+        in_range("message_bytes_max", self.message_bytes_max, 1..=8 << 20)?;
+        in_range("dedup_window", self.dedup_window, periods)?;
+        in_range("dedup_ids_max", self.dedup_ids_max, 1..=u64::MAX)
     }
 
     pub(crate) fn check_update(&self, old: &Self, topic: &str) -> Result<()> {
@@ -157,6 +171,12 @@ impl TopicConfig {
     }
 }
 
+impl CheckConfig for TopicConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.check_ranges().map_err(OutOfRange::into_invalid_config)
+    }
+}
+
 impl Default for TopicConfig {
     fn default() -> Self {
         Self {
@@ -179,12 +199,16 @@ impl GroupConfig {
     /// [`Error::BadSubject`] or [`Error::Invalid`].
     pub fn validate(&self) -> Result<()> {
         check_filter(&self.filter)?;
-        within("visibility_timeout", self.visibility_timeout, Duration::from_millis(10)..=DURATION_MAX)?;
-        within("deliveries_max", self.deliveries_max, 1..=u32::MAX)?;
-        within("backoff_max", self.backoff_max, Duration::ZERO..=DURATION_MAX)?;
-        within("backoff_min", self.backoff_min, Duration::ZERO..=self.backoff_max)?;
-        within("pending_max", self.pending_max, 1..=1_000_000)?;
-        within("dead_letters_max", self.dead_letters_max, 1..=u32::MAX)
+        self.check_ranges().map_err(OutOfRange::into_error)
+    }
+
+    fn check_ranges(&self) -> Result<(), OutOfRange> {
+        in_range("visibility_timeout", self.visibility_timeout, Duration::from_millis(10)..=DURATION_MAX)?;
+        in_range("deliveries_max", self.deliveries_max, 1..=u32::MAX)?;
+        in_range("backoff_max", self.backoff_max, Duration::ZERO..=DURATION_MAX)?;
+        in_range("backoff_min", self.backoff_min, Duration::ZERO..=self.backoff_max)?;
+        in_range("pending_max", self.pending_max, 1..=1_000_000)?;
+        in_range("dead_letters_max", self.dead_letters_max, 1..=u32::MAX)
     }
 
     pub(crate) fn check_update(&self, old: &Self, topic: &str, group: &str) -> Result<()> {
@@ -204,6 +228,15 @@ impl GroupConfig {
     }
 }
 
+impl CheckConfig for GroupConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        let allowed = "up to 16 dot-separated tokens in 255 bytes, without whitespace; \
+                       `*` or a final `>` as a whole token";
+        InvalidConfig::require(check_filter(&self.filter).is_ok(), "filter", &self.filter, allowed)?;
+        self.check_ranges().map_err(OutOfRange::into_invalid_config)
+    }
+}
+
 impl Default for GroupConfig {
     fn default() -> Self {
         Self {
@@ -220,12 +253,40 @@ impl Default for GroupConfig {
     }
 }
 
+/// A rejected setting, before it becomes this crate's error or the shared one.
+pub(crate) struct OutOfRange {
+    field: &'static str,
+    value: String,
+    range: String,
+}
+
+impl OutOfRange {
+    pub(crate) fn into_error(self) -> Error {
+        Error::Invalid { field: self.field, reason: format!("{} is outside {}", self.value, self.range) }
+    }
+
+    pub(crate) fn into_invalid_config(self) -> InvalidConfig {
+        InvalidConfig::new(self.field, format_args!("{}", self.value), self.range.replace("..=", " to "))
+    }
+}
+
+pub(crate) fn in_range<T: PartialOrd + Debug>(
+    field: &'static str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<(), OutOfRange> {
+    if range.contains(&value) {
+        return Ok(());
+    }
+    Err(OutOfRange { field, value: format!("{value:?}"), range: format!("{range:?}") })
+}
+
 pub(crate) fn within<T: PartialOrd + Debug>(
     field: &'static str,
     value: T,
     range: RangeInclusive<T>,
 ) -> Result<()> {
-    ensure(range.contains(&value), field, || format!("{value:?} is outside {range:?}"))
+    in_range(field, value, range).map_err(OutOfRange::into_error)
 }
 
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(3650 * 86_400);

@@ -1,0 +1,16 @@
+//! Operations, design and NATS JetStream.
+
+/// [jetstream]: crate::manual::jetstream
+///
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
+
+#[doc = include_str!("../docs/jetstream.md")]
+pub mod jetstream {}
+
+/// [format 2]: crate::manual::design#format-2
+/// [compaction]: crate::manual::design#compaction
+///
+#[doc = include_str!("../docs/operations.md")]
+#[cfg(feature = "wal")]
+pub mod operations {}
