@@ -2,6 +2,7 @@
 
 mod configs;
 mod contract;
+mod cqrs;
 mod messaging;
 mod raft;
 mod recorder;

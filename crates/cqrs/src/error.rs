@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_core::Outcome;
+use quorate_core::{HasOutcome, Outcome};
 
 use crate::StreamId;
 
@@ -98,10 +98,10 @@ pub enum Error {
         source: Option<Source>,
     },
 
-    /// The projector's task has ended, because its store was closed, its projection panicked or the runtime is shutting
-    /// down.
+    /// The projector's task has ended. [`Handle::stopped`](crate::Handle::stopped) gives the reason.
     #[error(
-        "the projector has stopped: its store was closed, its projection panicked or the runtime is shutting down"
+        "the projector has stopped: it was shut down, its store was closed, its projection panicked or the runtime is \
+         shutting down"
     )]
     Stopped,
 
@@ -189,6 +189,14 @@ impl<E> CommandError<E> {
             Self::Rejected(_) => Outcome::NotDone,
             Self::Store(error) => error.outcome(),
         }
+    }
+}
+
+quorate_core::impl_has_outcome!(Error);
+
+impl<E> HasOutcome for CommandError<E> {
+    fn outcome(&self) -> Outcome {
+        Self::outcome(self)
     }
 }
 

@@ -8,6 +8,7 @@ mod crash;
 mod events;
 mod faulty;
 mod gaps;
+mod health;
 mod projector;
 mod relay;
 #[cfg(feature = "jetstream")]

@@ -1,34 +1,39 @@
 //! The task that feeds a projection.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Backoff, Jitter, Rng};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use quorate_driver::handle::{
+    Events, Handle, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 
 use super::Projection;
 use super::versions::Versions;
+use crate::handle::{ProjectorEvent, ProjectorStatus};
 use crate::{Error, EventStore};
 
 /// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops the task.
 ///
 /// It never skips a commit: a missing one is [`Error::Corrupt`]. After an error it logs a warning and tries again, with
 /// pauses of up to 5 s.
+///
+/// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed or a batch has stalled. If the
+/// store is closed first, it stops with [`Error::Closed`]. Write `Handle::shutdown(&projector)` to stop it through a
+/// reference.
 #[derive(Debug)]
 #[must_use = "the projection stops when this is dropped"]
 #[doc(alias("subscription", "catch-up subscription"))]
 pub struct Projector {
     store: EventStore,
-    status: watch::Receiver<Status>,
+    observer: Observer<ProjectorStatus, ProjectorEvent>,
     rebuilds: mpsc::Sender<Rebuild>,
-    task: JoinHandle<()>,
-}
-
-#[derive(Debug, Default)]
-struct Status {
-    position: u64,
-    error: Option<Error>,
+    task: Task,
+    /// Dropping it cancels the current batch, which a shutdown lets finish.
+    _cancel: oneshot::Sender<()>,
 }
 
 type Rebuild = oneshot::Sender<Result<(), Error>>;
@@ -39,21 +44,41 @@ impl Projector {
     /// # Panics
     /// Outside a Tokio runtime.
     pub fn start(store: &EventStore, projection: impl Projection) -> Self {
-        let ((sender, status), (rebuilds, requests)) = (watch::channel(Status::default()), mpsc::channel(1));
-        let task = Task { store: store.clone(), projection, status: sender, versions: Versions::default() };
-        let task = tokio::spawn(task.run(requests));
-        Self { store: store.clone(), status, rebuilds, task }
+        Self::start_named(store, std::any::type_name_of_val(&projection), projection)
+    }
+
+    /// Like [`start`](Self::start), with a name for logs and metrics in place of the projection's type name.
+    pub fn start_named(store: &EventStore, name: &str, projection: impl Projection) -> Self {
+        let publisher = Publisher::new(ProjectorStatus::default());
+        let observer = publisher.observer();
+        let ((rebuilds, requests), (_cancel, cancelled)) = (mpsc::channel(1), oneshot::channel());
+        let feed = Feed {
+            name: name.into(),
+            store: store.clone(),
+            projection,
+            publisher,
+            versions: Versions::default(),
+            target: None,
+        };
+        let task = Task::spawn(|shutdown| async move {
+            tokio::select! {
+                biased;
+                _ = cancelled => Ok(()),
+                result = feed.run(requests, shutdown) => result,
+            }
+        });
+        Self { store: store.clone(), observer, rebuilds, task, _cancel }
     }
 
     /// The position of the last applied commit. It is 0 until the checkpoint has been checked against the store.
     pub fn position(&self) -> u64 {
-        self.status.borrow().position
+        self.observer.receiver().borrow().position
     }
 
     /// The error that holds the projection up, if any.
     pub fn error(&self) -> Option<Error> {
-        match self.status.has_changed() {
-            Ok(_) => self.status.borrow().error.clone(),
+        match self.observer.receiver().has_changed() {
+            Ok(_) => self.observer.status().error,
             Err(_) => Some(Error::Stopped),
         }
     }
@@ -65,7 +90,7 @@ impl Projector {
     /// [`Error::Timeout`], with the projection's error as its source, or [`Error::Stopped`].
     #[doc(alias("read-your-writes"))]
     pub async fn wait_for(&self, position: u64, timeout: Duration) -> Result<(), Error> {
-        let mut status = self.status.clone();
+        let mut status = self.observer.receiver().clone();
         match tokio::time::timeout(timeout, status.wait_for(|status| status.position >= position)).await {
             Ok(reached) => reached.map(drop).map_err(|_| Error::Stopped),
             Err(_) => {
@@ -93,37 +118,73 @@ impl Projector {
     }
 
     /// Lets the current batch finish, then stops the task and drops the projection.
-    pub async fn shutdown(mut self) {
-        // The task ends when the channel closes.
-        self.rebuilds = mpsc::channel(1).0;
-        let _ = (&mut self.task).await;
+    pub async fn shutdown(self) {
+        self.task.shutdown().await;
     }
 }
 
-impl Drop for Projector {
-    fn drop(&mut self) {
-        self.task.abort();
+impl Handle for Projector {
+    type Status = ProjectorStatus;
+    type Event = ProjectorEvent;
+
+    fn status(&self) -> ProjectorStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<ProjectorStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<ProjectorEvent> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        let status = self.observer.status();
+        let problem = match status.error {
+            Some(error) => format!("is failing: {error}"),
+            None if status.is_stalled => format!("has been in one batch for over {STALL_MIN:?}"),
+            None if !status.is_caught_up => "has not caught up".to_owned(),
+            None => return Ok(()),
+        };
+        Err(Unhealthy::new(format!("the projection is at position {} and {problem}", status.position)))
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
     }
 }
 
-struct Task<P> {
+/// The state of a projector's task.
+struct Feed<P> {
+    name: Arc<str>,
     store: EventStore,
     projection: P,
-    status: watch::Sender<Status>,
+    publisher: Publisher<ProjectorStatus, ProjectorEvent>,
     versions: Versions,
+    /// The position at which the view has caught up.
+    target: Option<u64>,
 }
 
-impl<P: Projection> Task<P> {
-    async fn run(mut self, mut rebuilds: mpsc::Receiver<Rebuild>) {
+impl<P: Projection> Feed<P> {
+    async fn run(
+        mut self,
+        mut rebuilds: mpsc::Receiver<Rebuild>,
+        shutdown: ShutdownSignal,
+    ) -> Result<(), Error> {
         let mut changes = self.store.changes();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::None, Rng::from_seed(0));
-        let mut limit = BATCH_MAX;
+        let (mut limit, mut requested) = (BATCH_MAX, pin!(shutdown.requested()));
         loop {
             changes.mark_unchanged();
-            let step = self.step(limit).await;
+            let step = self.observed_step(limit).await;
             // Smaller batches after an error bring the view up to the commit that causes it.
             limit = if step.is_ok() { BATCH_MAX.min(limit * 2) } else { 1 };
-            self.status.send_modify(|status| status.error = step.clone().err());
             let pause = match &step {
                 Ok(applied) => {
                     backoff.reset();
@@ -132,7 +193,11 @@ impl<P: Projection> Task<P> {
                 // An orderly shutdown needs no warning.
                 Err(Error::Closed) => Some(PAUSE_MAX),
                 Err(error) => {
-                    tracing::warn!(projection = std::any::type_name::<P>(), %error, "a projection failed; retrying");
+                    tracing::warn!(projection = &*self.name, %error, "a projection failed; retrying");
+                    #[cfg(feature = "metrics")]
+                    metrics::counter!("quorate_cqrs_projection_failures_total", "projection" => self.name.clone())
+                        .increment(1);
+                    self.publisher.emit(ProjectorEvent::Failed(error.clone()));
                     Some(backoff.next_pause())
                 }
             };
@@ -144,17 +209,42 @@ impl<P: Projection> Task<P> {
             };
             tokio::select! {
                 biased;
-                () = self.store.closed() => return,
-                request = rebuilds.recv() => {
-                    let Some(reply) = request else { return };
-                    self.status.send_replace(Status::default());
-                    self.versions = Versions::default();
-                    let _ = reply.send(self.projection.reset().await);
-                }
+                () = self.store.closed() => return if shutdown.is_requested() { Ok(()) } else { Err(Error::Closed) },
+                // A rebuild that was requested before the shutdown still empties the view.
+                Some(reply) = rebuilds.recv() => drop(reply.send(self.reset().await)),
+                () = &mut requested => return Ok(()),
                 Ok(()) = changes.changed(), if matches!(step, Ok(0)) => {}
                 () = wait => {}
             }
         }
+    }
+
+    async fn reset(&mut self) -> Result<(), Error> {
+        (self.versions, self.target) = (Versions::default(), None);
+        self.publisher.update_status(|status| {
+            *status = ProjectorStatus::default();
+            true
+        });
+        self.projection.reset().await.inspect(|()| self.publisher.emit(ProjectorEvent::Reset))
+    }
+
+    /// Runs a step, and publishes its error or that it has stalled.
+    async fn observed_step(&mut self, limit: usize) -> Result<usize, Error> {
+        let publisher = self.publisher.clone();
+        let mut step = pin!(self.step(limit));
+        let result = match timeout(STALL_MIN, &mut step).await {
+            Ok(result) => result,
+            Err(_) => {
+                publisher.update_status(|status| !std::mem::replace(&mut status.is_stalled, true));
+                step.await
+            }
+        };
+        publisher.update_status(|status| {
+            let changed = status.is_stalled || status.error.is_some() || result.is_err();
+            (status.is_stalled, status.error) = (false, result.clone().err());
+            changed
+        });
+        result
     }
 
     /// Applies one batch and returns its length.
@@ -163,25 +253,41 @@ impl<P: Projection> Task<P> {
         let commits = self.store.read_after(checkpoint, limit).await;
         if matches!(commits, Err(Error::Diverged { .. })) {
             // The view's position says nothing about this store's commits.
+            self.target = None;
             self.report(0);
         }
         let commits = commits?;
+        if commits.is_empty() {
+            self.target = Some(checkpoint.position());
+        } else if self.target.is_none() {
+            self.target = self.store.head().await.ok();
+        }
         self.report(checkpoint.position());
         if !commits.is_empty() {
             self.versions.check(&self.store, &commits).await?;
             self.projection.apply(checkpoint, &commits).await?;
             let applied = self.projection.checkpoint().await?;
             self.report(applied.position());
+            self.publisher.emit(ProjectorEvent::Applied { position: applied.position() });
         }
         Ok(commits.len())
     }
 
     fn report(&self, position: u64) {
-        self.status.send_modify(|status| status.position = position);
+        let is_caught_up = self.target.is_some_and(|target| position >= target);
+        self.publisher.update_status(|status| {
+            let changed = (status.position, status.is_caught_up) != (position, is_caught_up);
+            (status.position, status.is_caught_up) = (position, is_caught_up);
+            changed
+        });
+        #[cfg(feature = "metrics")]
+        metrics::gauge!("quorate_cqrs_projection_position", "projection" => self.name.clone())
+            .set(position as f64);
     }
 }
 
 const BATCH_MAX: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_MIN: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -1,19 +1,40 @@
 //! The settings of the JetStream store and of its streams.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
+use quorate_core::{CheckConfig, InvalidConfig};
 use quorate_messaging::nats::api::StreamConfig;
 use serde_json::json;
 
 use crate::Error;
 
 /// The settings of a [`JetStream`](super::JetStream) store.
+///
+/// With the `serde` feature it is read from the fields `name`, which is required, `timeout` (text such as `"30s"`),
+/// `replicas` and `bytes_max`. An unknown field is an error.
 #[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 pub struct JetStreamConfig {
     pub(super) name: String,
+    #[cfg_attr(
+        feature = "serde",
+        serde(default = "default_timeout", with = "quorate_core::config::duration")
+    )]
     pub(super) timeout: Duration,
     replicas: Option<usize>,
     bytes_max: Option<u64>,
+}
+
+const fn default_timeout() -> Duration {
+    Duration::from_secs(30)
+}
+
+impl CheckConfig for JetStreamConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.violation()
+            .map_or(Ok(()), |(field, value, allowed)| Err(InvalidConfig::new(field, value, allowed)))
+    }
 }
 
 impl JetStreamConfig {
@@ -21,7 +42,7 @@ impl JetStreamConfig {
     ///
     /// It uses the JetStream streams `NAME` and `NAME_values`, and the subjects `cqrs.NAME.>`.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), timeout: Duration::from_secs(30), replicas: None, bytes_max: None }
+        Self { name: name.into(), timeout: default_timeout(), replicas: None, bytes_max: None }
     }
 
     /// Sets the number of servers that store each commit: 1 to 5. With 3, one server can fail.
@@ -50,20 +71,25 @@ impl JetStreamConfig {
     }
 
     pub(super) fn validate(&self) -> Result<(), Error> {
+        let Some((field, value, allowed)) = self.violation() else { return Ok(()) };
+        Err(Error::Invalid { field, reason: format!("{value:?} is not {allowed}") })
+    }
+
+    /// The first field that is out of range, its value and what it allows.
+    fn violation(&self) -> Option<(&'static str, &dyn Debug, &'static str)> {
         let Self { name, timeout, replicas, bytes_max } = self;
         let plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
-        let (field, reason) = if !plain || !(1..=64).contains(&name.len()) {
-            ("name", format!("{name:?} is not 1 to 64 of a-z, A-Z, 0-9 and `-`"))
+        if !plain || !(1..=64).contains(&name.len()) {
+            Some(("name", name, "1 to 64 of a-z, A-Z, 0-9 and `-`"))
         } else if let Some(replicas @ (0 | 6..)) = replicas {
-            ("replicas", format!("{replicas} is outside 1..=5"))
+            Some(("replicas", replicas, "1 to 5"))
         } else if timeout.is_zero() || *timeout > Duration::from_secs(3600) {
-            ("timeout", format!("{timeout:?} is zero or above an hour"))
+            Some(("timeout", timeout, "above zero and up to an hour"))
         } else if let Some(bytes @ ..0x10_0000) = bytes_max {
-            ("bytes_max", format!("{bytes} is below 1 MiB"))
+            Some(("bytes_max", bytes, "at least 1 MiB"))
         } else {
-            return Ok(());
-        };
-        Err(Error::Invalid { field, reason })
+            None
+        }
     }
 
     pub(super) fn subject(&self, kind: &str, rest: &str) -> String {

@@ -1,0 +1,9 @@
+//! Event stores and operations.
+
+/// [command ids]: crate::manual::stores#command-ids
+///
+#[doc = include_str!("../docs/operations.md")]
+pub mod operations {}
+
+#[doc = include_str!("../docs/stores.md")]
+pub mod stores {}
