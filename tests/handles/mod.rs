@@ -4,6 +4,7 @@ mod configs;
 mod contract;
 mod cqrs;
 mod messaging;
+mod partition;
 mod raft;
 mod recorder;
 mod runtime;

@@ -1,6 +1,6 @@
 use std::fmt::Debug;
 
-use quorate_core::{ClusterId, NodeId, wire};
+use quorate_core::{ClusterId, HasOutcome, InvalidConfig, NodeId, Outcome, wire};
 
 use crate::{PartitionId, Scheme};
 
@@ -64,7 +64,18 @@ pub enum Error {
     FormatVersion(u8),
 }
 
+impl HasOutcome for Error {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
 impl Error {
+    pub(crate) fn into_invalid_config(self) -> InvalidConfig {
+        let Self::Config { field, value, reason } = self else { unreachable!("not a config error: {self}") };
+        InvalidConfig::new(field, format_args!("{value}"), reason.trim_start_matches("must be "))
+    }
+
     pub(crate) fn require(
         holds: bool,
         field: &'static str,

@@ -1,7 +1,8 @@
 //! Carries out a [`Plan`] step by step, and resumes it after a crash.
 //!
 //! The application implements [`Cluster`]. The executor keeps no state of its own: its progress is in the [`Catalog`].
-//! Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each new plan.
+//! Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each new plan. Or
+//! [`start`](Executor::start) it in the background, where it also retries a plan that has failed.
 //!
 //! ```
 //! use std::sync::Mutex;
@@ -42,16 +43,19 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{CheckConfig, HasOutcome, InvalidConfig, NodeId, Outcome};
 use tokio::sync::watch;
 
 use crate::catalog::Change;
 use crate::{BoxError, Catalog, Command, Error, Partition, Plan, Progress, Step};
 
 mod run;
+mod running;
 mod session;
 
 use run::Run;
+use running::Reporter;
+pub use running::{ExecutorEvent, ExecutorStatus, RunningExecutor};
 use session::Session;
 
 /// The application's side of a rebalance: storage for the [`Catalog`], and the four steps that change data.
@@ -103,6 +107,11 @@ pub trait Cluster: Send + Sync + 'static {
 
 /// The throttle and retry limits of an [`Executor`].
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct Config {
     /// How many operations run at once, at least 1. More finish sooner and disturb requests more. Default: 4.
@@ -112,17 +121,40 @@ pub struct Config {
     /// Spaces the starts of copies so that their estimated sizes average this rate. Default: no limit.
     pub bytes_per_second: Option<u64>,
     /// The shortest time between the starts of two operations. Default: zero.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub start_interval_min: Duration,
     /// How long one attempt at a step may take. It must cover copying a partition. Default: 10 minutes.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub step_timeout: Duration,
     /// How long one `load` or `commit` may take. Default: 10 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub catalog_timeout: Duration,
     /// How often a step or catalog access is tried before the run fails, at least 1. Default: 10.
     pub attempts_max: u32,
     /// The delay before the first retry. It doubles each time. Default: 50 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_min: Duration,
     /// The longest delay before a retry. Default: 5 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
+}
+
+impl Config {
+    fn validate(&self) -> Result<(), Error> {
+        Error::positive("concurrency_max", self.concurrency_max)?;
+        Error::positive("concurrency_per_node_max", self.concurrency_per_node_max)?;
+        Error::positive("bytes_per_second", self.bytes_per_second.unwrap_or(1))?;
+        Error::positive("step_timeout", self.step_timeout)?;
+        Error::positive("catalog_timeout", self.catalog_timeout)?;
+        Error::positive("attempts_max", self.attempts_max)?;
+        Error::backoff(self.backoff_min, self.backoff_max)
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(Error::into_invalid_config)
+    }
 }
 
 impl Default for Config {
@@ -188,6 +220,18 @@ pub enum RunError {
     /// Another executor finished this plan or cancelled it, and has submitted the next.
     #[error("another executor has ended the plan and submitted a new one")]
     Superseded,
+    /// The [`RunningExecutor`] has stopped.
+    #[error("the plan was not submitted: the executor has stopped")]
+    Stopped,
+}
+
+impl HasOutcome for RunError {
+    fn outcome(&self) -> Outcome {
+        match self {
+            Self::Rejected(_) | Self::Stopped => Outcome::NotDone,
+            Self::Catalog(_) | Self::Step { .. } | Self::Superseded => Outcome::Unknown,
+        }
+    }
 }
 
 /// Runs plans against a [`Cluster`].
@@ -199,7 +243,10 @@ pub struct Executor<C> {
     cluster: Arc<C>,
     config: Config,
     listener: Arc<dyn Fn(Event<'_>) + Send + Sync>,
-    cancelled: watch::Sender<()>,
+    /// Makes the active runs load the catalog again.
+    changed: watch::Sender<()>,
+    /// Set in the task of a `RunningExecutor`.
+    reporter: Option<Reporter>,
 }
 
 impl<C: Cluster> Executor<C> {
@@ -209,18 +256,13 @@ impl<C: Cluster> Executor<C> {
     ///
     /// [`Error::Config`] if a limit other than `start_interval_min` is zero, or `backoff_max` is below `backoff_min`.
     pub fn new(cluster: C, config: Config) -> Result<Self, Error> {
-        Error::positive("concurrency_max", config.concurrency_max)?;
-        Error::positive("concurrency_per_node_max", config.concurrency_per_node_max)?;
-        Error::positive("bytes_per_second", config.bytes_per_second.unwrap_or(1))?;
-        Error::positive("step_timeout", config.step_timeout)?;
-        Error::positive("catalog_timeout", config.catalog_timeout)?;
-        Error::positive("attempts_max", config.attempts_max)?;
-        Error::backoff(config.backoff_min, config.backoff_max)?;
+        config.validate()?;
         Ok(Self {
             cluster: Arc::new(cluster),
             config,
             listener: Arc::new(|_| {}),
-            cancelled: watch::Sender::new(()),
+            changed: watch::Sender::new(()),
+            reporter: None,
         })
     }
 
@@ -244,7 +286,11 @@ impl<C: Cluster> Executor<C> {
     ///
     /// See [`RunError`].
     pub async fn run(&self, plan: &Plan) -> Result<Progress, RunError> {
-        let cancelled = self.cancelled.subscribe();
+        let changed = self.changed.subscribe();
+        Run::new(self, self.submit(plan).await?).finish(changed).await
+    }
+
+    async fn submit(&self, plan: &Plan) -> Result<Session<'_, C>, RunError> {
         let mut session = Session::open(self).await?;
         let revision = session.catalog.revision();
         let catalog = &session.catalog;
@@ -253,7 +299,7 @@ impl<C: Cluster> Executor<C> {
             session.catalog.admit(plan)?;
             session.commit(Change::Submit(plan.clone())).await?;
         }
-        Run::new(self, session).finish(cancelled).await
+        Ok(session)
     }
 
     /// Runs what is left of the catalog's latest plan, if anything. Dropping the future is like a crash.
@@ -262,8 +308,8 @@ impl<C: Cluster> Executor<C> {
     ///
     /// See [`RunError`].
     pub async fn resume(&self) -> Result<Progress, RunError> {
-        let cancelled = self.cancelled.subscribe();
-        Run::new(self, Session::open(self).await?).finish(cancelled).await
+        let changed = self.changed.subscribe();
+        Run::new(self, Session::open(self).await?).finish(changed).await
     }
 
     /// Durably cancels the catalog's unfinished plan, if there is one.
@@ -280,19 +326,20 @@ impl<C: Cluster> Executor<C> {
         while !session.catalog.is_idle() && !session.catalog.progress().cancelled {
             session.commit(Change::Cancel).await?;
         }
-        self.cancelled.send_replace(());
+        self.changed.send_replace(());
         Ok(())
     }
 }
 
 impl<C> Clone for Executor<C> {
     fn clone(&self) -> Self {
-        let Self { cluster, config, listener, cancelled } = self;
+        let Self { cluster, config, listener, changed, reporter } = self;
         Self {
             cluster: cluster.clone(),
             config: config.clone(),
             listener: listener.clone(),
-            cancelled: cancelled.clone(),
+            changed: changed.clone(),
+            reporter: reporter.clone(),
         }
     }
 }

@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::Rng;
+use quorate_core::{CheckConfig, InvalidConfig, Rng};
 
 use crate::{Error, Partition, PartitionId};
 
@@ -32,6 +32,11 @@ use crate::{Error, Partition, PartitionId};
 /// Each merge threshold must be below half of its split threshold. The halves of an even split are then not cold, and
 /// two cold partitions do not split after they merge.
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct Config {
     /// A partition above this size splits. Smaller ones move faster, but there are more of them. Default: 512 MiB.
@@ -43,15 +48,45 @@ pub struct Config {
     /// A partition is cold only at or below this many requests a second. Default: 250.
     pub merge_load: u64,
     /// The shortest period over which load is measured, above zero. Default: 1 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub window: Duration,
     /// How long a partition must stay hot or cold. Longer ignores more bursts. Default: 10 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sustain: Duration,
     /// How long the detector is silent about a partition after it advised a split or found none. Default: 60 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub cooldown: Duration,
     /// How many keys are sampled for each partition, at least 2. More give a more even split. Default: 128.
     pub samples: usize,
     /// Seeds the sampling. Default: 0.
     pub seed: u64,
+}
+
+impl Config {
+    fn validate(&self) -> Result<(), Error> {
+        let Self { split_bytes, merge_bytes, split_load, merge_load, samples, window, .. } = *self;
+        let below_half = |merge: u64, split| merge.saturating_mul(2) < split;
+        Error::require(
+            below_half(merge_bytes, split_bytes),
+            "merge_bytes",
+            merge_bytes,
+            "must be below half of `split_bytes`",
+        )?;
+        Error::require(
+            below_half(merge_load, split_load),
+            "merge_load",
+            merge_load,
+            "must be below half of `split_load`",
+        )?;
+        Error::require(samples >= 2, "samples", samples, "must be at least 2")?;
+        Error::positive("window", window)
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(Error::into_invalid_config)
+    }
 }
 
 impl Default for Config {
@@ -116,22 +151,7 @@ impl Detector {
     ///
     /// [`Error::Config`] if a field is outside its range.
     pub fn new(config: Config) -> Result<Self, Error> {
-        let Config { split_bytes, merge_bytes, split_load, merge_load, .. } = config;
-        let below_half = |merge: u64, split| merge.saturating_mul(2) < split;
-        Error::require(
-            below_half(merge_bytes, split_bytes),
-            "merge_bytes",
-            merge_bytes,
-            "must be below half of `split_bytes`",
-        )?;
-        Error::require(
-            below_half(merge_load, split_load),
-            "merge_load",
-            merge_load,
-            "must be below half of `split_load`",
-        )?;
-        Error::require(config.samples >= 2, "samples", config.samples, "must be at least 2")?;
-        Error::positive("window", config.window)?;
+        config.validate()?;
         Ok(Self { rng: Rng::from_seed(config.seed), config, watched: BTreeMap::new() })
     }
 

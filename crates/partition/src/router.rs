@@ -31,7 +31,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::{Backoff, Jitter, NodeId, Rng};
+use quorate_core::{Backoff, CheckConfig, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome, Rng};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -52,20 +52,42 @@ impl MapSource for watch::Receiver<PartitionMap> {
 
 /// The limits of a [`Router`].
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct Config {
     /// How many redirects one call follows before it fails. The default of 16 outlasts an election of about 3 s.
     pub redirects_max: u32,
     /// The first delay after a redirect that names no better route. It doubles each time. Default: 5 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_min: Duration,
     /// The longest such delay. Default: 500 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
     /// The shortest time between two fetches. More protects the source, and less ends redirects sooner. Default: 10 ms.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_interval_min: Duration,
     /// How long a fetch may take. Default: 2 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_timeout: Duration,
     /// Seeds the jitter. Give each process its own seed. Default: 0.
     pub seed: u64,
+}
+
+impl Config {
+    fn validate(&self) -> Result<(), Error> {
+        Error::backoff(self.backoff_min, self.backoff_max)?;
+        Error::positive("refresh_timeout", self.refresh_timeout)
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(Error::into_invalid_config)
+    }
 }
 
 impl Default for Config {
@@ -111,10 +133,25 @@ pub enum CallError<E> {
     Request(E),
 }
 
+impl<E> HasOutcome for CallError<E> {
+    fn outcome(&self) -> Outcome {
+        match self {
+            Self::Redirects { .. } => Outcome::NotDone,
+            Self::Request(_) => Outcome::Unknown,
+        }
+    }
+}
+
 /// A fetch failed, timed out or returned a delta of another map. The cached map is unchanged.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("cannot refresh the partition map")]
 pub struct RefreshError(#[source] Arc<dyn std::error::Error + Send + Sync>);
+
+impl HasOutcome for RefreshError {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
 
 /// A client-side router. Clones share the cache.
 pub struct Router<S>(Arc<Shared<S>>);
@@ -148,8 +185,7 @@ impl<S: MapSource> Router<S> {
     ///
     /// [`Error::Config`] if `backoff_min` or `refresh_timeout` is zero, or `backoff_max` is below `backoff_min`.
     pub fn new(map: PartitionMap, source: S, config: Config) -> Result<Self, Error> {
-        Error::backoff(config.backoff_min, config.backoff_max)?;
-        Error::positive("refresh_timeout", config.refresh_timeout)?;
+        config.validate()?;
         let cache = Mutex::new(Cache {
             map: Arc::new(map),
             hints: VecDeque::new(),

@@ -2,8 +2,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::Rng;
-use quorate_partition::executor::{Config, EventKind, Executor, RunError};
-use quorate_partition::{Error, Operation, PartitionMap, Plan};
+use quorate_partition::executor::{Config, EventKind, Executor, ExecutorEvent, RunError, RunningExecutor};
+use quorate_partition::handle::{HasOutcome, Outcome};
+use quorate_partition::{Error, Handle, Operation, PartitionMap, Plan};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Memory;
@@ -253,4 +254,65 @@ fn invalid_config_names_its_field() {
     config.bytes_per_second = Some(0);
     let error = Executor::new(Memory::new(&map_on([[1]]), 0), config).unwrap_err();
     assert_eq!(error.to_string(), "`bytes_per_second` is 0, but must be above zero");
+}
+
+async fn until_idle(executor: &RunningExecutor<Memory>) {
+    let mut changes = executor.watch();
+    while !changes.next().await.unwrap().is_idle {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_executor_resumes_the_plan_of_one_that_was_shut_down() {
+    let (map, plan) = mixed();
+    let cluster = Memory::new(&map, 0);
+    let first = executor(&cluster).start();
+    assert!(first.health().is_err(), "the catalog has not been read");
+    until_idle(&first).await;
+    first.submit(&plan).await.unwrap();
+    assert!(!first.status().is_idle && first.health().is_ok());
+    sleep(ms(30)).await;
+    first.shutdown().await;
+    assert_eq!(first.submit(&plan).await.unwrap_err().outcome(), Outcome::NotDone);
+    assert!(!cluster.catalog().is_idle());
+
+    until_idle(&executor(&cluster).start()).await;
+    assert_complete(&cluster, &map, &plan);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_executor_is_unhealthy_until_a_stuck_plan_advances_or_is_cancelled() {
+    for is_cancelled in [false, true] {
+        let map = map_on([[1, 2]]);
+        let (cluster, plan) = (Memory::new(&map, 0), Plan::new(&map, [moving(1, 1, 3)]).unwrap());
+        cluster.state().dead = Some(n(3));
+        let running = executor(&cluster).start();
+        let mut events = running.events();
+        running.submit(&plan).await.unwrap();
+        assert!(matches!(events.next().await, Some(Ok(ExecutorEvent::Started(_)))));
+        assert!(matches!(events.next().await, Some(Ok(ExecutorEvent::Retrying(..)))));
+        while !matches!(events.next().await.unwrap().unwrap(), ExecutorEvent::Failed(_)) {}
+        sleep(ms(60_000)).await;
+        assert!(running.health().is_err_and(|why| !why.is_stopped()), "a retry alone is no recovery");
+
+        if is_cancelled {
+            running.cancel().await.unwrap()
+        } else {
+            cluster.state().dead = None
+        }
+        until_idle(&running).await;
+        cluster.assert_settled();
+        assert_eq!((running.health(), running.status().progress.cancelled), (Ok(()), is_cancelled));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_started_executor_is_unhealthy_while_it_cannot_read_the_catalog() {
+    let cluster = Memory::new(&map_on([[1]]), 0);
+    cluster.state().faults = 1_000_000;
+    let running = executor(&cluster).start();
+    assert!(matches!(running.events().next().await, Some(Ok(ExecutorEvent::Failed(_)))));
+    assert!(running.health().is_err_and(|why| why.to_string().contains("request lost")));
+    cluster.state().faults = 0;
+    until_idle(&running).await;
+    assert_eq!(running.health(), Ok(()));
 }

@@ -32,9 +32,10 @@ impl<'a, C: Cluster> Run<'a, C> {
         Self { executor, session, tasks: JoinSet::new(), attempts: BTreeMap::new(), throttle }
     }
 
-    pub(super) async fn finish(mut self, mut cancelled: watch::Receiver<()>) -> Result<Progress, RunError> {
+    pub(super) async fn finish(mut self, mut changed: watch::Receiver<()>) -> Result<Progress, RunError> {
         self.session.superseded = false;
         loop {
+            self.report();
             if self.session.superseded {
                 return Err(RunError::Superseded);
             }
@@ -49,7 +50,7 @@ impl<'a, C: Cluster> Run<'a, C> {
             }
             tokio::select! {
                 biased;
-                _ = cancelled.changed() => self.session.reload().await?,
+                _ = changed.changed() => self.session.reload().await?,
                 Some(joined) = self.tasks.join_next_with_id() => match joined {
                     Ok((task, result)) => self.settle(task, result).await?,
                     Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -141,8 +142,41 @@ impl<'a, C: Cluster> Run<'a, C> {
         Ok(())
     }
 
+    fn report(&self) {
+        let catalog = &self.session.catalog;
+        #[cfg(feature = "metrics")]
+        {
+            let Progress { done, total, bytes_done, bytes_total, .. } = catalog.progress();
+            let (operations, bytes) = if catalog.is_idle() {
+                (0, 0)
+            } else {
+                (total.saturating_sub(done), bytes_total.saturating_sub(bytes_done))
+            };
+            let labels = [("cluster", catalog.map().cluster().to_string())];
+            metrics::gauge!("quorate_partition_remaining_operations", &labels).set(operations as f64);
+            metrics::gauge!("quorate_partition_remaining_bytes", &labels).set(bytes as f64);
+        }
+        if let Some(reporter) = &self.executor.reporter {
+            reporter.catalog(catalog);
+        }
+    }
+
     fn emit(&self, kind: EventKind<'_>, operation: usize, step: &Step) {
-        (self.executor.listener)(Event { kind, operation, step, progress: self.session.catalog.progress() });
+        #[cfg(feature = "metrics")]
+        {
+            let name = match kind {
+                EventKind::Started => "quorate_partition_steps_started_total",
+                EventKind::Retrying(_) => "quorate_partition_step_retries_total",
+                EventKind::Finished => "quorate_partition_steps_finished_total",
+            };
+            metrics::counter!(name, "cluster" => self.session.catalog.map().cluster().to_string())
+                .increment(1);
+        }
+        let event = Event { kind, operation, step, progress: self.session.catalog.progress() };
+        (self.executor.listener)(event);
+        if let Some(reporter) = &self.executor.reporter {
+            reporter.event(event);
+        }
     }
 }
 

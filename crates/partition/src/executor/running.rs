@@ -1,0 +1,216 @@
+//! An executor on a task of its own.
+
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
+use tokio::time::timeout;
+
+use super::{Cluster, Event, EventKind, Executor, RunError};
+use crate::{Catalog, Plan, Progress, Step};
+
+/// An [`Executor`] that runs plans in the background. Dropping it stops it.
+///
+/// After a step or the catalog has failed [`attempts_max`](super::Config::attempts_max) times, it waits for
+/// [`backoff_max`](super::Config::backoff_max) and resumes the plan. As a [`Handle`], it is unhealthy from then until the
+/// plan advances or ends, and before it has first read the catalog. A shutdown aborts the steps in flight, like a
+/// crash. A panic in the [`Cluster`] stops it.
+#[must_use = "the executor stops when this is dropped"]
+pub struct RunningExecutor<C> {
+    executor: Executor<C>,
+    observer: Observer<ExecutorStatus, ExecutorEvent>,
+    task: Task,
+}
+
+/// The state of a [`RunningExecutor`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ExecutorStatus {
+    /// The last [revision](Catalog::revision) of the catalog that the executor has seen.
+    pub revision: Option<u64>,
+    /// Whether the catalog has been read and has no unfinished plan.
+    pub is_idle: bool,
+    /// How far the latest plan has got.
+    pub progress: Progress,
+    /// The error that holds the plan up, if any.
+    pub error: Option<Arc<RunError>>,
+}
+
+/// What happened in a [`RunningExecutor`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum ExecutorEvent {
+    /// A step was started or resumed.
+    Started(Step),
+    /// An attempt at a step failed with this message, and another follows.
+    Retrying(Step, String),
+    /// A step is done and recorded in the map.
+    Finished(Step),
+    /// The plan is held up, and will be resumed.
+    Failed(Arc<RunError>),
+}
+
+impl<C: Cluster> Executor<C> {
+    /// Starts a task that resumes the catalog's unfinished plan, and then runs each
+    /// [submitted](RunningExecutor::submit) one. While it is idle, it does not read the catalog.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    pub fn start(self) -> RunningExecutor<C> {
+        let reporter = Reporter(Publisher::new(ExecutorStatus::default()));
+        let observer = reporter.0.observer();
+        let executor = Self { reporter: Some(reporter.clone()), ..self.clone() };
+        let task = Task::spawn(|shutdown| async move {
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => Ok(()),
+                error = executor.serve(&reporter) => Err(error),
+            }
+        });
+        RunningExecutor { executor: self, observer, task }
+    }
+
+    /// Runs plans until an error that no retry can fix.
+    async fn serve(&self, reporter: &Reporter) -> RunError {
+        loop {
+            let mut changed = self.changed.subscribe();
+            match self.resume().await {
+                Ok(_) => _ = changed.changed().await,
+                Err(RunError::Superseded) => {}
+                Err(error @ (RunError::Step { .. } | RunError::Catalog(_))) => {
+                    reporter.failure(Arc::new(error));
+                    let _ = timeout(self.config.backoff_max, changed.changed()).await;
+                }
+                Err(error) => return error,
+            }
+        }
+    }
+}
+
+impl<C: Cluster> RunningExecutor<C> {
+    /// Stores the plan in the catalog and returns while it runs. It has ended when the status is
+    /// [idle](ExecutorStatus::is_idle). Submitting the catalog's latest plan again is safe.
+    ///
+    /// # Errors
+    ///
+    /// [`RunError::Rejected`], [`RunError::Catalog`] or [`RunError::Stopped`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the plan may be stored and run.
+    pub async fn submit(&self, plan: &Plan) -> Result<(), RunError> {
+        self.task.health().map_err(|_| RunError::Stopped)?;
+        let wake = Wake(&self.executor);
+        let revision = Some(self.executor.submit(plan).await?.catalog.revision());
+        drop(wake);
+        // The caller must not take the previous plan's status for this one's.
+        let mut status = self.observer.receiver().clone();
+        let seen =
+            timeout(self.executor.config.catalog_timeout, status.wait_for(|it| it.revision >= revision));
+        match seen.await {
+            Ok(_) => Ok(()),
+            Err(_) => {
+                Err(RunError::Catalog("the plan is stored, but the executor cannot read it yet".into()))
+            }
+        }
+    }
+
+    /// As [`Executor::cancel`]. The task then rolls back what is unfinished.
+    ///
+    /// # Errors
+    ///
+    /// [`RunError::Catalog`].
+    pub async fn cancel(&self) -> Result<(), RunError> {
+        self.executor.cancel().await
+    }
+
+    /// The application's cluster.
+    pub fn cluster(&self) -> &C {
+        self.executor.cluster()
+    }
+}
+
+impl<C: Cluster> Handle for RunningExecutor<C> {
+    type Status = ExecutorStatus;
+    type Event = ExecutorEvent;
+
+    fn status(&self) -> ExecutorStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<ExecutorStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<ExecutorEvent> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        match self.observer.status() {
+            ExecutorStatus { error: Some(error), .. } => {
+                let cause = std::error::Error::source(&*error).map(|cause| format!(" ({cause})"));
+                Err(Unhealthy::new(format!("{error}{}", cause.unwrap_or_default())))
+            }
+            ExecutorStatus { revision: None, .. } => Err(Unhealthy::new("the catalog has not been read yet")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
+    }
+}
+
+impl<C> fmt::Debug for RunningExecutor<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("RunningExecutor").field(&self.observer.status()).finish()
+    }
+}
+
+/// Wakes the task when it is dropped, because a failed or cancelled submission may have stored the plan too.
+struct Wake<'a, C>(&'a Executor<C>);
+
+impl<C> Drop for Wake<'_, C> {
+    fn drop(&mut self) {
+        self.0.changed.send_replace(());
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Reporter(Publisher<ExecutorStatus, ExecutorEvent>);
+
+impl Reporter {
+    pub(super) fn catalog(&self, catalog: &Catalog) {
+        let (revision, is_idle) = (Some(catalog.revision()), catalog.is_idle());
+        self.0.update_status(|status| {
+            let changed = status.revision != revision || (is_idle && status.error.is_some());
+            if changed {
+                *status = ExecutorStatus { revision, is_idle, progress: catalog.progress(), error: None };
+            }
+            changed
+        });
+    }
+
+    pub(super) fn event(&self, Event { kind, step, .. }: Event<'_>) {
+        self.0.emit(match kind {
+            EventKind::Started => ExecutorEvent::Started(step.clone()),
+            EventKind::Retrying(error) => ExecutorEvent::Retrying(step.clone(), error.to_string()),
+            EventKind::Finished => ExecutorEvent::Finished(step.clone()),
+        });
+    }
+
+    fn failure(&self, error: Arc<RunError>) {
+        self.0.update_status(|status| {
+            status.error = Some(error.clone());
+            true
+        });
+        self.0.emit(ExecutorEvent::Failed(error));
+    }
+}

@@ -1,0 +1,4 @@
+//! Design and metrics.
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
