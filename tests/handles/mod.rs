@@ -1,5 +1,6 @@
 //! Checks each background handle and each config against the shared contract.
 
+mod balance;
 mod configs;
 mod contract;
 mod cqrs;

@@ -2,13 +2,15 @@ mod shared;
 
 use std::fmt::{self, Display};
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use futures_core::Stream;
+use quorate_driver::handle::{Events, Handle, Publisher, Stop, Unhealthy, Watch};
 use quorate_resilience::{Clock, Health, HealthConfig, TokioClock};
 
 pub(crate) use self::shared::Shared;
+use crate::handle::{BalancerEvent, BalancerStatus};
 use crate::registry::Registry;
 use crate::routes::{Random, Routes};
 use crate::tasks::{self, Check, Executor};
@@ -22,6 +24,10 @@ use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Polic
 /// A background task runs health checks and ends ejections. It runs on the Tokio runtime in which the balancer is
 /// created, which must have timers enabled and outlive the balancer. Outside a runtime, it gets its own thread. It stops
 /// when the last clone is dropped.
+///
+/// As a [`Handle`], it is healthy while a backend is usable, unless the stream that it [follows](Self::follow) has
+/// panicked. A shutdown stops the checks, the timers and that stream; picks go on with the last list and health. Write
+/// `Handle::status(&balancer)` for the summary, because [`status`](Self::status) lists the backends.
 #[doc(alias("load balancer", "load balancing", "upstream", "cluster"))]
 pub struct Balancer<T> {
     shared: Arc<Shared<T>>,
@@ -84,9 +90,13 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
     {
-        let task =
-            self.shared.executor.spawn(tasks::follow(Arc::downgrade(&self.shared), snapshots, connect));
-        *lock(&self.shared.follower) = Some(task);
+        self.shared.take_follower();
+        self.shared.set_follower_panicked(false);
+        let work = tasks::follow(Arc::downgrade(&self.shared), snapshots, connect);
+        let mut follower = lock(&self.shared.follower);
+        if self.shared.maintenance().health().is_ok() {
+            *follower = Some(self.shared.executor.spawn(work, async {}));
+        }
     }
 
     fn start(config: Config, check: Option<Check<T>>) -> Result<Self, Error> {
@@ -95,21 +105,24 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         let health = Health::new(health).map_err(Error::from_health)?.keeping_last_endpoint();
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
+        let publisher = Publisher::new(BalancerStatus::default());
         let shared = Arc::new(Shared {
             routes: Arc::new(ArcSwap::from_pointee(Routes::default())),
             random: Random(seed.into()),
             config,
             clock: TokioClock::new(),
-            registry: Mutex::new(Registry::new(health)),
+            observer: publisher.observer(),
+            registry: Mutex::new(Registry::new(health, publisher)),
             wake: Arc::default(),
             published: Arc::default(),
-            maintenance: Mutex::new(None),
+            maintenance: OnceLock::new(),
             follower: Mutex::new(None),
             executor: Executor::new()?,
         });
-        let task =
-            shared.executor.spawn(tasks::maintain(Arc::downgrade(&shared), shared.wake.clone(), check));
-        *lock(&shared.maintenance) = Some(task);
+        let work = tasks::maintain(Arc::downgrade(&shared), shared.wake.clone(), check);
+        shared
+            .maintenance
+            .get_or_init(|| shared.executor.spawn(work, tasks::finish(Arc::downgrade(&shared))));
         Ok(Self { shared })
     }
 }
@@ -295,6 +308,43 @@ impl<T> Balancer<T> {
 
     pub(crate) fn is_usable(&self, pick: &Pick<T>) -> bool {
         self.shared.routes.load().tiers.iter().any(|tier| tier.member(pick.slot.id).is_some())
+    }
+}
+
+impl<T: Send + Sync> Handle for Balancer<T> {
+    type Status = BalancerStatus;
+    type Event = BalancerEvent;
+
+    fn status(&self) -> BalancerStatus {
+        self.shared.observer.status()
+    }
+
+    fn watch(&self) -> Watch<BalancerStatus> {
+        self.shared.observer.watch()
+    }
+
+    fn events(&self) -> Events<BalancerEvent> {
+        self.shared.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.shared.maintenance().health()?;
+        Err(Unhealthy::new(match self.shared.observer.status() {
+            BalancerStatus { has_follower_panicked: true, .. } => {
+                "the backend list is no longer updated: its stream or `connect` panicked".to_owned()
+            }
+            BalancerStatus { has_usable: true, .. } => return Ok(()),
+            BalancerStatus { backends: 0, .. } => NoBackend::Empty.to_string(),
+            _ => NoBackend::Unavailable.to_string(),
+        }))
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.shared.maintenance().shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.shared.maintenance().stopped().await
     }
 }
 

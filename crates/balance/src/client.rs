@@ -9,7 +9,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The crate's `docs/client.md` has recipes for discovery, reqwest, tonic and TLS.
+//! The [manual](crate::manual::client) has recipes for discovery, reqwest, tonic and TLS.
 
 mod attempt;
 mod body;
@@ -27,6 +27,7 @@ use std::task::{Context, Poll};
 
 use http::{Request, Response};
 use http_body::Body;
+use quorate_driver::handle::{Events, Handle, Stop, Unhealthy, Watch};
 use quorate_resilience::http_middleware::internal::{self, Replay, Summary};
 #[cfg(feature = "reqwest")]
 pub use quorate_resilience::http_middleware::reqwest;
@@ -41,6 +42,7 @@ pub use self::config::ClientConfig;
 pub use self::endpoint::Endpoint;
 pub use self::transport::Connector;
 use crate::Balancer;
+use crate::handle::{BalancerEvent, BalancerStatus};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -114,6 +116,36 @@ impl Client {
     /// The balancer, to read the backends' [`status`](Balancer::status) or to [`drain`](Balancer::drain) one.
     pub fn balancer(&self) -> &Balancer<Endpoint> {
         &self.0.balancer
+    }
+}
+
+/// Reports on the client's [balancer](Client::balancer). Requests are still sent after a shutdown.
+impl Handle for Client {
+    type Status = BalancerStatus;
+    type Event = BalancerEvent;
+
+    fn status(&self) -> BalancerStatus {
+        Handle::status(self.balancer())
+    }
+
+    fn watch(&self) -> Watch<BalancerStatus> {
+        self.balancer().watch()
+    }
+
+    fn events(&self) -> Events<BalancerEvent> {
+        self.balancer().events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.balancer().health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.balancer().shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.balancer().stopped().await
     }
 }
 

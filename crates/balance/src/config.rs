@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use quorate_driver::InvalidConfig;
 use quorate_resilience::{CheckConfig, HealthConfig, OutlierConfig, Rate};
 
 use crate::Error;
@@ -83,6 +84,9 @@ pub struct Config {
     /// RNG seed. Default: `None`, a random seed, so that processes do not pick in step. Set it in tests.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::seed"))]
     pub seed: Option<u64>,
+    /// The value of the label `balancer` in metrics. Give each balancer in a process its own. Default: `"default"`.
+    #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::name"))]
+    pub name: String,
 }
 
 impl Config {
@@ -114,6 +118,12 @@ impl Config {
     }
 }
 
+impl quorate_driver::CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Self::check(self).map_err(Error::into_invalid_config)
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Policy::default().into()
@@ -133,6 +143,7 @@ impl From<Policy> for Config {
             silence_max: Duration::from_secs(1),
             panic_below: Rate::ZERO,
             seed: None,
+            name: "default".to_owned(),
         }
     }
 }
@@ -164,6 +175,7 @@ mod fields {
         silence_max: Duration = deserialize_duration;
         panic_below: Rate = Deserialize::deserialize;
         seed: Option<u64> = Deserialize::deserialize;
+        name: String = Deserialize::deserialize;
     }
 }
 

@@ -1,5 +1,6 @@
 use std::fmt;
 
+use quorate_driver::{HasOutcome, InvalidConfig};
 use quorate_resilience::{ConfigError, NotSent, Outcome};
 
 /// A balancer could not be created or changed. Nothing took effect.
@@ -32,7 +33,18 @@ pub enum Error {
     Thread(#[source] std::io::Error),
 }
 
+impl HasOutcome for Error {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
 impl Error {
+    pub(crate) fn into_invalid_config(self) -> InvalidConfig {
+        let Self::Config { field, range, value } = self else { unreachable!("not a config error: {self}") };
+        InvalidConfig::new(field, format_args!("{value}"), range)
+    }
+
     pub(crate) fn from_health(error: ConfigError) -> Self {
         Self::Config { field: error.field, range: error.range, value: error.value().to_string() }
     }
@@ -56,6 +68,12 @@ impl NoBackend {
     /// Returns [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         Outcome::NotDone
+    }
+}
+
+impl HasOutcome for NoBackend {
+    fn outcome(&self) -> Outcome {
+        Self::outcome(self)
     }
 }
 

@@ -1,40 +1,11 @@
-//! Load balancing over any backend type: round robin, smooth weighted round robin, least requests, power of two
-//! choices, peak EWMA and session affinity, with health checks, slow start, draining and zone preference.
+//! [client]: manual::client
+//! [approximations]: manual::design#approximations
+//! [monitoring]: manual::configuration#monitoring
+//! [configuration]: manual::configuration
+//! [tower]: manual::tower
+//! [design]: manual::design
 //!
-//! ```
-//! use quorate_balance::{Backend, Balancer, Policy};
-//!
-//! let balancer = Balancer::new(Policy::LeastRequests)?;
-//! balancer.update([Backend::new("10.0.0.1:80").with_weight(2), Backend::new("10.0.0.2:80")])?;
-//!
-//! let mut pick = balancer.pick()?;
-//! println!("sending to {}", pick.value());
-//! pick.success();
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
-//!
-//! | To | Use |
-//! |---|---|
-//! | Call an HTTP or gRPC service, with discovery and retries | `Client` (feature `client`) |
-//! | Choose an algorithm | [`Policy`] |
-//! | Set zones, slow start and outlier detection | [`Config`] |
-//! | Run active health checks | [`Balancer::with_health_check`] |
-//! | Follow service discovery | [`Balancer::follow`] |
-//! | Retry on another backend | [`Balancer::pick_untried`] |
-//! | Keep a session on one backend | [`Balancer::pick_by_key`] |
-//! | Take a backend out of service | [`Balancer::drain`] |
-//! | Balance tower services | `Balance` (feature `tower`) |
-//!
-//! # Features
-//!
-//! | Feature | Default | Enables |
-//! |---|---|---|
-//! | `client` | no | `Client`, an HTTP and gRPC client |
-//! | `reqwest`, `tonic` | no | `Client` with reqwest's types, and its errors as the source of tonic's `Status` |
-//! | `http` | no | `StreamingBalance`, whose HTTP requests count until the response body ends |
-//! | `serde` | no | `Deserialize` for [`Config`] and [`Policy`] |
-//! | `tower` | no | `Balance`, a tower service |
-
+#![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod affinity;
@@ -45,7 +16,9 @@ pub mod client;
 mod config;
 mod error;
 mod ewma;
+pub mod handle;
 mod in_flight;
+pub mod manual;
 mod pick;
 mod registry;
 mod results;
@@ -63,6 +36,7 @@ pub use client::Client;
 pub use config::{Config, Policy};
 pub use error::{Error, NoBackend};
 pub use pick::{Drain, Pick};
+pub use quorate_driver::Handle;
 #[cfg(feature = "http")]
 pub use quorate_resilience::http_middleware::GuardedBody;
 pub use quorate_resilience::{CheckConfig, OutlierConfig, Rate};
@@ -72,15 +46,3 @@ pub use service::{Balance, ResponseFuture};
 #[cfg(feature = "http")]
 pub use service::{StreamingBalance, StreamingFuture};
 pub use tried::Tried;
-
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
-
-#[cfg(doctest)]
-#[doc = include_str!("../docs/configuration.md")]
-struct Configuration;
-
-#[cfg(doctest)]
-#[doc = include_str!("../docs/tower.md")]
-struct Tower;

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_driver::handle::Publisher;
 use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
 use crate::affinity::Affinity;
+use crate::handle::{BalancerEvent, BalancerStatus};
 use crate::pick::Slot;
 use crate::results::{Results, Suspicion};
 use crate::routes::{Candidate, Random, Routes, Tier};
@@ -19,6 +21,8 @@ pub(crate) struct Registry<T> {
     is_panicking: bool,
     /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests too.
     pub(crate) are_all_failing: bool,
+    /// `None` once the balancer has stopped.
+    pub(crate) publisher: Option<Publisher<BalancerStatus, BalancerEvent>>,
 }
 
 pub(crate) struct Entry<T> {
@@ -38,11 +42,19 @@ pub(crate) struct Entry<T> {
     step: u32,
     /// Whether it joined an empty list and has been in service since, and so skips slow start.
     is_initial: bool,
+    /// The state in its last event.
+    reported: Option<BackendState>,
 }
 
 impl<T> Registry<T> {
-    pub(crate) fn new(health: Health) -> Self {
-        Self { entries: BTreeMap::new(), health, is_panicking: false, are_all_failing: false }
+    pub(crate) fn new(health: Health, publisher: Publisher<BalancerStatus, BalancerEvent>) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            health,
+            is_panicking: false,
+            are_all_failing: false,
+            publisher: Some(publisher),
+        }
     }
 
     /// Adds backends that are not in the list yet, reweights the others, and returns the entries that are gone.
@@ -69,6 +81,7 @@ impl<T> Registry<T> {
                 results: Results::default(),
                 step: STEPS,
                 is_initial,
+                reported: None,
             });
             (entry.weight, entry.zone) = (weight, zone);
             self.health.insert(now, id);
@@ -166,6 +179,30 @@ impl<T> Registry<T> {
         changed
     }
 
+    /// Publishes the status, and an event for each backend whose state has changed.
+    #[cfg_attr(not(feature = "metrics"), expect(unused_variables))]
+    pub(crate) fn report(&mut self, has_usable: bool, config: &Config) {
+        let Some(publisher) = &self.publisher else { return };
+        let backends = self.entries.len();
+        let healthy = self.entries.values().filter(|entry| entry.state() == BackendState::Healthy).count();
+        publisher.update_status(|status| {
+            let new = BalancerStatus { backends, healthy, has_usable, ..*status };
+            std::mem::replace(status, new) != *status
+        });
+        for entry in self.entries.values_mut() {
+            let state = entry.state();
+            if entry.reported.replace(state) != Some(state) {
+                publisher.emit(BalancerEvent::Changed { name: entry.slot.name.clone(), state });
+            }
+        }
+        #[cfg(feature = "metrics")]
+        {
+            let labels = [("balancer", config.name.clone())];
+            metrics::gauge!("quorate_balance_backends", &labels).set(backends as f64);
+            metrics::gauge!("quorate_balance_healthy_backends", &labels).set(healthy as f64);
+        }
+    }
+
     /// Builds the tiers: the local zone, the other zones, backends that await their first check, and the last resorts.
     pub(crate) fn routes(&self, config: &Config, previous: &Routes<T>, random: &Random) -> Routes<T> {
         let is_usable = |entry: &Entry<T>| match entry.health {
@@ -219,9 +256,13 @@ impl<T> Entry<T> {
             name: self.slot.name.clone(),
             weight: self.weight,
             zone: self.zone.clone(),
-            state: if self.is_draining() { BackendState::Draining } else { self.health },
+            state: self.state(),
             in_flight: self.slot.in_flight.count(),
         }
+    }
+
+    fn state(&self) -> BackendState {
+        if self.is_draining() { BackendState::Draining } else { self.health }
     }
 
     /// `Health` takes one result per call, so the batch is capped to bound the time under the lock.

@@ -1,15 +1,17 @@
 //! Background tasks. They hold the balancer weakly, and stop when its last handle is dropped.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_core::Stream;
+use quorate_driver::handle::Task;
 use quorate_resilience::{Clock, HealthQuestion};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::balancer::Shared;
@@ -24,9 +26,6 @@ pub(crate) struct Executor {
     _stop: Option<oneshot::Sender<()>>,
 }
 
-/// Aborts its task when dropped.
-pub(crate) struct Task(AbortHandle);
-
 impl Executor {
     pub(crate) fn new() -> Result<Self, Error> {
         if let Ok(handle) = Handle::try_current() {
@@ -39,14 +38,47 @@ impl Executor {
         Ok(Self { handle, _stop: Some(stop) })
     }
 
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Task {
-        Task(self.handle.spawn(task).abort_handle())
+    /// Runs `work` until it ends or the task is shut down, and then `finish`.
+    pub(crate) fn spawn(
+        &self,
+        work: impl Future<Output = ()> + Send + 'static,
+        finish: impl Future<Output = ()> + Send + 'static,
+    ) -> Task {
+        let _runtime = self.handle.enter();
+        Task::spawn(|shutdown| async move {
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => {}
+                () = work => {}
+            }
+            finish.await;
+            Ok::<_, Infallible>(())
+        })
     }
 }
 
-impl Drop for Task {
+/// Calls its function when a task ends in any way, if the balancer still exists.
+struct OnExit<T>(Weak<Shared<T>>, fn(&Shared<T>));
+
+impl<T> Drop for OnExit<T> {
     fn drop(&mut self) {
-        self.0.abort();
+        if let Some(shared) = self.0.upgrade() {
+            self.1(&shared);
+        }
+    }
+}
+
+/// What follows [`maintain`]: it stops the follower, and ends the streams of status and events.
+pub(crate) fn finish<T>(weak: Weak<Shared<T>>) -> impl Future<Output = ()> {
+    let on_exit = OnExit(weak, |shared| {
+        shared.registry().publisher = None;
+        shared.take_follower();
+    });
+    async move {
+        let on_exit = on_exit;
+        if let Some(follower) = on_exit.0.upgrade().and_then(|shared| shared.take_follower()) {
+            follower.shutdown().await;
+        }
     }
 }
 
@@ -82,7 +114,7 @@ fn pass<T: Send + Sync + 'static>(
         }
     }
     if registry.refresh(now, &shared.config) {
-        shared.publish(&registry);
+        shared.publish(&mut registry);
     }
     let report_at = now + shared.config.outliers.every / 10;
     let due = registry.health.deadline().map_or(report_at, |due| due.min(report_at));
@@ -104,6 +136,11 @@ pub(crate) async fn follow<T, A, S>(weak: Weak<Shared<T>>, snapshots: S, mut con
 where
     S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>>,
 {
+    let _on_panic = OnExit(weak.clone(), |shared| {
+        if std::thread::panicking() {
+            shared.set_follower_panicked(true);
+        }
+    });
     let mut snapshots = pin!(snapshots);
     loop {
         {

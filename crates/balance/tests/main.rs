@@ -2,6 +2,7 @@
 
 mod affinity;
 mod config;
+mod handle;
 mod health;
 mod outages;
 mod policies;

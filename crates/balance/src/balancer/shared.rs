@@ -1,20 +1,22 @@
 //! The state that a balancer's handles and tasks share, and the changes that take its lock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use arc_swap::ArcSwap;
+use quorate_driver::handle::{Observer, Task};
 use quorate_resilience::{Clock, Time, TokioClock};
 use tokio::sync::Notify;
 
 use super::lock;
 use crate::config::BACKENDS_MAX;
 use crate::ewma::Ewma;
+use crate::handle::{BalancerEvent, BalancerStatus};
 use crate::in_flight::InFlight;
 use crate::pick::Slot;
 use crate::registry::{Registry, id_of};
 use crate::routes::{Random, Routes};
-use crate::tasks::{Executor, Task};
+use crate::tasks::Executor;
 use crate::{Backend, Config, Error};
 
 pub(crate) struct Shared<T> {
@@ -27,7 +29,8 @@ pub(crate) struct Shared<T> {
     pub(crate) wake: Arc<Notify>,
     /// Notified when the routes are replaced.
     pub(super) published: Arc<Notify>,
-    pub(super) maintenance: Mutex<Option<Task>>,
+    pub(super) observer: Observer<BalancerStatus, BalancerEvent>,
+    pub(super) maintenance: OnceLock<Task>,
     pub(super) follower: Mutex<Option<Task>>,
     pub(super) executor: Executor,
 }
@@ -35,6 +38,22 @@ pub(crate) struct Shared<T> {
 impl<T> Shared<T> {
     pub(crate) fn registry(&self) -> MutexGuard<'_, Registry<T>> {
         lock(&self.registry)
+    }
+
+    pub(super) fn maintenance(&self) -> &Task {
+        self.maintenance.get().expect("`Balancer::start` sets it")
+    }
+
+    pub(crate) fn take_follower(&self) -> Option<Task> {
+        lock(&self.follower).take()
+    }
+
+    pub(crate) fn set_follower_panicked(&self, has_panicked: bool) {
+        if let Some(publisher) = &self.registry().publisher {
+            publisher.update_status(|it| {
+                std::mem::replace(&mut it.has_follower_panicked, has_panicked) != has_panicked
+            });
+        }
     }
 
     pub(crate) fn update<A>(
@@ -64,6 +83,10 @@ impl<T> Shared<T> {
             shared: Arc::downgrade(self),
         });
         self.apply(&mut registry);
+        if let Some(publisher) = &registry.publisher {
+            gone.iter()
+                .for_each(|entry| publisher.emit(BalancerEvent::Removed { name: entry.slot.name.clone() }));
+        }
         // Dropping a value runs the user's code, so release the lock first.
         drop(registry);
         drop(gone);
@@ -71,6 +94,9 @@ impl<T> Shared<T> {
     }
 
     pub(crate) fn record_failure(&self, slot: &Arc<Slot<T>>) {
+        #[cfg(feature = "metrics")]
+        metrics::counter!("quorate_balance_failures_total", "balancer" => self.config.name.clone())
+            .increment(1);
         let mut registry = self.registry();
         if registry.record_failure(self.clock.now(), slot, &self.config) {
             self.apply(&mut registry);
@@ -96,9 +122,11 @@ impl<T> Shared<T> {
     }
 
     /// Replaces the routes. The caller holds the registry's lock, which orders the replacements.
-    pub(crate) fn publish(&self, registry: &Registry<T>) {
+    pub(crate) fn publish(&self, registry: &mut Registry<T>) {
         let routes = registry.routes(&self.config, &self.routes.load(), &self.random);
+        let has_usable = !routes.tiers.is_empty();
         self.routes.store(Arc::new(routes));
         self.published.notify_waiters();
+        registry.report(has_usable, &self.config);
     }
 }

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use quorate_driver::{CheckConfig, InvalidConfig};
 use quorate_resilience::BudgetConfig;
 #[cfg(feature = "serde")]
 use quorate_resilience::deserialize_duration;
@@ -67,6 +68,16 @@ impl ClientConfig {
         }
         self.budget.check().map_err(Error::from_health)?;
         self.balancer.check()
+    }
+}
+
+impl CheckConfig for ClientConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        CheckConfig::check(&self.balancer).map_err(|error| error.within("balancer"))?;
+        self.budget
+            .check()
+            .map_err(|error| Error::from_health(error).into_invalid_config().within("budget"))?;
+        Self::check(self).map_err(Error::into_invalid_config)
     }
 }
 

@@ -1,0 +1,43 @@
+//! What a [`Balancer`](crate::Balancer) reports through [`Handle`](crate::Handle).
+//!
+//! The trait [`CheckConfig`] is here because the crate's root has the settings of health checks under that name.
+
+pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
+pub use quorate_driver::{CheckConfig, HasOutcome, InvalidConfig};
+
+use crate::BackendState;
+
+/// A summary of a balancer's backends. [`Balancer::status`](crate::Balancer::status) lists them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct BalancerStatus {
+    /// The length of the list.
+    pub backends: usize,
+    /// How many of them are [healthy](BackendState::Healthy).
+    pub healthy: usize,
+    /// Whether a pick would find a backend.
+    pub has_usable: bool,
+    /// Whether the [followed](crate::Balancer::follow) stream or its `connect` has panicked, so that the list is no
+    /// longer updated.
+    pub has_follower_panicked: bool,
+}
+
+/// A change to a balancer's backends.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum BalancerEvent {
+    /// A backend was added, or changed its state.
+    #[non_exhaustive]
+    Changed {
+        /// The backend's name.
+        name: String,
+        /// Its new state.
+        state: BackendState,
+    },
+    /// A backend left the list.
+    #[non_exhaustive]
+    Removed {
+        /// The backend's name.
+        name: String,
+    },
+}
