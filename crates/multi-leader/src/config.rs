@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::NodeId;
-use quorate_storage::error::ConfigError;
+use quorate_core::{CheckConfig, InvalidConfig, NodeId};
+use quorate_storage::internal::config::{Broken, first_broken};
 
 use super::conflicts::Conflicts;
 use super::scope::Scope;
@@ -102,9 +102,9 @@ impl Config {
         self.idle.saturating_add(backoff).min(self.idle.saturating_add(self.resend_after).saturating_mul(2))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), Broken> {
         let milli = Duration::from_millis(1);
-        ConfigError::check(&[
+        first_broken(&[
             ("links", &self.links, !self.links.contains_key(&self.node), "must not include this site"),
             ("links", &self.links, self.links.len() <= 64, "must have at most 64 entries"),
             (
@@ -141,5 +141,31 @@ impl Config {
             ),
             ("requests_max", &self.requests_max, self.requests_max >= 1, "must be at least one"),
         ])
+    }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.validate()?)
+    }
+}
+
+#[cfg(feature = "serde")]
+quorate_storage::serde_config! {
+    Config::new(node: NodeId) {
+        links: BTreeMap<NodeId, Scope>,
+        conflicts: Conflicts,
+        removed_max: u64,
+        #[serde(with = "quorate_core::config::duration::option")]
+        drift_max: Duration,
+        batch_bytes_max: usize,
+        #[serde(with = "quorate_core::config::duration::option")]
+        idle: Duration,
+        #[serde(with = "quorate_core::config::duration::option")]
+        resend_after: Duration,
+        value_bytes_max: usize,
+        record_bytes_max: usize,
+        versions_max: usize,
+        requests_max: usize,
     }
 }

@@ -18,6 +18,9 @@ pub type ResolveFn = fn(key: &[u8], values: &[Bytes]) -> Bytes;
 /// They cannot check that their functions agree. Changing a site with records to or from `LastWriter` needs
 /// [`change_conflicts`](super::change_conflicts).
 ///
+/// With the `serde` feature, a config file can name `"last_writer"` or `"keep"`. The variants that hold a function must
+/// be set in code, and fail to serialize.
+///
 /// ```
 /// use quorate_multi_leader::{Config, Conflicts};
 /// // A cart with one byte per item: keep the items added at either site.
@@ -35,6 +38,7 @@ pub type ResolveFn = fn(key: &[u8], values: &[Bytes]) -> Bytes;
 /// ```
 #[doc(alias = "conflict resolution")]
 #[derive(Clone, Copy, Debug, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Conflicts {
     /// The write or delete with the latest hybrid timestamp wins. The others are discarded and reported in
     /// [`Event::Conflict`](super::Event::Conflict).
@@ -45,8 +49,10 @@ pub enum Conflicts {
     Keep,
     /// All values are kept, and reads merge them pairwise. If the function panics, the read fails with
     /// [`Error::Unsettled`](super::Error::Unsettled).
+    #[cfg_attr(feature = "serde", serde(skip))]
     Merge(MergeFn),
     /// All values are kept, and reads return this function's result.
+    #[cfg_attr(feature = "serde", serde(skip))]
     Resolve(ResolveFn),
 }
 

@@ -77,3 +77,5 @@ impl Error {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

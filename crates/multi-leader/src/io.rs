@@ -129,7 +129,7 @@ pub enum Event {
         lost: Vec<Version>,
     },
     /// A change's timestamp is more than [`drift_max`](super::Config::drift_max) in the future, so a clock is or was
-    /// wrong. The change is accepted; see the [module docs](super) for how it fares in conflicts.
+    /// wrong. The change is accepted; see the [crate page](crate#guarantees) for how it fares in conflicts.
     Ahead {
         /// The site that sent the change.
         from: NodeId,

@@ -8,6 +8,7 @@ use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 use quorate_storage::Key;
 use quorate_storage::error::ConfigError;
 use quorate_storage::internal::clock::StampClock;
+use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::stage::Stage;
 use quorate_storage::io::{Finished, ReadId, Urgency, Work};
 
@@ -115,7 +116,7 @@ impl Node {
     /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written under
     /// another conflict policy.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
-        config.validate()?;
+        config.validate().map_err(Broken::logged)?;
         let Metadata { counts, identity, knowledge, evicted, upstreams, lost_checkpoint, writes } =
             Metadata::open(&config, recovered, boot)?;
         let mut stage = Stage::new(boot);
@@ -185,6 +186,10 @@ impl Node {
     pub fn merge_with(&mut self, peer: NodeId) -> Result<(), Error> {
         self.upstreams.get_mut(&peer).ok_or(UNLINKED)?.peer.may_merge = true;
         Ok(())
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.recovery == Recovery::Done
     }
 
     pub(crate) fn known_of_key(&self, key: &[u8]) -> VersionVector {
@@ -315,7 +320,7 @@ impl Node {
                 self.keep(promise);
             }
             self.recover();
-            if self.recovery == Recovery::Done {
+            if self.is_ready() {
                 self.begin_turn();
                 self.pull();
                 self.fetch();

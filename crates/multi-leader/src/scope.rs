@@ -74,5 +74,24 @@ impl Scope {
     }
 }
 
+/// A list of prefixes. Human-readable formats get text if all prefixes are UTF-8.
+#[cfg(feature = "serde")]
+impl serde::Serialize for Scope {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0.iter().map(|prefix| std::str::from_utf8(prefix)).collect::<Result<Vec<_>, _>>() {
+            Ok(prefixes) if serializer.is_human_readable() => serializer.collect_seq(prefixes),
+            _ => serializer.collect_seq(&self.0),
+        }
+    }
+}
+
+/// A list of prefixes, as text or bytes. `[""]` matches all keys, and `[]` none.
+#[cfg(feature = "serde")]
+impl<'de> serde::Deserialize<'de> for Scope {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <Vec<Bytes> as serde::Deserialize>::deserialize(deserializer).map(Self::prefixes)
+    }
+}
+
 /// How many prefixes a scope may have.
 const PREFIXES_MAX: usize = 1024;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
-use quorate_driver::Error as DriverError;
+use quorate_driver::Handle;
+use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
 use quorate_storage::Storage;
 use quorate_storage::backup::BackupError;
 use quorate_storage::error::{StartError, StopReason};
@@ -26,7 +27,8 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 /// A running multi-leader site, which serves reads and writes locally. Clones share the site.
 ///
 /// It runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Self::shutdown) or when the
-/// last clone is dropped. The [module page](super) shows how to link sites.
+/// last clone is dropped. The [crate page](crate) shows how to link sites. [`Handle`] adds a readiness check and
+/// streams of the status and of events.
 ///
 /// ```
 /// # use quorate_multi_leader::{Config, Conflicts, Site};
@@ -225,7 +227,7 @@ impl Site {
     /// stopped.
     #[doc(alias("drain", "barrier", "ready"))]
     pub async fn catch_up_with(&self, peer: impl Into<NodeId>, timeout: Duration) -> Result<(), Error> {
-        self.ask_within(Call::CatchUp(peer.into()), timeout).await.map(drop)
+        self.0.call(Call::CatchUp(peer.into()), timeout).await.map(drop)
     }
 
     /// Returns the site's status, which can be 100 ms old. Takes a lock.
@@ -260,15 +262,41 @@ impl Site {
     }
 
     async fn ask(&self, call: Call) -> Result<Reply, Error> {
-        self.ask_within(call, Duration::MAX).await
+        self.0.call(call, Duration::MAX).await
+    }
+}
+
+impl Handle for Site {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.0.status()
     }
 
-    async fn ask_within(&self, call: Call, timeout: Duration) -> Result<Reply, Error> {
-        self.0.call(call, timeout).await.map_err(|error| match error {
-            DriverError::Full { limit, .. } => Error::Overloaded { limit },
-            DriverError::NotRunning => Error::NotRunning,
-            _ => Error::Stopped,
-        })?
+    fn watch(&self) -> Watch<Status> {
+        self.0.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.0.events()
+    }
+
+    /// Fails while the site loads or rebuilds its indexes, because requests wait meanwhile. The result can be 100 ms
+    /// old.
+    ///
+    /// A site serves without its peers, so their state has no effect. After a restore, wait for
+    /// [`catch_up_with`](Site::catch_up_with) too.
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.0.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&*self.0).await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.0.stopped().await
     }
 }
 

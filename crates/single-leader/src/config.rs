@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::NodeId;
-use quorate_storage::error::ConfigError;
+use quorate_core::{CheckConfig, InvalidConfig, NodeId};
+use quorate_storage::internal::config::{Broken, first_broken};
 
 /// Configuration of one node of a single-leader group.
 #[derive(Clone, Debug)]
@@ -113,10 +113,10 @@ impl Config {
         (self.idle + self.resend_after) * (1 << resends.min(3))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), Broken> {
         let milli = Duration::from_millis(1);
         let enough = self.replicas() <= self.others();
-        ConfigError::check(&[
+        first_broken(&[
             ("members", &self.members, self.members.contains(&self.node), "must include the node itself"),
             ("members", &self.members, self.members.len() <= 64, "must have at most 64 entries"),
             (
@@ -146,8 +146,39 @@ impl Config {
     }
 }
 
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.validate()?)
+    }
+}
+
+#[cfg(feature = "serde")]
+quorate_storage::serde_config! {
+    Config::new(node: NodeId, members: BTreeSet<NodeId>) {
+        start: Start,
+        acknowledge: Acknowledge,
+        exposed_max: u64,
+        log_bytes_max: u64,
+        tail_bytes_max: usize,
+        batch_bytes_max: usize,
+        #[serde(with = "quorate_core::config::duration::option")]
+        idle: Duration,
+        #[serde(with = "quorate_core::config::duration::option")]
+        resend_after: Duration,
+        writes_max: usize,
+        reads_max: usize,
+        entry_bytes_max: usize,
+        mend_keys_max: usize,
+    }
+}
+
 /// Whether a node with empty storage bootstraps or joins. Ignored if the storage has been used before.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(rename_all = "snake_case", deny_unknown_fields)
+)]
 pub enum Start {
     /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`]: in the
     /// group's first epoch it would otherwise count without the other members confirming the leader.
@@ -164,6 +195,7 @@ pub enum Start {
 /// The acknowledgement mode: how many followers must store a write before it returns. The leader always syncs it first.
 #[doc(alias("write concern", "synchronous replication"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Acknowledge {
     /// No follower. A failover loses the writes that the new leader lacks.
     Asynchronous,

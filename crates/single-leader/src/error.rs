@@ -154,3 +154,5 @@ impl Error {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

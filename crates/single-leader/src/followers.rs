@@ -32,7 +32,7 @@ pub(crate) struct Follower {
     boot: BootId,
     call: u64,
     first_pull: Time,
-    last_pull: Time,
+    pub(crate) last_pull: Time,
     pending: Option<PendingPull>,
     /// The ID and time of the last reply.
     answered: (u64, Time),

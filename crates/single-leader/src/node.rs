@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_core::{BootId, Core, Fingerprint, Time};
 use quorate_storage::error::ConfigError;
+use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::outbox::ReadResult;
 use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency};
@@ -62,7 +63,7 @@ impl Node {
     ///
     /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
-        config.validate()?;
+        config.validate().map_err(Broken::logged)?;
         let invalid = |field, reason| ConfigError { field, reason };
         let source = restored::source(&recovered.states).map_err(|_| {
             invalid("recovered", "the restore did not finish; restore into empty storage again")
@@ -166,6 +167,29 @@ impl Node {
                 .map(|(node, peer)| (node, behind(peer.matched)))
                 .collect(),
             exposed: if leads { followers.unreplicated(cx) } else { 0 },
+        }
+    }
+
+    /// Returns the reason why the node is not ready to serve, if there is one.
+    #[cfg(feature = "driver")]
+    pub(crate) fn readiness(&self, now: Time) -> Result<(), &'static str> {
+        let Self { cx, followers, puller, .. } = self;
+        let is_recent = |at: Time| now.since(at) <= cx.config.election_timeout();
+        if !cx.has_log() {
+            Err("no log on this node: the leader is unreachable or the group was never bootstrapped")
+        } else if !self.restart.is_ready(cx, puller.fresh().is_some()) {
+            Err("this node has not caught up")
+        } else if cx.is_leader() {
+            let heard = followers.iter().filter(|(_, follower)| is_recent(follower.last_pull)).count();
+            if heard >= cx.config.replicas() {
+                Ok(())
+            } else {
+                Err("too few followers are reachable for writes")
+            }
+        } else if cx.other_leader().is_some() && puller.fresh().is_some_and(is_recent) {
+            Ok(())
+        } else {
+            Err("this follower has no contact with a leader, or lags behind it")
         }
     }
 

@@ -1,30 +1,26 @@
+mod driven;
+
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{Core, NodeId, Time};
-use quorate_driver::Error as DriverError;
+use quorate_core::Time;
+use quorate_driver::Handle;
+use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
 use quorate_storage::Storage;
 use quorate_storage::backup::BackupError;
-use quorate_storage::error::{StartError, StopReason, WireError};
-use quorate_storage::internal::LOG_TARGET;
-use quorate_storage::internal::driver::alarms::Alarm;
-use quorate_storage::internal::driver::host::{Effect, Hosted, Running, open};
-use quorate_storage::io::Finished;
+use quorate_storage::error::{StartError, StopReason};
+use quorate_storage::internal::driver::host::{Running, open};
 use quorate_transport::{ProtocolId, Transport};
 
 use super::config::{Acknowledge, Config};
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
-use super::io::{
-    CHECKSUMS, Event, Freshness, Input, LOG, Output, Promotion, RECORDS, Recovered, Reply, Request,
-    RequestId, STAGED,
-};
+use super::io::{CHECKSUMS, Event, Freshness, LOG, Promotion, RECORDS, Recovered, Reply, Request, STAGED};
 use super::node::Node;
 use super::status::Status;
-use super::wire;
 
 /// The default transport protocol ID of a [`Replica`].
 pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
@@ -33,8 +29,8 @@ pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
 ///
 /// Clones share the node, but each has its own [freshness](Self::fresh), [acknowledgement mode](Self::acknowledged) and
 /// [timeout](Self::within). The node runs on the current Tokio runtime. It stops and releases its storage on
-/// [`shutdown`](Self::shutdown) or when the last clone is dropped. The [module page](super) shows follower reads and
-/// promotion.
+/// [`shutdown`](Self::shutdown) or when the last clone is dropped. The [crate page](crate) shows follower reads and
+/// promotion. [`Handle`] adds a readiness check and streams of the status and of events.
 ///
 /// ```
 /// # use quorate_single_leader::{Change, Config, Replica};
@@ -253,102 +249,48 @@ impl Replica {
     }
 
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
-        self.host.call(request, self.within).await.map_err(|error| match error {
-            DriverError::Full { limit, .. } => Error::Overloaded { limit },
-            DriverError::NotRunning => Error::NotRunning,
-            _ => Error::Stopped,
-        })?
+        self.host.call(request, self.within).await
+    }
+}
+
+impl Handle for Replica {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.host.status()
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        self.host.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.host.events()
+    }
+
+    /// Fails until the node has [caught up](Status::is_full). A follower also fails it if its data is staler than five
+    /// times the sum of [`Config::idle`] and [`Config::resend_after`]. The leader fails it if, for that long, it has
+    /// heard from fewer followers than a write needs. The result can be 100 ms old.
+    ///
+    /// So the loss of the leader makes all nodes unready. To keep serving stale reads then, check
+    /// [`Status::is_full`] instead.
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.host.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&*self.host).await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.host.stopped().await
     }
 }
 
 impl fmt::Debug for Replica {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Replica({})", self.status().node)
-    }
-}
-
-impl Hosted for Node {
-    type Request = Request;
-    type Reply = Result<Reply, Error>;
-    type Event = Event;
-    type Status = Status;
-
-    fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
-        Ok(Input::Message { from, message: wire::decode(body)? })
-    }
-
-    fn finished(finished: Finished) -> Input {
-        Input::Finished(finished)
-    }
-
-    fn request(&mut self, now: Time, id: u64, request: Request, deadline: Time) {
-        self.handle(now, Input::Request { id: RequestId(id), request, deadline });
-    }
-
-    fn timer() -> Input {
-        Input::Deadline
-    }
-
-    fn wall(_: Time) -> Option<Input> {
-        None
-    }
-
-    fn effect(output: Output) -> Effect<Self::Reply, Event> {
-        match output {
-            Output::Send { to, message, urgency } => {
-                let (head, slices) = wire::encode(&message);
-                Effect::Send { to, head, slices, urgency }
-            }
-            Output::Work(work) => Effect::Work(work),
-            Output::Reply { id, result } => Effect::Reply { id: id.0, reply: result },
-            Output::Event(event) => {
-                if let Event::Unfollowed { by } = event {
-                    tracing::error!(
-                        target: LOG_TARGET,
-                        %by,
-                        "stepped down: this node bootstrapped a second log in an existing group; restart it with \
-                         empty storage and `Start::Join`"
-                    );
-                }
-                Effect::Event(event)
-            }
-        }
-    }
-
-    fn alarm(event: &Event) -> Option<Alarm> {
-        Some(match event {
-            Event::Lost { mark, .. } => Alarm::Warning(format!(
-                "rolled back the write at log index {}, which was lost in a failover",
-                mark.index
-            )),
-            Event::Refused { from, reason } => {
-                Alarm::Warning(format!("dropped a message from node {from}: {reason}"))
-            }
-            Event::Restored => Alarm::Warning(
-                "the storage is a backup or an older copy; this node's acknowledgements count again once it has \
-                 caught up"
-                    .to_owned(),
-            ),
-            Event::Damaged { index } => Alarm::Error(format!(
-                "dropped the log up to corrupt entry {index}; nodes that need it get a full state transfer"
-            )),
-            Event::Corrupt { .. } => Alarm::Error(
-                "a stored record is corrupt; requesting a peer's copy, check the disk".to_owned(),
-            ),
-            Event::Diverged { from, after } => Alarm::Error(format!(
-                "not following node {from}: the logs diverge after index {} because a leader was restored from an \
-                 older copy; restart the nodes of one branch with empty storage",
-                after.index
-            )),
-            Event::Mismatch { node, field } => Alarm::Error(format!(
-                "`Config::{field}` differs on node {node}; give all nodes the same value"
-            )),
-            _ => return None,
-        })
-    }
-
-    fn status(&self) -> Status {
-        self.status()
     }
 }
 

@@ -12,7 +12,6 @@ use thiserror::Error;
 
 #[cfg(feature = "driver")]
 pub use self::{start::StartError, stop::StopReason};
-use crate::internal::config::{Broken, Rule, first_broken};
 
 /// Why bytes could not be decoded. Drivers treat such a message as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -64,12 +63,6 @@ impl ConfigError {
         #[cfg(feature = "driver")]
         tracing::error!(target: crate::internal::LOG_TARGET, "node not started: {self} ({values})");
         self
-    }
-
-    /// Returns the first check that fails.
-    #[doc(hidden)]
-    pub fn check(rules: &[Rule<'_>]) -> Result<(), Self> {
-        first_broken(rules).map_err(Broken::logged)
     }
 }
 

@@ -11,6 +11,8 @@ pub mod outbox;
 pub mod owner;
 pub mod restored;
 pub mod retired;
+#[cfg(feature = "leaders")]
+mod serde_config;
 #[cfg(feature = "driver")]
 pub mod shared;
 #[cfg(feature = "leaders")]

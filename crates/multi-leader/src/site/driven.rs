@@ -2,12 +2,15 @@
 
 use bytes::Bytes;
 use quorate_core::{Core, NodeId, Time};
+use quorate_driver::Error as DriverError;
+use quorate_driver::handle::Unhealthy;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::driver::alarms::Alarm;
-use quorate_storage::internal::driver::host::{Effect, Hosted};
+use quorate_storage::internal::driver::host::{Effect, Hosted, Telemetry};
 use quorate_storage::io::Finished;
 
-use crate::{Error, Event, Input, Node, Output, Reply, Request, RequestId, Status, wire};
+use crate::protocol::{Input, Node, Output, Reply, Request, RequestId};
+use crate::{Error, Event, Status, wire};
 
 /// A client's request, or an operator's call for which [`Input`] has no variant.
 pub enum Call {
@@ -18,9 +21,12 @@ pub enum Call {
 
 impl Hosted for Node {
     type Request = Call;
-    type Reply = Result<Reply, Error>;
+    type Reply = Reply;
+    type Error = Error;
     type Event = Event;
     type Status = Status;
+
+    const METRICS: &'static str = "quorate_multi_leader";
 
     fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
         Ok(Input::Message { from, message: wire::decode(body)? })
@@ -54,14 +60,22 @@ impl Hosted for Node {
         }
     }
 
-    fn effect(output: Output) -> Effect<Self::Reply, Event> {
+    fn effect(output: Output) -> Effect<Self> {
         match output {
             Output::Send { to, message, urgency } => {
                 Effect::Send { to, head: wire::encode(&message), slices: Vec::new(), urgency }
             }
             Output::Work(work) => Effect::Work(work),
-            Output::Reply { id, result } => Effect::Reply { id: id.0, reply: result },
+            Output::Reply { id, result } => Effect::Reply { id: id.0, result },
             Output::Event(event) => Effect::Event(event),
+        }
+    }
+
+    fn unanswered(error: DriverError) -> Error {
+        match error {
+            DriverError::Full { limit, .. } => Error::Overloaded { limit },
+            DriverError::NotRunning => Error::NotRunning,
+            _ => Error::Stopped,
         }
     }
 
@@ -99,7 +113,41 @@ impl Hosted for Node {
         Some(if is_damage { Alarm::Error(text) } else { Alarm::Warning(text) })
     }
 
+    fn kind(event: &Event) -> &'static str {
+        match event {
+            Event::Conflict { .. } => "conflict",
+            Event::Ahead { .. } => "clock_ahead",
+            Event::Comparing { .. } => "resynchronization",
+            Event::Damaged { .. } => "record_corrupt",
+            Event::Mended { .. } => "record_repaired",
+            Event::MetadataDamaged { .. } => "metadata_corrupt",
+            Event::Rewound { .. } => "restored",
+            Event::Refused { .. } => "message_refused",
+        }
+    }
+
     fn status(&self) -> Status {
         self.status()
+    }
+
+    fn health(&self, _: Time) -> Result<(), Unhealthy> {
+        if self.is_ready() {
+            Ok(())
+        } else {
+            Err(Unhealthy::new("the site is loading or rebuilding its indexes"))
+        }
+    }
+
+    fn gauges(status: &Status, telemetry: &Telemetry) {
+        telemetry.gauge("last_change", None, status.changes as f64);
+        telemetry.gauge("tombstones", None, status.removed as f64);
+        for (peer, lag) in &status.links {
+            telemetry.seconds("lag_seconds", Some(*peer), lag.time);
+            telemetry.gauge(
+                "lag_changes",
+                Some(*peer),
+                lag.changes.map_or(f64::INFINITY, |changes| changes as f64),
+            );
+        }
     }
 }

@@ -4,8 +4,6 @@ pub mod alarms;
 pub mod health;
 #[cfg(all(feature = "leaders", feature = "backup"))]
 pub mod host;
-#[cfg(feature = "leaders")]
-pub mod network;
 
 use std::sync::Arc;
 use std::time::Duration;

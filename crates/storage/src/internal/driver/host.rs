@@ -1,36 +1,42 @@
 //! Runs the single-leader and multi-leader state machines, which emit [`Work`].
 
+mod telemetry;
+
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_clocks::{TimeSource, WallSource};
-use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_driver::{Context, Driver, Error, Host};
+use quorate_core::{BootId, Core, HasOutcome, NodeId, Time};
+use quorate_driver::handle::{self, Publisher, Unhealthy, Watch};
+use quorate_driver::network::Network;
+use quorate_driver::{Context, Driver, Error, Handle, Host};
 use quorate_transport::{ProtocolId, Transport};
 use tokio::sync::{oneshot, watch};
 
+pub use self::telemetry::Telemetry;
 use super::alarms::{Alarm, Events, Observer};
 use super::health::{HealthCheck, HealthChecks};
-use super::network::{Network, check_node, fit};
-use super::{Stop, recover};
-use crate::error::StopReason;
-use crate::error::WireError;
-use crate::error::{ConfigError, StartError};
+use super::{Stop, check_node, connect, fit, recover, send};
+use crate::error::{ConfigError, StartError, StopReason, WireError};
 use crate::internal::LOG_TARGET;
 use crate::internal::Source;
 use crate::internal::shared::SharedStorage;
-use crate::io::Urgency;
-use crate::io::{Finished, Work};
+use crate::io::{Finished, Urgency, Work};
 use crate::{Storage, StorageError};
 
 /// Translates a state machine's inputs and outputs.
-pub trait Hosted: Core<Input: Send> + Send + 'static {
+pub trait Hosted: Core<Input: Send> + Sized + Send + 'static {
     type Request: Send;
     type Reply: Send;
-    type Event: std::fmt::Debug;
-    type Status: Clone + PartialEq + Send + Sync;
+    type Error: HasOutcome + Send;
+    type Event: Clone + Debug + Send;
+    type Status: Clone + PartialEq + Debug + Send + Sync;
+
+    /// The prefix of its metrics' names.
+    const METRICS: &'static str;
 
     fn decode(from: NodeId, body: Bytes) -> Result<Self::Input, WireError>;
     fn finished(finished: Finished) -> Self::Input;
@@ -39,24 +45,34 @@ pub trait Hosted: Core<Input: Send> + Send + 'static {
     fn wall(wall: Time) -> Option<Self::Input>;
     /// Starts a request, which an [`Effect::Reply`] with this ID answers.
     fn request(&mut self, now: Time, id: u64, request: Self::Request, deadline: Time);
-    fn effect(output: Self::Output) -> Effect<Self::Reply, Self::Event>;
+    fn effect(output: Self::Output) -> Effect<Self>;
+    /// The error for a request that the driver refused or could not finish.
+    fn unanswered(error: Error) -> Self::Error;
     /// The log message for an event that an operator must see.
     fn alarm(event: &Self::Event) -> Option<Alarm>;
+    /// The `kind` label of an event's counter.
+    fn kind(event: &Self::Event) -> &'static str;
     fn status(&self) -> Self::Status;
+    /// Whether the running node may serve.
+    fn health(&self, now: Time) -> Result<(), Unhealthy>;
+    /// Reports the gauges that are particular to this style.
+    fn gauges(status: &Self::Status, telemetry: &Telemetry);
 }
 
 /// An output of a [`Hosted`] core.
-pub enum Effect<R, E> {
+pub enum Effect<C: Hosted> {
     Send { to: NodeId, head: Bytes, slices: Vec<Bytes>, urgency: Urgency },
     Work(Work),
-    Reply { id: u64, reply: R },
-    Event(E),
+    Reply { id: u64, result: Result<C::Reply, C::Error> },
+    Event(C::Event),
 }
 
 /// The handle of a running core. Dropping it stops the core and releases its storage.
 pub struct Running<C: Hosted> {
     driver: Driver<WorkHost<C>>,
-    status: watch::Receiver<C::Status>,
+    published: handle::Observer<C::Status, C::Event>,
+    readiness: watch::Receiver<Result<(), Unhealthy>>,
+    telemetry: Telemetry,
     pub source: Source,
 }
 
@@ -92,33 +108,35 @@ impl<C: Hosted> Running<C> {
         let local = *transport.local();
         let node = local.node;
         let builder = super::builder::<WorkHost<C>>(node, requests_max);
+        let telemetry = Telemetry { prefix: C::METRICS, node, protocol };
         let host = WorkHost {
-            network: Network::register(transport, protocol, builder.inbox(), C::decode)?,
+            network: connect(transport, protocol, builder.inbox(), C::decode)?,
             events: Events::new(node, observer),
             wall: WallSource::new(),
             waiting: BTreeMap::new(),
             requests: 0,
-            status: watch::Sender::new(core.status()),
+            requests_reported: 0,
+            publisher: Publisher::new(core.status()),
+            readiness: watch::Sender::new(core.health(Time::ZERO)),
+            telemetry,
             is_status_due: false,
             health: HealthChecks::default(),
         };
         let shared = SharedStorage::new(storage);
-        let (status, source) =
-            (host.status.subscribe(), Source { local, storage: shared.downgrade(), hints: None });
-        Ok(Self { driver: builder.start(core, host, shared), status, source })
+        let (published, readiness) = (host.publisher.observer(), host.readiness.subscribe());
+        let source = Source { local, storage: shared.downgrade(), hints: None };
+        Ok(Self { driver: builder.start(core, host, shared), published, readiness, telemetry, source })
     }
 
     /// Once polled, the request continues even if the future is dropped.
-    pub async fn call(&self, request: C::Request, within: Duration) -> Result<C::Reply, Error> {
-        self.driver.call(|reply| (request, within, reply)).await
-    }
-
-    pub fn status(&self) -> C::Status {
-        self.status.borrow().clone()
+    pub async fn call(&self, request: C::Request, within: Duration) -> Result<C::Reply, C::Error> {
+        let result = self.driver.call(|reply| (request, within, reply)).await;
+        let result = result.unwrap_or_else(|error| Err(C::unanswered(error)));
+        result.inspect_err(|error| self.telemetry.failure(error.outcome()))
     }
 
     pub async fn until(&self, reached: impl FnMut(&C::Status) -> bool) -> Result<C::Status, StopReason> {
-        if let Ok(status) = self.status.clone().wait_for(reached).await {
+        if let Ok(status) = self.published.receiver().clone().wait_for(reached).await {
             return Ok(status.clone());
         }
         Err(StopReason::of(self.driver.stopped().await))
@@ -129,16 +147,69 @@ impl<C: Hosted> Running<C> {
     }
 }
 
+impl<C: Hosted> Handle for Running<C> {
+    type Status = C::Status;
+    type Event = C::Event;
+
+    fn status(&self) -> C::Status {
+        self.published.status()
+    }
+
+    fn watch(&self) -> Watch<C::Status> {
+        self.published.watch()
+    }
+
+    fn events(&self) -> handle::Events<C::Event> {
+        self.published.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.driver.health()?;
+        self.readiness.borrow().clone()
+    }
+
+    async fn shutdown(&self) -> handle::Stop {
+        self.driver.shutdown().await.into_stop()
+    }
+
+    async fn stopped(&self) -> handle::Stop {
+        self.driver.stopped().await.into_stop()
+    }
+}
+
+type ReplySender<C> = oneshot::Sender<Result<<C as Hosted>::Reply, <C as Hosted>::Error>>;
+
 struct WorkHost<C: Hosted> {
     network: Network,
     events: Events<C::Event>,
     wall: WallSource,
-    waiting: BTreeMap<u64, oneshot::Sender<C::Reply>>,
+    waiting: BTreeMap<u64, ReplySender<C>>,
     requests: u64,
-    status: watch::Sender<C::Status>,
+    requests_reported: u64,
+    publisher: Publisher<C::Status, C::Event>,
+    readiness: watch::Sender<Result<(), Unhealthy>>,
+    telemetry: Telemetry,
     /// Set by ticks and events. Publishing in each turn would cost too much.
     is_status_due: bool,
     health: HealthChecks,
+}
+
+impl<C: Hosted> WorkHost<C> {
+    fn publish(&mut self, core: &C, now: Time) {
+        let (status, health) = (core.status(), core.health(now));
+        // A change of health alone wakes the watchers too, so that they can wait for it.
+        let has_changed = self.readiness.send_replace(health.clone()) != health;
+        self.publisher
+            .update_status(|published| std::mem::replace(published, status) != *published || has_changed);
+    }
+
+    /// Reports once per tick, to keep the cost off the path of requests.
+    fn report(&mut self, core: &C, now: Time) {
+        C::gauges(&core.status(), &self.telemetry);
+        self.telemetry.gauge("healthy", None, core.health(now).is_ok().into());
+        self.telemetry
+            .requests(self.requests - std::mem::replace(&mut self.requests_reported, self.requests));
+    }
 }
 
 enum Job {
@@ -148,7 +219,7 @@ enum Job {
 
 impl<C: Hosted> Host for WorkHost<C> {
     type Core = C;
-    type Request = (C::Request, Duration, oneshot::Sender<C::Reply>);
+    type Request = (C::Request, Duration, ReplySender<C>);
     type Job = Job;
     type Error = Arc<StorageError>;
 
@@ -165,15 +236,17 @@ impl<C: Hosted> Host for WorkHost<C> {
 
     fn output(&mut self, output: C::Output, cx: &mut Context<'_, Self>) {
         match C::effect(output) {
-            Effect::Send { to, head, slices, urgency } => self.network.send(to, head, slices, urgency),
+            Effect::Send { to, head, slices, urgency } => send(&self.network, to, head, slices, urgency),
             Effect::Work(work) => cx.submit(Job::Work(work)),
-            Effect::Reply { id, reply } => {
+            Effect::Reply { id, result } => {
                 if let Some(waiting) = self.waiting.remove(&id) {
-                    let _ = waiting.send(reply);
+                    let _ = waiting.send(result);
                 }
             }
             Effect::Event(event) => {
                 self.events.emit(&event, C::alarm(&event));
+                self.telemetry.event(C::kind(&event));
+                self.publisher.emit(event);
                 self.is_status_due = true;
             }
         }
@@ -181,6 +254,9 @@ impl<C: Hosted> Host for WorkHost<C> {
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
         self.is_status_due = true;
+        if cfg!(feature = "metrics") {
+            self.report(cx.core(), cx.now());
+        }
         if let Some(check) = self.health.due(cx.now()) {
             cx.submit(Job::Check(check));
         }
@@ -191,12 +267,12 @@ impl<C: Hosted> Host for WorkHost<C> {
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
         if std::mem::take(&mut self.is_status_due) {
-            let status = cx.core().status();
-            self.status.send_if_modified(|published| std::mem::replace(published, status) != *published);
+            self.publish(cx.core(), cx.now());
         }
     }
 
     fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+        self.telemetry.gauge("healthy", None, 0.0);
         StopReason::of(stop.clone()).log(self.events.node);
         async {}
     }

@@ -1,0 +1,7 @@
+//! Operations and design.
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
+
+#[doc = include_str!("../docs/operations.md")]
+pub mod operations {}

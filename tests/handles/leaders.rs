@@ -1,0 +1,109 @@
+//! Single-leader and multi-leader replication.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::{ClusterId, HasOutcome, NodeId, Outcome};
+use quorate_driver::Handle;
+use quorate_replication::multi_leader::{self, Conflicts, Scope, Seen, Site};
+use quorate_replication::single_leader::{self, Acknowledge, Promotion, Replica};
+use quorate_replication::storage::MemoryStorage;
+use quorate_transport::MemoryNetwork;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::configs;
+use super::contract::{check, check_lag};
+use super::recorder::with_metrics;
+
+const CLUSTER: ClusterId = ClusterId::new(1);
+
+async fn replica(network: &MemoryNetwork, node: u64, members: &[u64]) -> Replica {
+    let config = single_leader::Config::new(node, members.iter().copied()).founded_by(1);
+    let storage = MemoryStorage::new(u128::from(node).into());
+    Replica::start(Arc::new(network.join(node.into())), storage, config).await.unwrap()
+}
+
+/// Waits on the status stream alone, which must also wake for a change of health.
+async fn until_health(handle: &impl Handle, is_healthy: bool) {
+    let mut changes = handle.watch();
+    let reached = async { while changes.next().await.is_some() && handle.health().is_ok() != is_healthy {} };
+    timeout(Duration::from_secs(10), reached).await.unwrap();
+    assert_eq!(handle.health().is_ok(), is_healthy);
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_leader() {
+    with_metrics("single_leader", async {
+        let network = MemoryNetwork::new(CLUSTER);
+        let nodes = [replica(&network, 1, &[1, 2]).await, replica(&network, 2, &[1, 2]).await];
+        let mut turn = 0;
+        let mut switch_over = async || {
+            turn += 1;
+            nodes[turn % 2].promote(Promotion::Forced).await.unwrap();
+            sleep(Duration::from_millis(1)).await;
+        };
+        check_lag(&nodes[0], &mut switch_over).await;
+        check(&nodes[0], switch_over).await;
+        assert_eq!(HasOutcome::outcome(&nodes[0].put("k", "v").await.unwrap_err()), Outcome::NotDone);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partitioned_leader_and_follower_are_unhealthy_until_it_heals() {
+    let (network, one, two) = (MemoryNetwork::new(CLUSTER), NodeId::new(1), NodeId::new(2));
+    let nodes = [replica(&network, 1, &[1, 2]).await, replica(&network, 2, &[1, 2]).await];
+    for is_connected in [true, false, true] {
+        if is_connected {
+            network.mend(one, two);
+        } else {
+            network.cut(one, two);
+        }
+        for node in &nodes {
+            until_health(node, is_connected).await;
+            assert!(!node.health().is_err_and(|why| why.is_stopped()));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn multi_leader() {
+    with_metrics("multi_leader", async {
+        let transport = Arc::new(MemoryNetwork::new(CLUSTER).join(1.into()));
+        // The site is healthy although its peer is down.
+        let config = multi_leader::Config::new(1).link(2);
+        let site = Site::start(transport, MemoryStorage::new(1.into()), config).await.unwrap();
+        site.put("k", "v").await.unwrap();
+        let conflict = async || site.put_over("k", "v", &Seen::default()).await.unwrap();
+        check_lag(&site, conflict).await;
+        check(&site, conflict).await;
+        assert_eq!(HasOutcome::outcome(&site.put("k", "v").await.unwrap_err()), Outcome::NotDone);
+    })
+    .await;
+}
+
+#[test]
+fn single_leader_config() {
+    let fields =
+        json!({ "node": 1, "members": [1, 2, 3], "start": { "found": { "leader": 1 } }, "idle": "250ms" });
+    configs::check::<single_leader::Config>(fields.clone(), "batch_bytes_max", json!(1));
+    let config: single_leader::Config = serde_json::from_value(fields).unwrap();
+    assert_eq!(
+        (config.acknowledge, config.idle),
+        (Acknowledge::SemiSynchronous(1), Duration::from_millis(250))
+    );
+    assert!(serde_json::from_value::<single_leader::Config>(json!({ "members": [1] })).is_err());
+}
+
+#[test]
+fn multi_leader_config() {
+    let links = json!({ "2": ["eu/", "eu/at/"], "3": [""], "4": [[255]] });
+    let fields = json!({ "node": 1, "links": links, "conflicts": "keep" });
+    configs::check::<multi_leader::Config>(fields.clone(), "versions_max", json!(0));
+    let config: multi_leader::Config = serde_json::from_value(fields).unwrap();
+    let scopes = [Scope::prefixes(["eu/"]), Scope::everything(), Scope::prefixes([vec![255]])];
+    assert!(config.links.values().eq(&scopes));
+    assert_eq!(json!(config)["links"]["2"], json!(["eu/"]));
+    assert!(serde_json::to_value(config.conflicts(Conflicts::Merge(|one, _| one.to_vec().into()))).is_err());
+}
