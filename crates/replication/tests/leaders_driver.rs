@@ -1,4 +1,4 @@
-//! Leaders over a network in memory, on tokio's paused clock.
+//! `Replica` and `Site` over an in-memory network, on Tokio's paused clock.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -43,18 +43,18 @@ fn text(value: &'static str) -> Option<Bytes> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn replicas_are_read_as_fresh_as_is_asked() {
+async fn follower_reads_meet_the_requested_freshness() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     let written = nodes[0].write(vec![Change::put("a", "1"), Change::put("b", "2")]).await.unwrap();
     let (values, at) = nodes[2].fresh(Freshness::after(written)).read(["b", "a", "c"]).await.unwrap();
     assert_eq!((values, at), (vec![text("2"), text("1"), None], written));
-    // It asks the leader rather than wait for its next word.
+    // The follower asks the leader instead of waiting for a heartbeat.
     nodes[0].delete("a").await.unwrap();
     let start = tokio::time::Instant::now();
     assert_eq!(nodes[1].fresh(Freshness::within(Duration::ZERO)).get("a").await, Ok(None));
     assert!(start.elapsed() < Duration::from_millis(50), "{:?}", start.elapsed());
-    // Cut off, it knows that it is stale.
+    // A partitioned follower detects that it is stale.
     network.isolate(NodeId::new(2));
     tokio::time::sleep(Duration::from_secs(2)).await;
     let stale = nodes[1].within(Duration::from_secs(1)).fresh(Freshness::within(Duration::from_secs(1)));
@@ -64,7 +64,7 @@ async fn replicas_are_read_as_fresh_as_is_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_leader_writes_and_says_what_is_known() {
+async fn only_the_leader_accepts_writes_and_errors_report_their_outcome() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[0].put("a", "1").await.unwrap();
@@ -85,7 +85,7 @@ async fn only_the_leader_writes_and_says_what_is_known() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_planned_change_of_leader_loses_nothing() {
+async fn a_switchover_loses_no_write() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[1].until(|status| status.is_full).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_planned_change_of_leader_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_comes_back_hands_out_what_was_lost() {
+async fn a_returning_leader_reports_its_lost_writes() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let lost = Arc::new(Mutex::new(Vec::new()));
     let told = Arc::clone(&lost);
@@ -126,7 +126,7 @@ async fn a_leader_that_comes_back_hands_out_what_was_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_goes_on_after_a_restart_and_lets_go_of_its_storage() {
+async fn a_leader_releases_its_storage_and_resumes_after_a_restart() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let disk = storage(1);
     let config = Config::new(1, [1]).acknowledge(Acknowledge::Asynchronous).founded_by(1);
@@ -144,7 +144,7 @@ async fn a_leader_goes_on_after_a_restart_and_lets_go_of_its_storage() {
     assert!(matches!(wrong, Err(StartError::Config(error)) if error.field == "node"));
 }
 
-/// Nothing behind such a message would ever arrive.
+/// An oversized message would block all later ones.
 #[tokio::test(start_paused = true)]
 async fn limits_beyond_those_of_the_transport_are_refused() {
     let mut config = MemoryConfig::default();
@@ -164,7 +164,7 @@ async fn limits_beyond_those_of_the_transport_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sites_write_apart_and_agree_afterwards() {
+async fn sites_accept_writes_during_a_partition_and_converge() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let disks = [storage(1), storage(2)];
     let config = |node| multi_leader::Config::new(node).link(3 - node).conflicts(Conflicts::Keep);
@@ -181,7 +181,7 @@ async fn sites_write_apart_and_agree_afterwards() {
     second.put_over("cart", "book and pen", &seen).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(first.read("cart").await.unwrap().values, ["book and pen"]);
-    // Where it was is remembered.
+    // The checkpoint survives the restart.
     assert!(matches!(first.shutdown().await, StopReason::Shutdown));
     disks[0].crash(0);
     let first = Site::start(join(&network, 1), disks[0].clone(), config(1)).await.unwrap();
@@ -190,9 +190,9 @@ async fn sites_write_apart_and_agree_afterwards() {
     assert_eq!(first.get("cart").await, Ok(None));
 }
 
-/// The leader is gone, and its replica was the only one.
+/// The old leader is down, and the new one has no follower.
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_replicas_can_be_read() {
+async fn a_leader_without_followers_serves_reads() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let disks = [storage(1), storage(2)];
     let config = |node| Config::new(node, [1, 2]).founded_by(1);
@@ -205,14 +205,14 @@ async fn a_leader_without_replicas_can_be_read() {
     let (values, at) = new.read(["a", "b"]).await.unwrap();
     assert_eq!(values, [text("1"), text("1")]);
     assert_eq!(new.fresh(Freshness::after(at)).get("a").await, Ok(text("1")));
-    // What no replica has isn't shown, unless its writer was told that it is done.
+    // An unreplicated write is visible only if it was acknowledged.
     assert!(matches!(new.put("b", "2").await, Err(Error::Indeterminate { acked: 0, needed: 1 })));
     assert_eq!(new.get("b").await, Err(Error::Unacknowledged));
     assert_eq!(new.get("a").await, Ok(text("1")));
     assert_eq!(new.fresh(Freshness::within(Duration::ZERO)).get("a").await, Err(Error::Unacknowledged));
     let alone = new.acknowledged(Acknowledge::Asynchronous).put("c", "3").await.unwrap();
     assert_eq!(new.fresh(Freshness::after(alone)).get("c").await, Ok(text("3")));
-    // Nor is it different after a restart.
+    // The same holds after a restart.
     new.shutdown().await;
     drop(new);
     let new = start(2).await.unwrap();
@@ -223,7 +223,7 @@ async fn a_leader_without_replicas_can_be_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_was_replaced_does_not_say_that_it_leads() {
+async fn a_replaced_leader_does_not_confirm_its_leadership() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[0].put("a", "1").await.unwrap();
@@ -238,14 +238,14 @@ async fn a_leader_that_was_replaced_does_not_say_that_it_leads() {
     assert_eq!(refused, Err(Error::Outbid));
 }
 
-/// Whether it was done at the first poll; it is dropped then.
+/// Polls a future once and drops it. Returns whether it completed.
 async fn polled_once<T>(future: impl Future<Output = T>) -> bool {
     let mut future = pin!(future);
     poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx).is_ready())).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_asked_for_is_done_though_nobody_waits_for_it() {
+async fn a_request_continues_after_its_future_is_dropped() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[1].until(|status| status.is_full).await.unwrap();
@@ -260,9 +260,9 @@ async fn what_was_asked_for_is_done_though_nobody_waits_for_it() {
     assert_eq!(site.get("a").await, Ok(text("1")));
 }
 
-/// Each would take the other's records for its own, or remove them.
+/// One style would misread or delete the records of another.
 #[tokio::test(start_paused = true)]
-async fn a_storage_that_belongs_to_something_else_is_refused() {
+async fn storage_with_another_owner_is_refused() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let disks = [storage(1), storage(2), storage(3)];
     let keys = KeyspaceId::new(0);
@@ -297,7 +297,7 @@ async fn a_storage_that_belongs_to_something_else_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_alone_needs_no_other_rule_and_one_without_a_log_says_so() {
+async fn a_single_node_works_with_the_defaults_and_a_missing_log_is_reported() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let alone =
         Replica::start(join(&network, 1), storage(1), Config::new(1, [1]).founded_by(1)).await.unwrap();
@@ -310,7 +310,7 @@ async fn a_node_alone_needs_no_other_rule_and_one_without_a_log_says_so() {
     assert_eq!(unfounded.get("a").await, Err(Error::Unfounded));
 }
 
-/// Writes down what is worth a warning.
+/// Captures warnings and errors from the log.
 #[derive(Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -370,9 +370,9 @@ async fn a_rejected_start_logs_the_values() {
     assert!(warnings.contains("invalid `batch_bytes_max`: must be 1 KiB or more (got 17)"));
 }
 
-/// The configured rule would have kept it.
+/// The configured mode would have preserved the write.
 #[tokio::test(start_paused = true)]
-async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {
+async fn a_write_in_a_weaker_mode_can_be_lost_and_that_is_logged() {
     let (warnings, _guard) = Warnings::capture();
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
@@ -386,7 +386,7 @@ async fn a_write_by_a_weaker_rule_can_be_lost_and_the_log_tells_it() {
     network.mend_all();
     nodes[0].until(|status| status.is_full && status.last.epoch.number == 2).await.unwrap();
     assert_eq!(nodes[0].read(["a", "b"]).await.unwrap().0, [text("1"), None]);
-    // The first, the second and the fourth.
+    // Repeated warnings are logged at powers of two.
     let told = warnings.0.lock().unwrap().clone();
     let lost = |index| format!("rolled back the write at log index {index}, which was lost in a failover");
     assert_eq!(told, [lost(3), lost(4), lost(6)]);

@@ -1,4 +1,4 @@
-//! What holds of records at several leaders, in whatever order and however often they meet.
+//! Multi-leader records converge whatever the order and number of merges.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ const SITES: usize = 4;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A site writes over what it has, or removes it.
+    /// A site overwrites or deletes its value.
     Write { site: usize, removes: bool, clock: u64 },
-    /// What a site had after some earlier step reaches another: late, twice, or out of order.
+    /// A site's record from an earlier step reaches another site: late, twice or out of order.
     Arrive { snapshot: prop::sample::Index, site: usize },
 }
 
@@ -34,7 +34,7 @@ fn joined(one: &Record, other: &Record, conflicts: Conflicts) -> Record {
     joined
 }
 
-/// Every state that a key comes to.
+/// Returns each state that the key passes through.
 fn states(steps: &[Step], conflicts: Conflicts) -> Vec<Record> {
     let mut sites = vec![Record::default(); SITES];
     let (mut states, mut counts) = (vec![Record::default()], BTreeMap::new());
@@ -45,7 +45,7 @@ fn states(steps: &[Step], conflicts: Conflicts) -> Vec<Record> {
                 *count += 1;
                 let record = &mut sites[*site];
                 let dot = Dot::new(StoreId::new(*site as u128 + 1), *count).expect("a small number");
-                // A hybrid clock is ahead of whatever is written over.
+                // A write's timestamp exceeds those of the versions that it replaces.
                 let latest = record.versions.iter().map(|version| version.stamp.as_u64()).max().unwrap_or(0);
                 let stamp = HybridStamp::from_u64(latest + 1 + clock);
                 let value = (!removes).then(|| Bytes::from(dot.to_string()));
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn whoever_has_seen_everything_has_the_same(steps in steps(), seed in any::<u64>()) {
+    fn sites_that_merge_all_records_converge(steps in steps(), seed in any::<u64>()) {
         let states = states(&steps, Conflicts::LastWriter);
         let all = |order: Vec<&Record>| {
             order.into_iter().fold(Record::default(), |joined_, next| joined(&joined_, next, Conflicts::LastWriter))
@@ -91,11 +91,11 @@ proptest! {
     }
 
     #[test]
-    fn a_scope_includes_another_if_no_key_says_otherwise(
+    fn scope_inclusion_agrees_with_key_matching(
         one in prop::collection::vec("[ab]{0,2}", 0..3), other in prop::collection::vec("[ab]{0,2}", 0..3),
     ) {
         let (one, other) = (Scope::prefixes(one), Scope::prefixes(other));
-        // Longer than any prefix: whatever is told apart is told apart by one of these.
+        // These keys are longer than any prefix, so they distinguish any two different scopes.
         let keys = (0..8u32).map(|bits| (0..3).map(|bit| if bits >> bit & 1 == 0 { 'a' } else { 'b' }).collect::<String>());
         let keys: Vec<String> = keys.chain(["", "a", "b", "aa", "ab", "ba", "bb", "c", "ac", "bbc"].map(String::from)).collect();
         let refuted = keys.iter().any(|key| other.contains(key.as_bytes()) && !one.contains(key.as_bytes()));

@@ -1,4 +1,4 @@
-//! One node of a single leader's cluster, message by message.
+//! One single-leader node, driven message by message.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use quorate_replication::single_leader::{
 use quorate_replication::{Finished, Key, KeyspaceId, MemoryStorage, StateName, Storage, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A node whose storage answers at once.
+/// A node whose storage requests complete at once.
 struct Bench {
     node: Node,
     storage: MemoryStorage,
@@ -22,19 +22,20 @@ struct Bench {
 
 impl Bench {
     fn start(storage: MemoryStorage, config: Config) -> Self {
-        let recovered = Recovered::read(&storage).expect("it can be read");
+        let recovered = Recovered::read(&storage).expect("readable storage");
         let node = Node::new(config, &recovered, BootId::new(0), Time::ZERO).expect("a valid configuration");
         Self { node, storage, now: Time::ZERO, events: Vec::new(), replies: Vec::new() }
     }
 
-    /// What the node says to this.
+    /// Handles an input and returns the messages sent.
     fn give(&mut self, input: Input) -> Vec<(u64, Body)> {
         self.node.handle(self.now, input);
         let mut said = Vec::new();
         while let Some(output) = self.node.poll() {
             match output {
                 Output::Work(work) => {
-                    let finished: Finished = work.carry_out(&mut self.storage).expect("it doesn't fail");
+                    let finished: Finished =
+                        work.carry_out(&mut self.storage).expect("memory storage does not fail");
                     self.node.handle(self.now, Input::Finished(finished));
                 }
                 Output::Send { to, message, .. } => said.push((to.get(), message.body)),
@@ -71,7 +72,7 @@ fn message(from: u64, store: u128, number: u64, body: Body) -> Input {
     }
 }
 
-/// The same in the epoch of the bench's replica.
+/// Moves a message into the epoch that the tested node began.
 fn own_epoch(mut input: Input) -> Input {
     if let Input::Message { message, .. } = &mut input {
         message.epoch.store = StoreId::new(2);
@@ -84,7 +85,7 @@ fn pull(call: u64, after: Mark, witness: Option<Mark>, heard: u64) -> Body {
     Body::Pull { call, after, durable, is_full, witness, hold: true, heard }
 }
 
-/// An entry that sets a key, as it travels.
+/// The encoding of an entry that sets a key.
 fn entry(number: u64, key: &str) -> Bytes {
     let mut entry = BytesMut::new();
     entry.put_u64_le(number);
@@ -96,7 +97,7 @@ fn entry(number: u64, key: &str) -> Bytes {
     entry.freeze()
 }
 
-/// The last question for entries: its number, the place behind which they are wanted, and what was acknowledged.
+/// The last pull: its ID, its position, and the last entry that it may have acknowledged.
 fn asked(said: &[(u64, Body)]) -> (u64, Mark, Option<Mark>) {
     let mut pulls = said.iter().filter_map(|(_, body)| match body {
         Body::Pull { call, after, witness, .. } => Some((*call, *after, *witness)),
@@ -105,7 +106,7 @@ fn asked(said: &[(u64, Body)]) -> (u64, Mark, Option<Mark>) {
     pulls.next_back().expect("it asks")
 }
 
-/// A replica that has three entries of the first epoch.
+/// A follower with three entries of the first epoch.
 fn replica(config: impl FnOnce(&mut Config)) -> Bench {
     replica_with(&["a", "b", "c"], config)
 }
@@ -124,7 +125,7 @@ fn replica_with(keys: &[&str], config: impl FnOnce(&mut Config)) -> Bench {
     bench
 }
 
-/// Another node leads the second epoch, and has only two of them.
+/// Another node becomes the leader of the second epoch with only two of those entries.
 fn take_over(bench: &mut Bench) -> Vec<(u64, Body)> {
     let said = bench.give(message(3, 3, 2, Body::Claim { by: NodeId::new(3) }));
     let runs = vec![Run { epoch: epoch(1), first: 1 }, Run { epoch: epoch(2), first: 3 }];
@@ -138,11 +139,11 @@ fn fetch_call(said: &[(u64, Body)]) -> Option<u64> {
 }
 
 fn keys(bench: &Bench) -> Vec<Bytes> {
-    let records = bench.storage.scan(RECORDS, &[], usize::MAX).expect("it can be read").records;
+    let records = bench.storage.scan(RECORDS, &[], usize::MAX).expect("readable storage").records;
     records.into_iter().map(|(key, _)| key).collect()
 }
 
-/// Whether the node serves a candidate that has the first entry so many later ones.
+/// Whether the node sends `count` entries to a candidate that has only the first.
 fn serves(bench: &mut Bench, count: usize) -> bool {
     let said = bench.give(message(1, 1, 3, pull(1, mark(1, 1), Some(mark(1, 1)), 0)));
     said.iter().any(|(_, body)| matches!(body, Body::Entries { entries, .. } if entries.len() == count))
@@ -183,7 +184,7 @@ fn a_rollback_that_an_earlier_release_began_is_finished() {
     let standing = [5, 1, 0, 0, 0, b'c'];
     let checksum = xxh3_64_with_seed(&standing, name.0.into()).to_le_bytes();
     let value = [&standing[..], &[2], &checksum[..4]].concat().into();
-    storage.write(&[Write::State { name, value }]).expect("it doesn't fail");
+    storage.write(&[Write::State { name, value }]).expect("memory storage does not fail");
     let mut bench = Bench::start(storage, Config::new(2, 1..=3));
     let call = fetch_call(&bench.wait(Duration::ZERO)).expect("it asks for the key");
     let records = vec![("c".into(), None)];
@@ -197,7 +198,10 @@ fn a_corrupt_staged_record_restarts_the_state_transfer() {
     let mut bench = replica(|config| config.mend_keys_max = 0);
     let call = fetch_call(&take_over(&mut bench)).expect("it asks for the records");
     let key = Key::new(KeyspaceId::new(3), "moved");
-    bench.storage.write(&[Write::Record { key, record: Some("garbage".into()) }]).expect("it doesn't fail");
+    bench
+        .storage
+        .write(&[Write::Record { key, record: Some("garbage".into()) }])
+        .expect("memory storage does not fail");
     let records = vec![("a".into(), Some("1".into()))];
     let said = bench.give(message(3, 3, 2, Body::Fetched { call, through: 3, records, next: None }));
     assert_eq!((asked(&said).1, asked(&said).2), (Mark::ZERO, Some(mark(2, 3))));
@@ -205,18 +209,18 @@ fn a_corrupt_staged_record_restarts_the_state_transfer() {
 }
 
 #[test]
-fn a_lost_entry_that_cant_be_read_costs_all_records_and_no_more() {
+fn a_corrupt_entry_in_a_rollback_causes_a_state_transfer() {
     let mut bench = replica(|_| {});
     let key = Key::new(KeyspaceId::new(1), Bytes::copy_from_slice(&3u64.to_be_bytes()));
     let record = Some(entry(1, "c").slice(..28));
-    bench.storage.write(&[Write::Record { key, record }]).expect("it doesn't fail");
+    bench.storage.write(&[Write::Record { key, record }]).expect("memory storage does not fail");
     let said = take_over(&mut bench);
     assert_eq!(asked(&said).1, mark(2, 3));
     assert!(bench.events.contains(&Event::Filling));
 }
 
 #[test]
-fn lag_is_not_reckoned_from_entries_that_were_lost() {
+fn lag_ignores_entries_that_were_rolled_back() {
     let mut bench = replica(|_| {});
     take_over(&mut bench);
     let said = bench.wait(Duration::from_secs(100));
@@ -230,9 +234,9 @@ fn lag_is_not_reckoned_from_entries_that_were_lost() {
     assert_eq!((status.leads, lag.entries, lag.time), (true, 1, Duration::ZERO));
 }
 
-/// A leader that was started again hears a node with a new disk first, and then a late message from before the loss.
+/// A restarted leader hears from a node with a new disk, and then gets a delayed message from its old disk.
 #[test]
-fn a_late_message_of_a_lost_disk_shuts_nobody_out() {
+fn a_late_message_from_a_lost_disk_does_not_lock_out_its_replacement() {
     let config = Config::new(1, 1..=3).founded_by(1);
     let mut bench = Bench::start(MemoryStorage::new(StoreId::new(1)), config);
     let is_answered =
@@ -242,7 +246,7 @@ fn a_late_message_of_a_lost_disk_shuts_nobody_out() {
     assert!(is_answered(bench.give(message(2, 20, 1, pull(2, Mark::ZERO, None, 1)))));
 }
 
-/// With two of three to acknowledge a write, a later leader may have got the lost disk's word, and need only one more.
+/// Writes need two of three followers. The lost disk may have confirmed a later leader, which needs only one more.
 #[test]
 fn a_new_disk_counts_once_all_others_have_confirmed_the_leader() {
     let config = Config::new(1, 1..=4).founded_by(1).acknowledge(Acknowledge::SemiSynchronous(2));
@@ -265,9 +269,9 @@ fn a_new_disk_counts_once_all_others_have_confirmed_the_leader() {
     assert_eq!(age(bench.wait(Duration::from_millis(100))), Some(0));
 }
 
-/// A candidate gets the end of its log from another, and takes back what it had there itself. Somebody else has that too.
+/// A candidate rolls back its own tail and adopts a peer's. Another peer still holds the old tail.
 #[test]
-fn who_has_what_was_taken_back_has_acknowledged_nothing_new() {
+fn a_peer_with_rolled_back_entries_does_not_acknowledge_their_replacements() {
     let mut bench = replica_with(&["a", "b", "c", "d", "e", "f"], |config| {
         config.members = (1..=5).map(NodeId::new).collect();
         config.acknowledge = Acknowledge::SemiSynchronous(2);
@@ -278,12 +282,12 @@ fn who_has_what_was_taken_back_has_acknowledged_nothing_new() {
         _ => None,
     });
     for node in [3, 4] {
-        let (call, last) = (call.expect("it asks how the others stand"), mark(1, 1));
+        let (call, last) = (call.expect("the candidate sends a pre-vote"), mark(1, 1));
         let body = Body::Canvassed { call, last, witness: Some(last), is_led: true };
         bench.give(message(node, node.into(), 1, body));
     }
     let of = |from: u64, body| own_epoch(message(from, from.into(), 2, body));
-    // The fourth has followed a later leader, which had but one entry of the first.
+    // Node 4 has followed a later leader, which had only one entry of the first epoch.
     let later = Epoch { number: 1, store: StoreId::new(9) };
     let end = Mark { epoch: later, index: 2 };
     bench.give(of(3, pull(1, mark(1, 6), Some(mark(1, 6)), 0)));
@@ -312,7 +316,7 @@ fn who_has_what_was_taken_back_has_acknowledged_nothing_new() {
 }
 
 #[test]
-fn an_entry_that_cant_be_read_ends_the_log_there() {
+fn a_corrupt_entry_compacts_the_log_up_to_it() {
     let mut config = Config::new(1, 1..=3).founded_by(1).acknowledge(Acknowledge::Asynchronous);
     config.tail_bytes_max = 0;
     let mut bench = Bench::start(MemoryStorage::new(StoreId::new(1)), config);
@@ -321,7 +325,7 @@ fn an_entry_that_cant_be_read_ends_the_log_there() {
     }
     let key = Key::new(KeyspaceId::new(1), Bytes::copy_from_slice(&3u64.to_be_bytes()));
     let record = Some(entry(1, "b").slice(..28));
-    bench.storage.write(&[Write::Record { key, record }]).expect("it doesn't fail");
+    bench.storage.write(&[Write::Record { key, record }]).expect("memory storage does not fail");
     let said = bench.give(message(2, 2, 1, pull(1, Mark::ZERO, Some(Mark::ZERO), 0)));
     let entries = said.iter().find_map(|(_, body)| match body {
         Body::Entries { entries, .. } => Some(entries.len()),

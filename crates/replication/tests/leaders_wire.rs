@@ -1,4 +1,4 @@
-//! The layouts of leaders' messages: frozen, exact, and safe against any bytes.
+//! The leader styles' wire formats: frozen layouts, round trips and arbitrary input.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -122,7 +122,7 @@ fn multis() -> Vec<(&'static str, Bytes)> {
     messages.into_iter().map(|(name, message)| (name, multi::wire::encode(&message))).collect()
 }
 
-/// Whoever changes one of these has changed the layout: old and new nodes would not understand each other.
+/// A change to one of these breaks compatibility with released nodes.
 const FROZEN: [(&str, usize, u64); 15] = [
     ("claim", 74, 0xb6d0c2159bd3093a),
     ("pull", 157, 0x306f22a6b18f6c43),
@@ -149,7 +149,7 @@ fn the_layouts_are_frozen() {
     assert_eq!(found, FROZEN, "{found:#x?}");
 }
 
-/// Decodes as both kinds, and encodes again what is one: a message has one form.
+/// Tries both decoders. A message that decodes must encode to the same bytes.
 fn decode(bytes: &Bytes) -> Result<(), TestCaseError> {
     if let Ok(message) = single::wire::decode(bytes.clone()) {
         let (head, slices) = single::wire::encode(&message);
@@ -161,9 +161,9 @@ fn decode(bytes: &Bytes) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Such a log would be written to disk, and its next entry have no number.
+/// Such a log would be stored, and the index of its next entry would overflow.
 #[test]
-fn numbers_that_leave_no_room_are_refused() {
+fn numbers_that_would_overflow_are_refused() {
     let end = Mark { epoch: epoch(2), index: u64::MAX };
     let off = |base| Body::Off { call: 1, first: 4, base };
     let runs = vec![Run { epoch: epoch(2), first: 1 }];
@@ -178,7 +178,7 @@ fn numbers_that_leave_no_room_are_refused() {
     }
 }
 
-/// A storage may refuse such a key, and its node would end.
+/// The storage may reject such a key, which would stop the node.
 #[test]
 fn keys_that_are_too_long_are_refused() {
     let long = Bytes::from(vec![0; Key::BYTES_MAX + 1]);
@@ -194,7 +194,7 @@ fn keys_that_are_too_long_are_refused() {
     ] {
         assert_eq!(single::wire::decode(encode(body)), Err(WireError::Field("length")));
     }
-    // The place behind the longest key.
+    // The cursor after the longest key is one byte longer.
     assert!(single::wire::decode(encode(Body::Fetch { call: 1, wanted: Wanted::From(long) })).is_ok());
 }
 
@@ -217,7 +217,7 @@ proptest! {
     }
 
     #[test]
-    fn a_replica_takes_no_entry_that_makes_no_sense(entry in prop::collection::vec(any::<u8>(), 0..80)) {
+    fn a_follower_rejects_malformed_entries(entry in prop::collection::vec(any::<u8>(), 0..80)) {
         let recovered = Recovered { store: StoreId::new(7), ..Recovered::default() };
         let mut node = Node::new(Config::new(2, [1, 2]), &recovered, BootId::new(0), Time::ZERO).expect("valid");
         let message = |body| Input::Message {
@@ -225,7 +225,7 @@ proptest! {
             message: Message { history: StoreId::new(1), store: StoreId::new(1), boot: BootId::new(1), epoch: epoch(1), body },
         };
         node.handle(Time::ZERO, message(Body::Claim { by: NodeId::new(1) }));
-        // Its epoch is durable, and it asks.
+        // The node pulls once its epoch is durable.
         let mut call = None;
         while let Some(output) = node.poll() {
             match output {

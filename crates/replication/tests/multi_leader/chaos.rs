@@ -52,19 +52,19 @@ fn a_tombstone_evicted_ahead_of_a_resynchronization_still_reaches_further_sites(
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_seed_takes_the_same_course_twice() {
+fn a_seed_reproduces_its_trace() {
     seeds(0..4).check_twice(|run| chaos(run, |_, _| {}));
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn an_origin_that_is_used_again_after_a_restore_is_caught() {
+fn an_origin_reused_after_a_restore_is_caught() {
     caught(|_, hardware| hardware.reuses_boot = true);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_claim_to_know_what_was_not_sent_is_caught() {
+fn a_version_vector_that_covers_unsent_records_is_caught() {
     caught(|book, _| {
         book.borrow_mut().tamper = Some(|message| {
             if let Message::Changes { records, .. } = message {
@@ -97,7 +97,7 @@ fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<()
     let hardware = std::rc::Rc::clone(&site(&world, 1).hardware);
     plant(&book, &mut hardware.borrow_mut());
     if operator.strangers {
-        // Only sites that have met can tell a stranger from a new site.
+        // Only sites that have met can tell another cluster's site from a new one.
         run_for(&mut world, STEP)?;
     }
     hardware.borrow_mut().bits_per_second = (rate > 0).then_some(rate * 1000);
@@ -263,7 +263,7 @@ fn check_reads(book: &Book<Node>, view: &View, conflicts: Conflicts) -> Result<(
             _ => seen.values.last().cloned(),
         };
         if seen.value != expected || seen.values.len() > 1 && matches!(conflicts, Conflicts::LastWriter) {
-            return Err(Violation::new("readers see what settles a conflict", format!("{key:?}: {seen:?}")));
+            return Err(Violation::new("reads return the resolved value", format!("{key:?}: {seen:?}")));
         }
     }
     if view.contains_key(&b"foreign"[..]) {
@@ -352,5 +352,5 @@ const KEPT: &str = "kept";
 const ANEW: &str = "anew";
 const STEPS: u64 = 40;
 const STEP: Duration = Duration::from_millis(60);
-/// In steps.
+/// Measured in steps.
 const DELETE_AFTER: u64 = 6;

@@ -51,7 +51,7 @@ pub(super) fn copy(disk: &SimulatedStorage) -> SimulatedStorage {
     disk_with(store, &writes)
 }
 
-/// What `restore` makes of a backup of `disk`.
+/// The storage that `restore` creates from a backup of `disk`.
 pub(super) fn restored(disk: &SimulatedStorage, store: StoreId) -> SimulatedStorage {
     let ((source, mut writes), name) = (contents(disk), StateName(0xff01));
     let source = source.get().to_le_bytes();

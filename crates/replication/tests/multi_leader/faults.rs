@@ -1,4 +1,4 @@
-//! One thing that is wrong at one site: a record, a clock, a function. It costs no other site anything.
+//! A corrupt record, a wrong clock or a panicking resolver at one site does not harm the others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::host::{ask, run_for};
 use super::{Sites, Topology, converge, delete, put, rot, seeds, sites, view};
 use crate::world::book;
 
-/// What can't be read isn't there for the others. They must not take it for removed, and compare notes without it.
+/// Peers must not take a record that is omitted from a resynchronization for a delete.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_damaged_record_takes_no_healthy_copy_with_it() {
+fn a_corrupt_record_does_not_delete_its_intact_copies() {
     for removed_max in [65_536, 0] {
         seeds(0..20).check(|run| {
             let book = book();
@@ -29,7 +29,7 @@ fn a_damaged_record_takes_no_healthy_copy_with_it() {
                 run_for(&mut world, Duration::from_millis(100))?;
             }
             run_for(&mut world, Duration::from_secs(4))?;
-            // The one in the middle can't read what it has to pass on. One end begins anew, and the other missed something.
+            // The middle site cannot read the record that it must forward. One end is wiped, and the other has missed changes.
             rot(&world, 2, "b");
             book.borrow_mut().wiped.insert(NodeId::new(1));
             [1, 3].into_iter().try_for_each(|site| world.crash(NodeId::new(site)))?;
@@ -41,7 +41,7 @@ fn a_damaged_record_takes_no_healthy_copy_with_it() {
             assert!(book.borrow().events.iter().any(|(_, event)| is_told(event)));
             let keys: BTreeSet<Bytes> = ["a", "b", "c"].map(Bytes::from).into();
             assert!(view(&mut world, &book, 3, &keys)?.contains_key("b".as_bytes()));
-            // Whoever writes the key there mends it.
+            // A write of the key at that site repairs it.
             ask(&mut world, 2, put("b", "mended"));
             let view = converge(&mut world, &book, 3)?;
             let values: Vec<_> = view.iter().map(|(key, seen)| (&key[..], seen.values[0].clone())).collect();
@@ -51,10 +51,9 @@ fn a_damaged_record_takes_no_healthy_copy_with_it() {
     }
 }
 
-/// The site between two others can't read its record. What the others write goes through it all the same, whether it was
-/// written before or after the damage, and the site has it, too.
+/// The middle site of a line has a corrupt record. Writes made before and after the corruption still reach all sites.
 #[test]
-fn what_is_written_to_a_key_passes_a_site_whose_record_is_damaged() {
+fn writes_replicate_through_a_site_whose_record_is_corrupt() {
     seeds(0..20).check(|run| {
         let (book, conflicts) = (book(), run.swarm.pick("conflicts", &["last", "keep"]));
         let mut world = sites(run, 3, &book, move |site| {
@@ -81,9 +80,9 @@ fn what_is_written_to_a_key_passes_a_site_whose_record_is_damaged() {
     });
 }
 
-/// One site's clock is a day ahead for one write. Nothing waits for that day, and later stamps are right.
+/// One site's clock is a day ahead for one write. Replication continues, and later timestamps are correct.
 #[test]
-fn a_clock_that_was_wrong_once_holds_up_nothing() {
+fn a_temporarily_wrong_clock_does_not_block_replication() {
     const DAY: i64 = 86_400_000_000_000;
     seeds(0..20).check(|run| {
         let restarts = run.swarm.chance("restarts", 500_000);
@@ -114,14 +113,14 @@ fn a_clock_that_was_wrong_once_holds_up_nothing() {
     });
 }
 
-/// A sum that can't be made of all that is written.
+/// A merge function that panics on some values.
 fn sum(_: &[u8], values: &[Bytes]) -> Bytes {
     let number = |value: &Bytes| String::from_utf8_lossy(value).parse::<u64>().expect("a number");
     values.iter().map(number).sum::<u64>().to_string().into()
 }
 
 #[test]
-fn a_conflict_function_that_panics_fails_one_read_and_no_more() {
+fn a_panicking_conflict_function_fails_only_that_read() {
     seeds(0..4).check(|run| {
         let book = book();
         let mut world =
@@ -146,14 +145,14 @@ fn a_conflict_function_that_panics_fails_one_read_and_no_more() {
     });
 }
 
-/// How many keys of a keyspace a site has.
+/// The number of keys in one keyspace of a site.
 fn listed_in(world: &Sites, site: u64, keyspace: u32) -> usize {
     let storage = &world.node(NodeId::new(site)).expect("it exists").storage;
-    storage.scan(KeyspaceId::new(keyspace), &[], usize::MAX).expect("it can be read").records.len()
+    storage.scan(KeyspaceId::new(keyspace), &[], usize::MAX).expect("readable storage").records.len()
 }
 
 #[test]
-fn a_damaged_record_of_a_removed_key_is_forgotten_like_others() {
+fn a_corrupt_tombstone_is_evicted() {
     seeds(0..10).check(|run| {
         let book = book();
         let mut world = sites(run, 1, &book, |site| {
@@ -171,11 +170,11 @@ fn a_damaged_record_of_a_removed_key_is_forgotten_like_others() {
         };
         remove(&mut world, 0..5)?;
         [0, 1].into_iter().for_each(|number| rot(&world, 1, &key(number)));
-        // One is written over before it is its turn.
+        // One key is overwritten before its tombstone is evicted.
         ask(&mut world, 1, put(&key(1), "value"));
         remove(&mut world, 5..30)?;
         let (records, removed) = (listed_in(&world, 1, 0), listed_in(&world, 1, 2));
-        assert!(removed <= 9, "{removed} removed keys are remembered");
+        assert!(removed <= 9, "{removed} tombstones are kept");
         assert_eq!((records, listed_in(&world, 1, 1)), (removed + 1, removed + 1));
         Ok(())
     });

@@ -1,4 +1,4 @@
-//! What goes over the links between sites, and what needn't.
+//! The traffic on links: forwarding, lag, filters, batching and resynchronization.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,10 +15,10 @@ use super::host::{ask, run_for, site};
 use super::{Sites, Topology, converge, delete, put, seeds, sites, stored, view};
 use crate::world::{Book, book};
 
-/// Each change crosses each link once, and none goes round for ever.
+/// Each change crosses each link once.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn nothing_goes_round_in_circles() {
+fn forwarding_does_not_loop() {
     for topology in [Topology::Line, Topology::Ring, Topology::Star, Topology::Mesh] {
         seeds(0..10).check(|run| {
             let book = book();
@@ -33,8 +33,8 @@ fn nothing_goes_round_in_circles() {
             run_for(&mut world, Duration::from_secs(10))?;
             let links = (1..=4).map(|site| topology.links(4, site).links.len() as u64).sum::<u64>();
             let idle = book.borrow().sent - before;
-            // A question and an answer a second.
-            assert!(idle <= links * 2 * 11, "{topology}: {idle} messages when all is said");
+            // An idle link carries one pull and one reply per second.
+            assert!(idle <= links * 2 * 11, "{topology}: {idle} messages while idle");
             for (site, host) in world.alive() {
                 let status = host.core.status();
                 assert_eq!(status.changes, 20, "{topology}: site {site} changes each key once");
@@ -60,10 +60,10 @@ fn the_lag_covers_only_changes_that_survive_a_crash() {
     });
 }
 
-/// While a link is down, the lag grows; afterwards it tells how much is still to come.
+/// The lag grows while a link is down. Afterwards it bounds the remaining changes.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_site_knows_how_far_it_is_behind() {
+fn a_site_reports_its_lag() {
     seeds(0..10).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
@@ -99,10 +99,10 @@ fn a_site_knows_how_far_it_is_behind() {
 }
 
 #[test]
-fn what_a_filter_leaves_out_can_come_by_another_way() {
+fn a_filtered_key_can_arrive_over_another_link() {
     seeds(0..20).check(|run| {
         let book = book();
-        // 1 sends 2 only what begins with "eu/"; 3 has everything of 1, and sends 2 what begins with "us/".
+        // Site 1 sends site 2 only the "eu/" keys. Site 3 gets all keys from site 1, and sends site 2 the "us/" keys.
         let mut world = sites(run, 3, &book, |site| match site {
             1 => Config::new(1).filtered_link(2, Scope::prefixes(["eu/"])).link(3),
             2 => Config::new(2).link(1).link(3),
@@ -125,11 +125,11 @@ fn what_a_filter_leaves_out_can_come_by_another_way() {
 }
 
 #[test]
-fn removed_keys_are_forgotten_and_stay_removed() {
+fn keys_stay_deleted_after_their_tombstones_are_evicted() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
-            // Last-writer-wins keeps tombstones while a site is away.
+            // Last-writer-wins keeps tombstones while a site is unreachable.
             let mut config = Topology::Line.links(2, site).conflicts(Conflicts::Keep);
             config.removed_max = 4;
             config
@@ -139,7 +139,7 @@ fn removed_keys_are_forgotten_and_stay_removed() {
         }
         run_for(&mut world, Duration::from_secs(4))?;
         assert_eq!((stored(&world, 1), stored(&world, 2)), (40, 40));
-        // One is away while most is removed.
+        // One site is unreachable while most keys are deleted.
         world.crash(NodeId::new(2))?;
         for key in 0..29 {
             ask(&mut world, 1, delete(&format!("{key:02}")));
@@ -158,7 +158,7 @@ fn removed_keys_are_forgotten_and_stay_removed() {
     });
 }
 
-/// How many records were sent since this was asked last.
+/// The number of records sent since the last call.
 fn records_sent(book: &Book<Node>) -> usize {
     let messages = book.borrow_mut().messages.replace(Vec::new()).unwrap_or_default();
     let count = |message: &Message| match message {
@@ -169,7 +169,7 @@ fn records_sent(book: &Book<Node>) -> usize {
 }
 
 #[test]
-fn a_link_goes_on_where_it_was_after_a_restart() {
+fn a_link_resumes_at_its_checkpoint_after_a_restart() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| Topology::Line.links(2, site))?;
@@ -193,9 +193,9 @@ fn a_link_goes_on_where_it_was_after_a_restart() {
     });
 }
 
-/// They would differ for ever. So they get nothing from each other, and say so, until one is configured as the other.
+/// Such sites would never converge, so they replicate nothing and report it until their policies match.
 #[test]
-fn sites_that_settle_conflicts_in_different_ways_refuse_each_other() {
+fn sites_with_different_conflict_policies_refuse_each_other() {
     seeds(0..4).check(|run| {
         let (book, starts) = (book(), Rc::new(Cell::new(0)));
         let mut world = sites(run, 2, &book, move |site| {
@@ -213,7 +213,7 @@ fn sites_that_settle_conflicts_in_different_ways_refuse_each_other() {
         }
         world.crash(NodeId::new(2))?;
         change_conflicts(&mut site(&world, 2).storage.clone(), Conflicts::LastWriter)
-            .expect("it can be written");
+            .expect("writable storage");
         world.start(NodeId::new(2))?;
         assert_eq!(converge(&mut world, &book, 2)?.len(), 1);
         Ok(())
@@ -221,7 +221,7 @@ fn sites_that_settle_conflicts_in_different_ways_refuse_each_other() {
 }
 
 #[test]
-fn a_message_is_as_full_as_it_may_be() {
+fn messages_are_filled_to_the_batch_limit() {
     seeds(0..2).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| Topology::Line.links(2, site))?;
@@ -238,9 +238,9 @@ fn a_message_is_as_full_as_it_may_be() {
     });
 }
 
-/// More than is read at once.
+/// The records exceed the size of one storage read.
 #[test]
-fn a_burst_over_long_records_is_answered_in_order() {
+fn a_burst_of_requests_for_large_records_is_answered_in_order() {
     seeds(0..1).check(|run| {
         let book = book();
         let mut world = sites(run, 1, &book, Config::new)?;
@@ -256,10 +256,10 @@ fn a_burst_over_long_records_is_answered_in_order() {
     });
 }
 
-/// An answer that takes longer than the other waits is not begun anew each time that it asks.
+/// A reply that takes longer than the resend interval is not restarted by each repeated pull.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
+fn a_disk_slower_than_the_resend_interval_does_not_block_replication() {
     seeds(0..40).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
@@ -274,10 +274,10 @@ fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
     });
 }
 
-/// One site has been away and compares notes, while the other goes on removing more keys than it remembers.
+/// One site returns and resynchronizes, while the other keeps deleting more keys than it keeps tombstones for.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_comparison_ends_though_keys_are_removed_all_the_time() {
+fn a_resynchronization_finishes_during_continuous_deletes() {
     for removed_max in [8, 0] {
         seeds(0..20).check(|run| {
             let book = book();
@@ -294,7 +294,7 @@ fn a_comparison_ends_though_keys_are_removed_all_the_time() {
             ask(&mut world, 1, delete("040"));
             run_for(&mut world, Duration::from_secs(1))?;
             world.start(NodeId::new(2))?;
-            // The other may have something to compare itself, once.
+            // The other site may need one resynchronization too.
             let begun = |site| {
                 let begins = |(at, event): &&(NodeId, Event)| {
                     at.get() == site && matches!(event, Event::Comparing { .. })

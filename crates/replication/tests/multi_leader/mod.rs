@@ -1,5 +1,4 @@
-//! Sites that all take writes, in a simulated world: rings, stars, meshes and lines converge, whatever happens on the
-//! way.
+//! Multi-leader replication in simulation: rings, stars, meshes and lines converge under faults.
 
 #[cfg(feature = "driver")]
 mod backups;
@@ -14,7 +13,7 @@ mod operator;
 mod ordering;
 #[cfg(feature = "driver")]
 mod procedures;
-mod questions;
+mod pulls;
 mod removals;
 mod restores;
 
@@ -47,7 +46,7 @@ impl Machine for Node {
     }
 
     fn carried(message: &Message) -> Message {
-        wire::decode(wire::encode(message)).expect("what was sent")
+        wire::decode(wire::encode(message)).expect("an encoded message decodes")
     }
 }
 
@@ -107,7 +106,7 @@ fn delete(key: &str) -> Request {
     Request::Write { key: key.to_owned().into(), value: None, seen: None }
 }
 
-/// What readers of a site see, of all keys that aren't removed.
+/// Reads the keys at a site, and omits the deleted ones.
 fn view(
     world: &mut Sites,
     book: &Book<Node>,
@@ -138,13 +137,13 @@ fn written(book: &Book<Node>) -> BTreeSet<Bytes> {
     keys.collect()
 }
 
-/// Everything that is stored under a site's keys, as bytes.
+/// A site's stored records, as bytes.
 fn stored(world: &Sites, site: u64) -> usize {
     let storage = &world.node(NodeId::new(site)).expect("it exists").storage;
-    storage.scan(KeyspaceId::new(0), &[], usize::MAX).expect("it can be read").records.len()
+    storage.scan(KeyspaceId::new(0), &[], usize::MAX).expect("readable storage").records.len()
 }
 
-/// Whether nothing is left to be said: every site has everything that its neighbours had a moment ago.
+/// Whether each site has recently caught up with all its peers.
 fn is_quiet(world: &Sites, count: u64) -> bool {
     world.alive().count() as u64 == count
         && world.alive().all(|(_, host)| {
@@ -152,13 +151,13 @@ fn is_quiet(world: &Sites, count: u64) -> bool {
         })
 }
 
-/// Runs until all sites agree on what readers see.
+/// Runs until reads return the same at all sites.
 fn converge(world: &mut Sites, book: &Book<Node>, count: u64) -> Result<BTreeMap<Bytes, Seen>, Violation> {
     let mut apart = String::new();
     for _ in 0..12 {
         run_for(world, Duration::from_secs(3))?;
         if !is_quiet(world, count) {
-            apart = "sites still have something to say".to_owned();
+            apart = "sites are still replicating".to_owned();
             continue;
         }
         let keys = written(book);
@@ -212,8 +211,8 @@ fn seeds(default: std::ops::Range<u64>) -> Seeds {
 fn rot(world: &Sites, site: u64, key: &str) {
     let Some(host) = world.node(NodeId::new(site)) else { return };
     let (mut storage, key) = (host.storage.clone(), Key::new(KeyspaceId::new(0), key.to_owned()));
-    if storage.get(&key).expect("it can be read").is_some() {
+    if storage.get(&key).expect("readable storage").is_some() {
         let write = Write::Record { key, record: Some(Bytes::from_static(b"rot")) };
-        storage.write(&[write]).expect("it doesn't fail");
+        storage.write(&[write]).expect("memory storage does not fail");
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Operator {
 
 impl Operator {
     pub(super) fn draw(swarm: &mut Swarm, configs: Vec<Config>) -> Self {
-        // A wiped site joins the first cluster that it meets, so it must not meet a stranger.
+        // A wiped site joins the first cluster that it meets, so it must not meet another cluster's site.
         let mistake = swarm.pick("mistake", &["none", "wipes", "strangers"]);
         Self {
             wipes: mistake == "wipes",
@@ -73,7 +73,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Gives the stranger its own disk back.
+    /// Returns its own disk to the site that runs on another cluster's.
     pub(super) fn finish(&mut self, world: &mut Sites) -> Result<(), Violation> {
         self.stranger.take().map_or(Ok(()), |(at, own)| replace_disk(world, at, own).map(drop))
     }

@@ -1,4 +1,4 @@
-//! Removed keys stay removed, though some sites have forgotten them.
+//! Deleted keys stay deleted after some sites have evicted their tombstones.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ fn a_tombstone_is_kept_for_an_earlier_write_at_a_site_that_is_down() {
 
 /// Its client has read the value at another site.
 #[test]
-fn a_removal_is_remembered_until_what_it_replaces_has_come() {
+fn a_tombstone_is_kept_until_the_version_that_it_replaces_arrives() {
     seeds(0..10).check(|run| {
         let book = book();
         let mut world = sites(run, 2, &book, |site| {
@@ -74,7 +74,7 @@ fn a_removal_is_remembered_until_what_it_replaces_has_come() {
         run_for(&mut world, PAUSE)?;
         ask(&mut world, 1, put("other", "anew"));
         run_for(&mut world, PAUSE)?;
-        assert_eq!(stored(&world, 1), 1, "then it is forgotten");
+        assert_eq!(stored(&world, 1), 1, "then the tombstone is evicted");
         Ok(())
     });
 }

@@ -15,7 +15,7 @@ use quorate_sim::{DiskPromise, Faults, Promise, Run, Seeds, Violation};
 use super::{REGISTER, acknowledged, cluster, has_leader, is_even, lost, put, records, seeds, status};
 use crate::world::{Book, ask, book, run_for};
 
-/// Writes, reads that build on them, promotions, crashes, lost disks and everything that a network does.
+/// Writes, reads that require them, promotions, crashes, lost disks and all network faults.
 fn chaos(run: &mut Run, promotion: Promotion, plant: impl Fn(&Book<Node>)) -> Result<(), Violation> {
     let replicas = if run.swarm.chance("synchronous", 200_000) { 2 } else { 1 };
     chaos_among(run, 3, replicas, promotion, plant)
@@ -60,7 +60,7 @@ fn chaos_among(
         ask(&mut world, rng.range(1..nodes + 1), Request::Write { changes: vec![change], acknowledge: None });
         let freshness = Freshness::within(Duration::ZERO);
         ask(&mut world, rng.range(1..nodes + 1), Request::Read { keys: vec![REGISTER.into()], freshness });
-        // One disk at a time: a second loss before the first is made good is one too many.
+        // One disk at a time: the group does not tolerate a second loss before the first is repaired.
         if wipes
             && wiped.is_none()
             && rng.chance(20_000)
@@ -83,7 +83,7 @@ fn chaos_among(
     }
     world.heal()?;
     if is_whole {
-        // Whatever became of promotions, nobody has to choose a leader now.
+        // The group must recover a leader without an operator, however the promotions ended.
         world.demand("there is a leader", Duration::from_secs(20), has_leader)?;
     }
     for attempt in 0..30 {
@@ -93,7 +93,7 @@ fn chaos_among(
             break;
         }
     }
-    let all = "all are even in the end";
+    let all = "all sites catch up";
     let even = world.demand(all, Duration::from_secs(10), |world| is_even(world, nodes));
     even.map_err(|violation| {
         let standing = (1..=nodes).map(|node| status(&world, node)).collect::<Vec<_>>();
@@ -108,7 +108,7 @@ fn chaos_among(
             return Err(Violation::new("what was acknowledged is kept", detail));
         }
         if records(&world, node) != first {
-            return Err(Violation::new("replicas are alike", format!("node {node} differs from node 1")));
+            return Err(Violation::new("replicas converge", format!("node {node} differs from node 1")));
         }
     }
     let book = book.borrow();
@@ -123,7 +123,7 @@ fn chaos_among(
     if let Some(stale) = stale {
         return Err(Violation::new("reads see the writes that they build on", format!("{stale:?}")));
     }
-    // With more replicas to acknowledge a write than one, a replica can show it before.
+    // If a write needs more than one follower, a follower can return it before it is acknowledged.
     if replicas > 1 {
         return Ok(());
     }
@@ -136,7 +136,7 @@ fn nothing_acknowledged_is_lost_in_lossless_failovers() {
     seeds(0..150).check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
-/// Any lost disk, with any number of nodes and of replicas that must have a write.
+/// Disk losses with varying group sizes and acknowledgement modes.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn nothing_acknowledged_is_lost_among_more_nodes() {
@@ -147,7 +147,7 @@ fn nothing_acknowledged_is_lost_among_more_nodes() {
     });
 }
 
-/// A node came back with a new disk, another was started again, and none of them could ever lead.
+/// Regression: one node returned with a new disk and another restarted, after which no node could become the leader.
 #[test]
 fn a_leader_is_found_after_a_lost_disk() {
     let seeds = Seeds::exactly(
@@ -157,7 +157,7 @@ fn a_leader_is_found_after_a_lost_disk() {
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
-/// A node was stopped while it got what it lacked to lead, and the old leader was started again meanwhile.
+/// Regression: a candidate crashed while it was catching up, and the old leader restarted meanwhile.
 #[test]
 fn a_leader_is_found_though_both_the_old_and_the_new_one_were_stopped() {
     let seeds = Seeds::exactly(
@@ -180,11 +180,11 @@ fn a_late_answer_from_a_lost_disk_discards_no_records() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_seed_takes_the_same_course_twice() {
+fn a_seed_reproduces_its_trace() {
     seeds(0..5).check_twice(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
-/// The lowest seed that finds a planted bug.
+/// The lowest seed that finds an injected bug.
 fn caught(name: &str, promotion: Promotion, plant: fn(&Book<Node>)) {
     let seeds = Seeds::exactly(0..400, "cargo test").with_shrink_runs(0);
     let failure = seeds.run(|run| chaos(run, promotion, plant)).expect_err("it is caught");

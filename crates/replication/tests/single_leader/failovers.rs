@@ -1,4 +1,4 @@
-//! What is lost when a replica takes over.
+//! The writes that a failover loses.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use super::{Cluster, acknowledged, apart, cluster, is_even, lost, put, records, 
 use crate::world::{ask, book, run_for};
 
 #[test]
-fn asynchronous_mode_loses_exactly_what_the_lag_said() {
+fn an_asynchronous_failover_loses_exactly_the_reported_lag() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = cluster(run, 2, &book, |config| config.acknowledge = Acknowledge::Asynchronous)?;
@@ -19,7 +19,7 @@ fn asynchronous_mode_loses_exactly_what_the_lag_said() {
             ask(&mut world, 1, put(key));
         }
         run_for(&mut world, Duration::from_millis(500))?;
-        // The replica can't be reached for a while, and the leader goes on.
+        // The leader keeps writing while the follower is unreachable.
         world.cut(apart(&[2]));
         for key in 5..12 {
             ask(&mut world, 1, put(key));
@@ -31,7 +31,7 @@ fn asynchronous_mode_loses_exactly_what_the_lag_said() {
         ask(&mut world, 2, Request::Promote(Promotion::Forced));
         run_for(&mut world, Duration::from_millis(100))?;
         assert_eq!(lost(&world, 2, &acknowledged), 7);
-        // The old leader comes back, hears of it, and hands out what was lost.
+        // The old leader returns, learns of the new epoch and reports the lost writes.
         world.heal()?;
         world.demand("the old leader follows", Duration::from_secs(2), |world| is_even(world, 2))?;
         let book = book.borrow();
@@ -43,7 +43,7 @@ fn asynchronous_mode_loses_exactly_what_the_lag_said() {
     });
 }
 
-/// What a mode loses when a replica takes over from a leader under load.
+/// The writes that one mode loses in failovers under load.
 #[derive(Default, Debug)]
 struct Loss {
     acknowledged: usize,
@@ -53,9 +53,9 @@ struct Loss {
 
 #[derive(Clone, Copy, PartialEq)]
 enum End {
-    /// The leader is gone.
+    /// The leader crashes.
     Dies,
-    /// Nobody but its clients can reach it, and they go on for as long as they get answers.
+    /// The leader is partitioned from its peers. Its clients keep writing while they get replies.
     CutOff,
 }
 
@@ -69,7 +69,7 @@ fn fail_over(
         let book = book();
         let mut world = cluster(run, 3, &book, config)?;
         run_for(&mut world, Duration::from_millis(300))?;
-        // One replica is farther away: some 4 to 10 ms, not a half.
+        // One follower is 4 to 10 ms away instead of 0.5 ms.
         world.slow(apart(&[2]), 20);
         run_for(&mut world, Duration::from_millis(200))?;
         let end_at = run.swarm.rng().fork().range(20..200);
@@ -77,7 +77,7 @@ fn fail_over(
             match step.checked_sub(end_at) {
                 Some(0) if end == End::Dies => world.crash(NodeId::new(1))?,
                 Some(0) => _ = world.cut(apart(&[1])),
-                // Somebody notices after 100 ms.
+                // The failure is detected after 100 ms.
                 Some(100) => _ = ask(&mut world, chosen, Request::Promote(promotion)),
                 _ => {}
             }
@@ -99,7 +99,7 @@ fn fail_over(
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn what_a_failover_loses_is_what_the_mode_says() {
+fn failover_losses_match_the_acknowledgement_mode() {
     let asynchronous = |config: &mut Config| config.acknowledge = Acknowledge::Asynchronous;
     let bounded =
         |config: &mut Config| (config.acknowledge, config.exposed_max) = (Acknowledge::Asynchronous, 10);
@@ -132,17 +132,17 @@ fn what_a_failover_loses_is_what_the_mode_says() {
         println!("| {mode} | {end} | {promotion} | {acknowledged} | {lost} | {worst} |");
     }
     let worst = rows.map(|(.., loss)| loss.worst);
-    assert!((1..40).contains(&worst[1]), "what was on its way");
-    assert!(worst[2] > 180, "whatever came after the cut");
+    assert!((1..40).contains(&worst[1]), "the writes in flight");
+    assert!(worst[2] > 180, "the writes after the partition");
     assert!((1..=10).contains(&worst[3]), "as many as were allowed");
     assert!((1..40).contains(&worst[4]), "the near one had it");
     assert_eq!(worst[5..], [0, 0, 0]);
 }
 
-/// The leader is cut off with writes that nobody else has, and follows its successor, which dies before the other replica
-/// has caught up: the old leader is the last to have what was acknowledged, and has just begun to take back the rest.
+/// A partitioned leader has unreplicated writes. It follows its successor, which crashes before the third node has caught
+/// up. The old leader then has the only copy of the acknowledged writes, and has just begun to roll back the rest.
 #[test]
-fn who_takes_writes_back_still_hands_out_those_before() {
+fn a_node_in_a_rollback_still_serves_the_earlier_entries() {
     seeds(0..30).check(|run| {
         let book = book();
         let mut world = cluster(run, 3, &book, |_| {})?;
@@ -175,7 +175,7 @@ fn who_takes_writes_back_still_hands_out_those_before() {
         assert_eq!((status(&world, 1).is_full, status(&world, 3).last.index), (false, 21));
         world.mend(behind);
         ask(&mut world, 3, Request::Promote(Promotion::Lossless));
-        world.demand("both are even", Duration::from_secs(5), |world| {
+        world.demand("both sites catch up", Duration::from_secs(5), |world| {
             let (one, three) = (status(world, 1), status(world, 3));
             three.leads && one.is_full && one.last == three.last
         })?;
@@ -186,10 +186,10 @@ fn who_takes_writes_back_still_hands_out_those_before() {
     });
 }
 
-/// Entries that take longer to read than the others wait are not read anew each time that they ask.
+/// A read that takes longer than the resend interval is not restarted by each repeated pull.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
+fn a_disk_slower_than_the_resend_interval_does_not_block_replication() {
     seeds(0..40).check(|run| {
         let book = book();
         let mut world = cluster(run, 2, &book, |config| {
@@ -200,7 +200,7 @@ fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
         (0..200).for_each(|key| _ = ask(&mut world, 1, put(key)));
         run_for(&mut world, Duration::from_millis(100))?;
         world.start(NodeId::new(2))?;
-        // All records, and then some entries.
+        // A state transfer, followed by some entries.
         run_for(&mut world, Duration::from_millis(200))?;
         (200..220).for_each(|key| _ = ask(&mut world, 1, put(key)));
         run_for(&mut world, Duration::from_millis(300))?;
@@ -209,9 +209,9 @@ fn a_disk_that_is_slower_than_the_others_are_patient_holds_up_nothing() {
     });
 }
 
-/// Node 1 is a founder by its configuration, and has lost its disk: it founds another log, which nobody follows.
+/// Node 1 loses its disk and still has `founded_by` set. It bootstraps a second log, which no node follows.
 #[test]
-fn a_founder_that_has_lost_its_disk_does_not_lead_beside_the_leader() {
+fn a_node_that_bootstraps_again_after_a_disk_loss_steps_down() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = cluster(run, 3, &book, |config| {

@@ -1,4 +1,4 @@
-//! Strangers, missing volumes and configurations that differ.
+//! Nodes of another group, missing volumes and mismatched configurations.
 
 use quorate_core::NodeId;
 use quorate_replication::single_leader::{Acknowledge, Config, Error, Event, Promotion};
@@ -24,7 +24,7 @@ async fn a_staging_node_neither_deposes_a_restarted_leader_nor_mixes_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wiped_follower_that_bootstraps_again_vouches_for_nothing() {
+async fn a_wiped_follower_that_bootstraps_again_does_not_count() {
     let mut group = Group::of(3).await;
     group.network.isolate(NodeId::new(3));
     group.node(1).put("a", "1").await.unwrap();
@@ -64,7 +64,7 @@ async fn a_different_acknowledge_mode_is_named_and_blocks_a_lossless_promotion()
     group.node(2).shutdown().await;
     group.node(1).put("a", "1").await.unwrap();
     group.node(1).shutdown().await;
-    // Only its own disk can tell it now.
+    // The node now has only the stored copy of the leader's settings.
     group.try_start(stronger(2), group.disk(2)).await.unwrap();
     let refused = group.node(2).promote(Promotion::Lossless).await;
     assert!(matches!(refused, Err(Error::Mismatch { field: "acknowledge", .. })), "{refused:?}");
@@ -99,7 +99,7 @@ async fn members_are_added_and_removed_by_rolling_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaders_restart_is_no_rival_to_a_promotion() {
+async fn a_leaders_restart_does_not_supersede_a_promotion() {
     let mut group = Group::of(3).await;
     group.node(1).put("a", "1").await.unwrap();
     group.network.isolate(NodeId::new(3));

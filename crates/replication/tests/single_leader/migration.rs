@@ -33,7 +33,7 @@ fn format_1() -> SimulatedStorage {
     filled(101, &writes)
 }
 
-/// Runs a node until it has written so many batches. Returns whether it wanted to write more.
+/// Runs a node until it has written `batches` batches. Returns whether it had more to write.
 fn crash_after(batches: usize, disk: &mut SimulatedStorage) -> bool {
     let recovered = Recovered::read(disk).expect("readable");
     let mut node = Node::new(Config::new(1, 1..=2), &recovered, BootId::new(1), Time::ZERO).expect("valid");

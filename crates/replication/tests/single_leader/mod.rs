@@ -1,4 +1,4 @@
-//! A leader and its replicas in a simulated world: what failovers lose, and what they don't.
+//! Single-leader replication in simulation, and what its failovers lose.
 
 mod chaos;
 #[cfg(feature = "driver")]
@@ -53,14 +53,14 @@ impl Machine for Node {
 
     fn carried(message: &Self::Message) -> Self::Message {
         let (head, slices) = wire::encode(message);
-        wire::decode([vec![head], slices].concat().concat().into()).expect("what was sent")
+        wire::decode([vec![head], slices].concat().concat().into()).expect("an encoded message decodes")
     }
 
     fn leads(&self) -> bool {
         self.status().leads
     }
 
-    /// Whatever is done to one key, with reads that see all that was acknowledged.
+    /// Records the writes and linearizable reads of one key.
     fn call(request: &Request) -> Option<Call> {
         let number = |value: &Bytes| String::from_utf8_lossy(value).parse::<i64>().expect("a number");
         match request {
@@ -99,7 +99,7 @@ fn cluster(
     let book = Rc::clone(book);
     let mut world = World::new(&mut run.swarm, &run.trace, move |start| {
         let mut own = Config::new(start.node, 1..=nodes);
-        // Who has lost its disk is no founder any more.
+        // A node that has lost its disk joins instead of bootstrapping.
         if start.life == 0 {
             own = own.founded_by(1);
         }
@@ -115,7 +115,7 @@ fn put(key: impl ToString) -> Request {
     Request::Write { changes: vec![Change::put(key.clone(), key)], acknowledge: None }
 }
 
-/// The keys whose writes were acknowledged, and where.
+/// The keys of the acknowledged writes, with their log positions.
 fn acknowledged(book: &Book<Node>) -> BTreeMap<Bytes, Mark> {
     let book = book.borrow();
     let written = book.replies.iter().filter_map(|(_, request, reply, _)| match (request, reply) {
@@ -125,11 +125,11 @@ fn acknowledged(book: &Book<Node>) -> BTreeMap<Bytes, Mark> {
     written.collect()
 }
 
-/// All that a node has stored under the application's keys.
+/// A node's stored records.
 fn records(world: &Cluster, node: u64) -> BTreeMap<Bytes, Bytes> {
     let storage = &world.node(NodeId::new(node)).expect("it exists").storage;
     let scanned = storage.scan(RECORDS, &[], usize::MAX);
-    scanned.expect("it can be read").records.into_iter().collect()
+    scanned.expect("readable storage").records.into_iter().collect()
 }
 
 fn status(world: &Cluster, node: u64) -> Status {
@@ -143,7 +143,7 @@ fn is_even(world: &Cluster, nodes: u64) -> bool {
         && all.iter().all(|status| status.is_full && status.last == all[0].last)
 }
 
-/// Whether exactly one node leads, in the latest epoch that anybody has heard of.
+/// Whether exactly one node is the leader, in the latest epoch that any node knows.
 fn has_leader(world: &Cluster) -> bool {
     let all: Vec<_> = world.alive().map(|(_, host)| host.core.status()).collect();
     let latest = all.iter().map(|status| status.epoch).max();
@@ -151,7 +151,7 @@ fn has_leader(world: &Cluster) -> bool {
     leaders.next().is_some_and(|leader| Some(leader.epoch) == latest) && leaders.next().is_none()
 }
 
-/// Nothing passes between these and all others.
+/// Partitions these nodes from all others.
 fn apart(nodes: &[u64]) -> Partition {
     let pairs = (1..=3).flat_map(|one| (1..=3).map(move |other| (one, other)));
     let between = pairs.filter(|(one, other)| nodes.contains(one) != nodes.contains(other));

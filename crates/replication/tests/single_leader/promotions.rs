@@ -1,4 +1,4 @@
-//! What becomes of promotions that can't succeed, and of those that are interrupted.
+//! Promotions that cannot succeed or are interrupted.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,14 +13,14 @@ use crate::world::{Book, ask, book, run_for};
 
 const LOSSLESS: Request = Request::Promote(Promotion::Lossless);
 
-/// What promotions came to, in order.
+/// The results of the promotions, in order.
 fn promoted(book: &Book<Node>) -> Vec<Result<Reply, Error>> {
     let book = book.borrow();
     let promotions = book.replies.iter().filter(|(_, request, ..)| *request == LOSSLESS);
     promotions.map(|(_, _, reply, _)| reply.clone()).collect()
 }
 
-/// Runs until the old leader has stepped down for the second node, which doesn't lead yet.
+/// Runs until the old leader has stepped down for node 2, which is not the leader yet.
 fn depose(world: &mut Cluster) -> Result<(), Violation> {
     ask(world, 2, LOSSLESS);
     while status(world, 1).leads {
@@ -36,7 +36,7 @@ fn a_promotion_that_cannot_succeed_changes_nothing() {
         let book = book();
         let mut world = cluster(run, 3, &book, |config| config.acknowledge = Acknowledge::Asynchronous)?;
         run_for(&mut world, Duration::from_millis(300))?;
-        // Whatever is on one of them alone would be lost.
+        // A write that only one of them holds would be lost.
         world.crash(NodeId::new(3))?;
         run_for(&mut world, Duration::from_secs(1))?;
         let before = status(&world, 1).epoch;
@@ -52,9 +52,9 @@ fn a_promotion_that_cannot_succeed_changes_nothing() {
     });
 }
 
-/// A node that nobody can reach doesn't come back with a claim.
+/// A partitioned node must not return with a newer epoch.
 #[test]
-fn a_node_that_is_cut_off_deposes_nobody_when_it_is_back() {
+fn a_partitioned_node_does_not_depose_the_leader_when_it_returns() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = cluster(run, 3, &book, |_| {})?;
@@ -73,7 +73,7 @@ fn a_node_that_is_cut_off_deposes_nobody_when_it_is_back() {
 }
 
 #[test]
-fn the_old_leader_leads_again_if_the_new_one_dies_before_it_does() {
+fn the_old_leader_resumes_if_the_candidate_crashes() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = cluster(run, 3, &book, |_| {})?;
@@ -94,12 +94,12 @@ fn the_old_leader_leads_again_if_the_new_one_dies_before_it_does() {
 }
 
 #[test]
-fn an_interrupted_promotion_says_that_there_is_no_leader_and_one_comes_back() {
+fn an_interrupted_promotion_reports_no_leader_and_the_group_recovers() {
     seeds(0..20).check(|run| {
         let book = book();
         let mut world = cluster(run, 3, &book, |config| config.acknowledge = Acknowledge::Asynchronous)?;
         run_for(&mut world, Duration::from_millis(300))?;
-        // Its word was enough to begin, and is lacking now.
+        // This peer answered the pre-vote, and is now missing from the quorum.
         world.slow(apart(&[3]), 20);
         depose(&mut world)?;
         world.crash(NodeId::new(3))?;
@@ -144,10 +144,10 @@ fn a_stronger_mode_counts_only_with_the_writes_made_under_the_old_one() {
     });
 }
 
-/// At any moment of a promotion, anybody is cut off or dies, and comes back later.
+/// A random node is partitioned or crashes at a random moment of a promotion, and returns later.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn whatever_interrupts_a_promotion_there_is_a_leader_afterwards() {
+fn the_group_has_a_leader_after_any_interrupted_promotion() {
     seeds(0..300).check(|run| {
         let book = book();
         let modes = [Acknowledge::SemiSynchronous(1), Acknowledge::Synchronous, Acknowledge::Asynchronous];
@@ -175,7 +175,7 @@ fn whatever_interrupts_a_promotion_there_is_a_leader_afterwards() {
         cuts.into_iter().for_each(|cut| world.mend(cut));
         let gone = (1..=3).map(NodeId::new).filter(|node| !world.alive().any(|(alive, _)| alive == *node));
         gone.collect::<Vec<_>>().into_iter().try_for_each(|node| world.start(node))?;
-        // The promotion may be under way yet.
+        // The promotion may still be in progress.
         run_for(&mut world, Duration::from_secs(2))?;
         world.demand("there is a leader", Duration::from_secs(20), |world| is_even(world, 3))?;
         (1..=3).for_each(|node| _ = ask(&mut world, node, put("after")));

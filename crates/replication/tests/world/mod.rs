@@ -1,5 +1,5 @@
-//! A core of leaders as a node of a simulated world: its disk loses in a crash what was not synced, its messages go
-//! through the wire format.
+//! Runs a single-leader or multi-leader core in the simulator. A crash loses unsynced writes, and messages pass through
+//! the wire format.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::cell::RefCell;
@@ -13,7 +13,7 @@ use quorate_replication::{Finished, SimulatedStorage, Storage, Work, WriteId};
 use quorate_sim::check::{Call, Value};
 use quorate_sim::{Action, DiskPromise, Event, Node, Recorder, Start, Ticket, Violation, WallClock, World};
 
-/// A core that the world can run.
+/// A core that the simulator can run.
 pub(crate) trait Machine: Core + Sized + 'static {
     type Config: Clone + 'static;
     type Message: Clone + Debug + PartialEq;
@@ -24,22 +24,22 @@ pub(crate) trait Machine: Core + Sized + 'static {
     fn recover(config: &Self::Config, storage: &SimulatedStorage, boot: BootId, now: Time) -> Self;
     fn input(happening: Happening<Self>) -> Self::Input;
     fn effect(output: Self::Output) -> Effect<Self>;
-    /// The message as it is after its way over the wire.
+    /// Encodes and decodes a message.
     fn carried(message: &Self::Message) -> Self::Message;
     fn leads(&self) -> bool {
         false
     }
-    /// What a request is to the checker, if it is recorded.
+    /// The checker's operation for a request, if it is recorded.
     fn call(_: &Self::Request) -> Option<Call> {
         None
     }
-    /// What came of one that is: `Err(NotDone)` if it surely had no effect.
+    /// The checker's result for a reply: `Err(NotDone)` if the request certainly had no effect.
     fn output(_: &Self::Reply) -> Result<Value, Outcome> {
         Err(Outcome::Unknown)
     }
 }
 
-/// The part of a [`Machine`] that reads the same for both cores, each with its own types of these names.
+/// The items of [`Machine`] that both cores implement alike. The type names resolve at the call site.
 macro_rules! alike_in_both_cores {
     () => {
         type Config = Config;
@@ -49,7 +49,7 @@ macro_rules! alike_in_both_cores {
         type Event = Event;
 
         fn recover(config: &Config, storage: &SimulatedStorage, boot: BootId, now: Time) -> Self {
-            let recovered = Recovered::read(storage).expect("it can be read");
+            let recovered = Recovered::read(storage).expect("readable storage");
             Self::new(config.clone(), &recovered, boot, now).expect("a valid configuration")
         }
 
@@ -80,23 +80,23 @@ pub(crate) enum Effect<C: Machine> {
     Event(C::Event),
 }
 
-/// What all nodes have said, and how they are to be treated.
+/// The outputs of all nodes, and the faults to inject.
 pub(crate) struct Shared<C: Machine> {
-    /// By whom, to what, what, and when.
+    /// Each reply with its node, request and time.
     pub(crate) replies: Vec<(NodeId, C::Request, C::Reply, Time)>,
     pub(crate) events: Vec<(NodeId, C::Event)>,
     pub(crate) sent: u64,
-    /// All that is sent, if it is kept.
+    /// All messages sent, if they are recorded.
     pub(crate) messages: Option<Vec<C::Message>>,
     pub(crate) recorder: Recorder,
     processes: u64,
-    /// Those whose disk is gone when they start again.
+    /// The nodes that restart with an empty disk.
     pub(crate) wiped: BTreeSet<NodeId>,
-    /// A planted bug: changes what a node sends.
+    /// An injected bug: changes the messages that a node sends.
     pub(crate) tamper: Option<fn(&mut C::Message)>,
-    /// A planted bug: writes are told to be durable before they are.
+    /// An injected bug: writes are reported durable before the sync.
     pub(crate) lies: bool,
-    /// A planted bug: a wiped disk has the identity of the lost one.
+    /// An injected bug: a wiped disk keeps the store ID of the lost one.
     pub(crate) same_store: bool,
 }
 
@@ -124,7 +124,7 @@ pub(crate) struct Host<C: Machine> {
     asked: BTreeMap<u64, (C::Request, Option<Ticket>)>,
     requests: u64,
     now: Time,
-    /// How long the disk takes for anything.
+    /// The latency of each disk operation.
     disk: Duration,
     wall: WallClock,
     actions: VecDeque<Action<Self>>,
@@ -187,7 +187,7 @@ impl<C: Machine> Host<C> {
                 self.actions.push_back(Action::Send { to, message });
             }
             Effect::Work(work) => {
-                let finished = work.carry_out(&mut self.storage).expect("it doesn't fail");
+                let finished = work.carry_out(&mut self.storage).expect("memory storage does not fail");
                 let task = match finished {
                     Finished::Persisted(id) => Task::Sync(id),
                     read => Task::Read(read),
@@ -234,7 +234,7 @@ impl<C: Machine> Node for Host<C> {
             Event::Task(Task::Read(finished)) => self.input(Happening::Finished(finished)),
             Event::Task(Task::Sync(id)) => {
                 if !self.book.borrow().lies {
-                    self.storage.sync().expect("it doesn't fail");
+                    self.storage.sync().expect("memory storage does not fail");
                 }
                 self.input(Happening::Finished(Finished::Persisted(id)));
             }
@@ -281,7 +281,7 @@ fn store(rng: &mut Rng) -> StoreId {
     StoreId::new(u128::from(rng.next_u64()))
 }
 
-/// Has a node asked for something, right now. False if it is down.
+/// Submits a request now. Returns `false` if the node is down.
 pub(crate) fn ask<C: Machine>(world: &mut World<Host<C>>, node: u64, request: C::Request) -> bool {
     world.task(NodeId::new(node), Duration::ZERO, Task::Ask(request))
 }

@@ -95,7 +95,7 @@ impl Operator {
             "founded" | "unmounted" => {
                 self.mount(node, disks::empty(store), mistake == "founded")?;
                 self.load(6)?;
-                // The volume returns when the others have all that its stand-in acknowledged.
+                // The volume returns once the others hold all that its replacement acknowledged.
                 if mistake == "unmounted" || node != 1 {
                     self.converge()?;
                 }
@@ -176,7 +176,7 @@ impl Operator {
         }
     }
 
-    /// Writes, reads that build on them, and promotions.
+    /// Issues writes, reads that require them, and promotions.
     fn load(&mut self, steps: u32) -> Outcome {
         for _ in 0..steps {
             self.write();
@@ -194,7 +194,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Each node that takes itself for the leader sets a new key and overwrites a shared one.
+    /// Each node that considers itself the leader sets a new key and overwrites a shared one.
     fn write(&mut self) {
         for node in self.statuses().iter().filter(|status| status.leads || status.leader == Some(status.node))
         {
@@ -245,7 +245,7 @@ impl Operator {
     fn check(&self) -> Outcome {
         let records = disks::scan(&self.disk(1), RECORDS);
         if let Some(node) = (2..=self.nodes).find(|node| disks::scan(&self.disk(*node), RECORDS) != records) {
-            return Err(Violation::new("replicas are alike", format!("node {node} differs from node 1")));
+            return Err(Violation::new("replicas converge", format!("node {node} differs from node 1")));
         }
         let (mut marks, mut written) = (BTreeMap::new(), BTreeSet::new());
         for (node, request, reply, _) in &self.book.borrow().replies {

@@ -1,4 +1,4 @@
-//! One site, question by question.
+//! One site, driven pull by pull.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use quorate_replication::multi_leader::{
 use super::put;
 
 #[test]
-fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
+fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
     let mut storage = MemoryStorage::drawn().expect("randomness");
-    let recovered = Recovered::read(&storage).expect("it can be read");
+    let recovered = Recovered::read(&storage).expect("readable storage");
     let config = Config::new(1).link(2);
     let (idle, mut now) = (config.idle, Time::from_millis(1));
     let mut node = Node::new(config, &recovered, BootId::new(0), now).expect("a valid configuration");
@@ -24,7 +24,7 @@ fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
         while let Some(output) = node.poll() {
             match output {
                 Output::Work(work) => {
-                    let finished = work.carry_out(&mut storage).expect("it doesn't fail");
+                    let finished = work.carry_out(&mut storage).expect("memory storage does not fail");
                     node.handle(now, Input::Finished(finished));
                 }
                 Output::Send {
@@ -50,12 +50,14 @@ fn what_is_read_for_an_earlier_question_holds_up_no_later_one() {
         let message = Message::Pull { call, place, known: VersionVector::new(), hold: true, settles: 0 };
         Input::Message { from: NodeId::new(2), message }
     };
-    // It compares, and the list of changes is being read.
+    // The peer resynchronizes, and the change index is being read for it.
     node.handle(Time::from_millis(2), pull(1, 0, Some(Bytes::from_static(b"a"))));
     let listing = node.poll().expect("a read");
     node.handle(Time::from_millis(2), pull(2, 1, None));
     let Output::Work(work) = listing else { panic!("{listing:?}") };
-    let finished = work.carry_out(&mut MemoryStorage::drawn().expect("randomness")).expect("it doesn't fail");
+    let finished = work
+        .carry_out(&mut MemoryStorage::drawn().expect("randomness"))
+        .expect("memory storage does not fail");
     node.handle(Time::from_millis(2), Input::Finished(finished));
     run(&mut node);
     node.handle(Time::from_millis(4) + idle, Input::Deadline);
