@@ -1,7 +1,11 @@
+//! Recorded operations and their responses.
+
 use std::fmt;
 
 use super::models::Call;
 use super::value::Value;
+
+pub use crate::words::Answer;
 
 /// A history of concurrent operations: invocations and responses in real-time order.
 ///

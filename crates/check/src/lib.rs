@@ -1,18 +1,7 @@
-//! Jepsen-style history checkers for linearizability, weaker consistency models and transaction isolation.
+//! [checking history files]: manual::cli
+//! [design]: manual::design
 //!
-//! | Property | Checker |
-//! |---|---|
-//! | Linearizability | [`linearizable`], then [`minimal`] for a counterexample |
-//! | Sequential consistency | [`sequential`], then [`minimal_sequential`] |
-//! | Causal consistency | [`causal::causal`] |
-//! | Session guarantees | [`session::sessions`] |
-//! | Eventual consistency | [`convergence::converged`], [`convergence::additions`] |
-//! | Transaction isolation | [`txn`] |
-//!
-//! Build a [`History`] in code or [`read`] one from a file. The built-in models are [`Register`], [`Kv`], [`Counter`],
-//! [`Queue`], [`Set`], [`Lock`] and [`AppendList`]. Implement [`Model`] for other objects.
-//!
-//! The `quorate-check` crate's `README.md` lists limits and guarantees, and `docs/cli.md` describes its program.
+#![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -22,11 +11,12 @@ pub mod causal;
 #[cfg_attr(docsrs, doc(cfg(feature = "cli")))]
 pub mod cli;
 pub mod convergence;
-mod history;
+pub mod history;
 mod linear;
+pub mod manual;
 mod minimization;
-mod model;
-mod models;
+pub mod model;
+pub mod models;
 pub mod picture;
 pub mod read;
 mod roles;
@@ -36,15 +26,26 @@ pub mod txn;
 mod value;
 mod words;
 
-pub use history::{Counts, History, Operation, OperationId, Reply};
-pub use linear::{Budget, Exhausted, Minimal, Start, Verdict, Violation, Witness, linearizable, minimal};
-pub use model::{Access, Decision, Effect, Model, Span, Turn};
-pub use models::{AppendList, Call, CasRegister, Counter, Kv, Lock, Queue, Register, Set};
-pub use roles::{Role, Roles};
+/// The details of a [`Verdict`]: witnesses, violations and minimal counterexamples.
+pub mod linearizability {
+    pub use crate::linear::{Exhausted, Minimal, Start, Violation, Witness};
+}
+
+pub use linear::{Budget, Verdict, linearizable, minimal};
 pub use sequential::{minimal_sequential, sequential};
 pub use value::Value;
-pub use words::Answer;
+#[doc(inline)]
+pub use {
+    history::History,
+    model::Model,
+    models::{Call, Register},
+};
 
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    history::{Answer, Counts, Operation, OperationId, Reply},
+    linearizability::{Exhausted, Minimal, Start, Violation, Witness},
+    model::{Access, Decision, Effect, Role, Roles, Span, Turn},
+    models::{AppendList, CasRegister, Counter, Kv, Lock, Queue, Set},
+};

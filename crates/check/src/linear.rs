@@ -53,8 +53,8 @@ pub(super) use prepare::Item;
 ///
 /// Histories of reads and unique writes take O(n log n) with the zone algorithm (Gibbons and Korach, "Testing Shared
 /// Memories", SIAM J. Comput. 1997, section 4). Others use a memoized depth-first search with just-in-time
-/// linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The crate's `docs/design.md` lists the
-/// optimizations.
+/// linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The
+/// [design page](crate::manual::design) lists the optimizations.
 #[doc(alias("linearizability", "Knossos", "Porcupine"))]
 pub fn linearizable<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
     decide(model, history.operations(), budget, FIRST_ROUND)

@@ -1,8 +1,11 @@
+//! Sequential specifications: the trait, and the hints that speed up a search.
+
 use std::fmt::Debug;
 use std::hash::Hash;
 
-use super::roles::Roles;
 use super::value::Value;
+
+pub use crate::roles::{Role, Roles};
 
 /// The sequential specification of an object, against which histories are checked.
 ///

@@ -1,3 +1,5 @@
+//! Built-in models: registers, a key-value store, a counter, a queue, a set, a lock and a list.
+
 mod additions;
 mod bounds;
 mod counter;

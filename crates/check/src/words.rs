@@ -25,7 +25,8 @@ impl Operation {
     /// Returns a view of the operation for display, with its response wrapped in [`Answer`].
     ///
     /// ```
-    /// use quorate_check::{Call, History, Operation, Value, picture};
+    /// use quorate_check::history::Operation;
+    /// use quorate_check::{Call, History, Value, picture};
     /// let mut history = History::new();
     /// let write = history.invoke(1, "x".into(), Call::Write(5.into()));
     /// history.returned(write, Value::Nil);

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Failure, ManualClock, Outcome, Pipeline, RetryBudget, RetryConfig,
-    RetryPolicy, Stages, Verdict,
-};
+use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+use quorate_resilience::clock::ManualClock;
+use quorate_resilience::pipeline::Verdict;
+use quorate_resilience::retry::{BudgetConfig, Failure, RetryBudget, RetryConfig, RetryPolicy};
+use quorate_resilience::{Outcome, Pipeline, Stages};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let budget = Arc::new(RetryBudget::new(BudgetConfig::default())?);

@@ -158,7 +158,8 @@ impl Breaker {
     /// count window and no slow-call threshold, successful calls through a closed breaker do not read the clock.
     ///
     /// ```
-    /// use quorate_resilience::{Breaker, BreakerConfig, SystemClock};
+    /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+    /// use quorate_resilience::clock::SystemClock;
     /// # fn fetch_user() -> std::io::Result<&'static str> { Ok("Ada") }
     ///
     /// let breaker = Breaker::new(BreakerConfig::default())?;

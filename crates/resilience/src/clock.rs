@@ -7,7 +7,7 @@
 //!
 //! ```
 //! use quorate_resilience::clock::{Clock, SystemClock};
-//! use quorate_resilience::{Quota, RateLimiter};
+//! use quorate_resilience::rate_limit::{Quota, RateLimiter};
 //!
 //! let limiter = RateLimiter::new(Quota::per_second(100, 10)?);
 //! limiter.check(SystemClock.now())?;

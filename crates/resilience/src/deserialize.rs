@@ -1,4 +1,4 @@
-//! `Deserialize` for the configs. The file format is described in `docs/configuration.md`.
+//! `Deserialize` for the configs. The [manual](crate::manual::configuration) describes the file format.
 //!
 //! A derived implementation could neither validate the result nor name the field of a malformed value.
 
@@ -104,11 +104,11 @@ table!(TokenConfig { capacity, retry_cost, load_cost, timeout_cost, first_try })
 table!(VegasConfig { initial, most, probe, seed });
 
 table!(CheckConfig from CheckConfig { every, timeout, rise, fall } |checks| {
-    HealthConfig { checks: Some(checks), ..HealthConfig::default() }.check().map(|()| checks)
+CheckConfig::validate(&checks).map(|()| checks)
 });
 table!(OutlierConfig from OutlierConfig {
     consecutive, every, failure_rate, deviations, least_distance, minimum_calls, eject_for, eject_max, ejected_max
-} |outliers| HealthConfig { outliers, ..HealthConfig::default() }.check().map(|()| outliers));
+} |outliers| OutlierConfig::validate(&outliers).map(|()| outliers));
 
 table!(Quota from QuotaFields { permits, per, burst } QuotaFields::finish);
 table!(Window from WindowFields { calls, span, slices } WindowFields::finish);

@@ -1,3 +1,5 @@
+//! Invalid configs, and calls that a policy rejected.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -5,6 +7,9 @@ use quorate_core::Outcome;
 use thiserror::Error;
 
 use crate::{Rate, Window};
+
+pub use crate::not_sent::NotSent;
+pub use quorate_core::HasOutcome;
 
 /// A configuration value is out of range. Nothing was created or changed.
 ///

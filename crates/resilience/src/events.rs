@@ -8,7 +8,8 @@
 //! ```
 //! use std::sync::Arc;
 //! use quorate_resilience::events::{EventKind, Recorder};
-//! use quorate_resilience::{ManualClock, Pipeline, Stages};
+//! use quorate_resilience::clock::ManualClock;
+//! use quorate_resilience::{Pipeline, Stages};
 //!
 //! let recorder = Recorder::new(100);
 //! let stages = Stages::new().observer(Arc::new(recorder.clone()));

@@ -7,7 +7,8 @@
 //!
 //! ```
 //! use quorate_resilience::health::{Health, HealthConfig, readiness};
-//! use quorate_resilience::{NodeId, Time};
+//! use quorate_resilience::health::NodeId;
+//! use quorate_resilience::Time;
 //!
 //! let mut health = Health::new(HealthConfig::default()).expect("valid config");
 //! let (publisher, mut balancer) = readiness(health.view(Time::ZERO));
@@ -31,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Liveness, NodeId, Rng, Time};
+use quorate_core::{Rng, Time};
 
 pub use self::config::{CheckConfig, HealthConfig, OutlierConfig};
 use self::endpoint::{Endpoint, Standing};
@@ -39,6 +40,8 @@ pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessP
 pub use self::shared::{HealthDriver, SharedHealth};
 use crate::clock::step::Onward;
 use crate::{ConfigError, Rate};
+
+pub use quorate_core::{Liveness, NodeId};
 
 /// Endpoint health from active health checks and passive outlier detection, as a sans-IO state machine.
 ///

@@ -8,7 +8,8 @@
 //! use std::sync::Arc;
 //! use std::time::Duration;
 //! use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
-//! use quorate_resilience::{BudgetConfig, RetryBudget, Time};
+//! use quorate_resilience::retry::{BudgetConfig, RetryBudget};
+//! use quorate_resilience::Time;
 //!
 //! let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));
 //! let hedges = HedgePolicy::new(HedgeConfig::default(), budget).expect("valid config");

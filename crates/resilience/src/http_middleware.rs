@@ -18,7 +18,7 @@
 //! ```
 //! use std::net::SocketAddr;
 //! use axum::{Router, extract::ConnectInfo, routing::get};
-//! use quorate_resilience::Quota;
+//! use quorate_resilience::rate_limit::Quota;
 //! use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer, ReadinessEndpoint};
 //!
 //! # async fn ping_database() -> std::io::Result<()> { Ok(()) }
@@ -77,7 +77,3 @@ pub mod internal {
     pub use super::client::with_reqwest::{Reqwest, from_reqwest, to_reqwest};
     pub use super::status::classify_response;
 }
-
-#[cfg(doctest)]
-#[doc = include_str!("../docs/http.md")]
-struct Manual;

@@ -7,7 +7,8 @@
 //! ```
 //! use std::{convert::Infallible, sync::Arc, time::Duration};
 //! use quorate_resilience::middleware::PipelineLayer;
-//! use quorate_resilience::{Pipeline, Stages, TokioClock};
+//! use quorate_resilience::clock::TokioClock;
+//! use quorate_resilience::{Pipeline, Stages};
 //! use tower::{ServiceBuilder, ServiceExt};
 //!
 //! # #[tokio::main(flavor = "current_thread")]
@@ -84,7 +85,11 @@ impl<C, J, X> PipelineLayer<C, J, X> {
     ///
     /// ```
     /// use std::sync::Arc;
-    /// use quorate_resilience::{CallContext, Caller, Deadline, ManualClock, Pipeline, PipelineLayer, Stages, Time};
+    /// use quorate_resilience::clock::ManualClock;
+    /// use quorate_resilience::middleware::PipelineLayer;
+    /// use quorate_resilience::pipeline::CallContext;
+    /// use quorate_resilience::timeout::Deadline;
+    /// use quorate_resilience::{Caller, Pipeline, Stages, Time};
     ///
     /// #[derive(Clone)]
     /// struct Request {

@@ -8,8 +8,11 @@
 //! ```
 //! use std::{io, sync::Arc, time::Duration};
 //! use quorate_resilience::pipeline::{Pipeline, Stages, Verdict};
-//! use quorate_resilience::{Breaker, BreakerConfig, BudgetConfig, RetryBudget, RetryConfig, RetryPolicy};
-//! use quorate_resilience::{Failure, Outcome, TokioClock};
+//! use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+//! use quorate_resilience::retry::{BudgetConfig, RetryBudget, RetryConfig, RetryPolicy};
+//! use quorate_resilience::clock::TokioClock;
+//! use quorate_resilience::retry::Failure;
+//! use quorate_resilience::Outcome;
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -132,7 +135,9 @@ pub struct CallContext {
 /// Pass a classifier such as this one to [`Call::judged`].
 ///
 /// ```
-/// use quorate_resilience::{Failure, Judge, Outcome, Verdict};
+/// use quorate_resilience::pipeline::{Judge, Verdict};
+/// use quorate_resilience::retry::Failure;
+/// use quorate_resilience::Outcome;
 ///
 /// let by_status = |result: &Result<(), u16>| match result {
 ///     Ok(()) => Verdict::Success,

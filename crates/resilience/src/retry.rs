@@ -12,7 +12,8 @@
 //! ```
 //! use std::time::Duration;
 //! use quorate_resilience::retry::{Failure, NoRetry, RetryConfig, RetryPolicy};
-//! use quorate_resilience::{Outcome, Rng, Time};
+//! use quorate_resilience::retry::Rng;
+//! use quorate_resilience::{Outcome, Time};
 //!
 //! let policy = RetryPolicy::new(RetryConfig { attempts: 2, ..RetryConfig::default() }).expect("valid config");
 //! let now = Time::from_millis(1);
@@ -35,7 +36,7 @@ mod smooth;
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Jitter, Outcome, Rng, Time};
+use quorate_core::{Outcome, Time};
 use thiserror::Error;
 
 #[doc(alias("retry budget", "retry storm"))]
@@ -51,6 +52,8 @@ pub use self::predicate::retry_if;
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 use crate::ConfigError;
+
+pub use quorate_core::{Backoff, Jitter, Rng};
 
 /// Attempt limit and backoff settings for a [`RetryPolicy`].
 #[derive(Clone, PartialEq, Eq, Debug)]

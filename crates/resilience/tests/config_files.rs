@@ -20,6 +20,17 @@ fn error<T: DeserializeOwned + Debug>(text: &str) -> String {
 }
 
 #[test]
+fn the_shared_check_reports_the_field_value_and_range() {
+    use quorate_core::{CheckConfig as Shared, InvalidConfig};
+
+    assert_eq!(Shared::check(&RetryConfig::default()), Ok(()));
+    let checks = CheckConfig { rise: 0, ..CheckConfig::default() };
+    assert_eq!(Shared::check(&checks), Err(InvalidConfig::new("rise", 0, "1 to 1,000")));
+    let health = HealthConfig { checks: Some(checks), ..HealthConfig::default() };
+    assert_eq!(Shared::check(&health), Err(InvalidConfig::new("checks.rise", 0, "1 to 1,000")));
+}
+
+#[test]
 fn each_config_has_defaults_rejects_unknown_fields_and_is_validated() {
     macro_rules! check {
         ($($config:ident: $field:ident = $bad:literal,)*) => {$(

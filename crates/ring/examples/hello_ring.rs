@@ -1,6 +1,7 @@
 //! Places keys on three nodes, lets a fourth join, and says what moves.
 
-use quorate_ring::{NodeId, Ring, diff};
+use quorate_ring::movement::diff;
+use quorate_ring::{NodeId, Ring};
 
 fn main() -> Result<(), quorate_ring::Error> {
     let ring = Ring::new([1, 2, 3])?;

@@ -3,7 +3,9 @@
 
 use std::fmt::Write;
 
-use quorate_ring::{KeyHash, NodeId, Ring, RingConfig, diff};
+use quorate_ring::hashing::KeyHash;
+use quorate_ring::movement::diff;
+use quorate_ring::{NodeId, Ring, RingConfig};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let svg = picture()?;

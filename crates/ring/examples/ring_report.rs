@@ -9,7 +9,8 @@
 
 use std::process::ExitCode;
 
-use quorate_ring::{Node, Ring, RingConfig, diff};
+use quorate_ring::movement::diff;
+use quorate_ring::{Node, Ring, RingConfig};
 
 fn main() -> ExitCode {
     match report(std::env::args().skip(1)) {

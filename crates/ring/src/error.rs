@@ -88,3 +88,5 @@ impl Error {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

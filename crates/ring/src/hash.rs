@@ -13,7 +13,7 @@ use crate::Error;
 /// [`new`](Self::new).
 ///
 /// ```
-/// use quorate_ring::KeyHash;
+/// use quorate_ring::hashing::KeyHash;
 /// assert_eq!(KeyHash::of(b"").get(), 0x2d06_8005_38d3_94c2);
 /// ```
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

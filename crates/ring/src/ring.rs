@@ -81,7 +81,8 @@ impl RingConfig {
     /// [`Ring::decode_within`] instead of [`Ring::decode`].
     ///
     /// ```
-    /// use quorate_ring::{Ring, RingConfig, diff};
+    /// use quorate_ring::movement::diff;
+    /// use quorate_ring::{Ring, RingConfig};
     /// # fn main() -> Result<(), quorate_ring::Error> {
     /// let ring = Ring::with_config(RingConfig::EVEN, 1..=9)?;
     /// let moved = diff(&ring, &ring.with(10)?).share();
@@ -176,7 +177,8 @@ impl Ring {
     /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual node.
     ///
     /// ```
-    /// use quorate_ring::{KeyHash, Ring};
+    /// use quorate_ring::hashing::KeyHash;
+    /// use quorate_ring::Ring;
     ///
     /// let ring = Ring::new([1, 2, 3])?;
     /// let owners = ring.owners(b"key", 2);

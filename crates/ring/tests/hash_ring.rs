@@ -112,3 +112,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn check_config_agrees_with_the_constructor() {
+    use quorate_core::CheckConfig;
+    use quorate_ring::{Ring, RingConfig};
+
+    for (points_per_weight, is_valid) in [(0, false), (1, true), (65_536, true), (65_537, false)] {
+        let config = RingConfig { points_per_weight, ..RingConfig::default() };
+        assert_eq!(Ring::with_config(config, 1..=1).is_ok(), is_valid);
+        let rejected = config.check().err().map(|error| error.value().to_owned());
+        assert_eq!(rejected, (!is_valid).then(|| points_per_weight.to_string()));
+    }
+}

@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_sim::check::{Budget, Call, Register, Value};
-use quorate_sim::{
-    Action, Allowance, Answers, Asked, Clients, DiskPromise, Disks, Event, Faults, Node, Promise, RequestId,
-    Rng, Seeds, Start, Time, Violation, World,
-};
+use quorate_sim::clients::{Answers, Asked, Clients, RequestId};
+use quorate_sim::faults::{DiskPromise, Disks};
+use quorate_sim::node::Start;
+use quorate_sim::world::Allowance;
+use quorate_sim::{Action, Event, Faults, Node, Promise, Rng, Seeds, Time, Violation, World};
 use quorate_wal::{Chances, Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
 
 struct Server {

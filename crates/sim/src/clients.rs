@@ -1,3 +1,5 @@
+//! Simulated clients, and the history of their requests.
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,10 +10,11 @@ use quorate_core::{NodeId, Rng, Time};
 
 use crate::check::{Call, Value};
 use crate::node::Node;
-use crate::recorder::{Recorder, Ticket};
 use crate::swarm::Swarm;
 use crate::violation::Violation;
 use crate::world::World;
+
+pub use crate::recorder::{Recorder, Ticket};
 
 /// Simulated clients that send requests to nodes and record a history for the [checkers](crate::check).
 ///
@@ -22,7 +25,8 @@ use crate::world::World;
 ///
 /// ```
 /// use quorate_sim::check::{Budget, Call, Register, Value};
-/// use quorate_sim::{Action, Answers, Asked, Clients, Event, Node, RequestId, Seeds, Time, World};
+/// use quorate_sim::clients::{Answers, Asked, Clients, RequestId};
+/// use quorate_sim::{Action, Event, Node, Seeds, Time, World};
 /// /// One node with a number in memory.
 /// struct Server { number: Value, answers: Answers }
 /// impl Node for Server {

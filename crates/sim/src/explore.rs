@@ -1,3 +1,5 @@
+//! A bounded model checker, which explores all interleavings of a small cluster.
+
 mod catalogue;
 mod report;
 mod search;
@@ -21,7 +23,8 @@ use crate::violation::Violation;
 /// shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
 ///
 /// ```
-/// use quorate_sim::{Action, Event, Explorer, Node, NodeId, Time};
+/// use quorate_sim::explore::Explorer;
+/// use quorate_sim::{Action, Event, Node, NodeId, Time};
 /// /// Two nodes that both take the lock if they hear nothing from the other: never right.
 /// #[derive(Clone)]
 /// struct Lock { peer: NodeId, holds: bool, asks: bool }

@@ -1,3 +1,5 @@
+//! Fault models and the fault injection settings of a run.
+
 mod draw;
 
 use std::fmt;
@@ -8,8 +10,9 @@ use quorate_core::{Rng, Time};
 
 use crate::network::Link;
 use crate::partition::PartitionKind;
-use crate::promise::DiskPromise;
 use crate::reduction::StrikeKind;
+
+pub use crate::promise::{ClockPromise, DiskPromise};
 
 /// The fault injection settings of one run.
 ///
@@ -18,7 +21,8 @@ use crate::reduction::StrikeKind;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_sim::{Faults, Rhythm, Victim};
+/// use quorate_sim::faults::{Rhythm, Victim};
+/// use quorate_sim::Faults;
 ///
 /// // Crash the leader about once a second, and lose 1% of messages.
 /// let ms = Duration::from_millis;

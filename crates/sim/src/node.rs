@@ -1,12 +1,17 @@
+//! The interface of a simulated node, and its adapter for sans-IO cores.
+
 use std::fmt;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
 
-use crate::clock::WallClock;
 use crate::promise::DiskPromise;
 use crate::violation::Violation;
 use crate::world::Allowance;
+
+pub use crate::clock::WallClock;
+pub use crate::wired::{Wired, Wiring};
+pub use quorate_core::{Core, Fingerprint};
 
 /// A simulated process: a sans-IO state machine, with any simulated disk or application around it.
 ///
@@ -19,7 +24,8 @@ use crate::world::Allowance;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_sim::{Action, Event, Node, Swarm, Time, Trace, World};
+/// use quorate_sim::traces::Trace;
+/// use quorate_sim::{Action, Event, Node, Swarm, Time, World};
 ///
 /// /// Counts one tick per second.
 /// struct Ticker { ticks: u32, next: Time }

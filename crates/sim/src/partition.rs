@@ -6,7 +6,8 @@ use quorate_core::{NodeId, Rng};
 /// A network partition: a set of directed links that drop all messages.
 ///
 /// ```
-/// use quorate_sim::{NodeId, Partition, PartitionKind, Rng};
+/// use quorate_sim::links::{Partition, PartitionKind};
+/// use quorate_sim::{NodeId, Rng};
 ///
 /// let nodes = [1, 2, 3].map(NodeId::new);
 /// let partition = Partition::draw(PartitionKind::Isolate, &nodes, &mut Rng::from_seed(7));

@@ -8,7 +8,8 @@ use crate::partition::PartitionKind;
 /// model gives false alarms, and a narrower one misses bugs.
 ///
 /// ```
-/// use quorate_sim::{Faults, PartitionKind, Promise, Swarm};
+/// use quorate_sim::links::PartitionKind;
+/// use quorate_sim::{Faults, Promise, Swarm};
 /// // A primary with one backup, over TCP: order and bytes are kept, and one node at a time may be down.
 /// let promise = Promise {
 ///     reordering: false,

@@ -12,7 +12,8 @@ use crate::violation::Violation;
 ///
 /// ```
 /// use quorate_sim::check::{Budget, Call, Register, Value};
-/// use quorate_sim::{Recorder, Trace};
+/// use quorate_sim::clients::Recorder;
+/// use quorate_sim::traces::Trace;
 /// let recorder = Recorder::new();
 /// let lost = recorder.invoke(1, Value::Nil, Call::Write(5.into()));
 /// drop(lost); // It timed out, and may still have been done.

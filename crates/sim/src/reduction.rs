@@ -9,7 +9,7 @@ use quorate_core::Rng;
 /// Pass its text form in `QUORATE_REDUCE` to replay a shrunk run.
 ///
 /// ```
-/// use quorate_sim::Reduction;
+/// use quorate_sim::seeds::Reduction;
 /// let text = "salt=3 loss_ppm=0 nodes=0 without-faults=cut.5,crash.0-2 without-tasks=0-17,20";
 /// let reduction: Reduction = text.parse()?;
 /// assert_eq!(reduction.to_string(), text);

@@ -1,3 +1,5 @@
+//! Running many seeds, and shrinking and replaying a failure.
+
 mod failure;
 mod panics;
 mod shrink;
@@ -19,10 +21,14 @@ pub use self::failure::{Failure, Shrunk};
 use self::failure::Records;
 use self::totals::Totals;
 
-use crate::reduction::Reduction;
 use crate::swarm::Swarm;
 use crate::trace::{self, Trace};
 use crate::violation::Violation;
+
+#[doc(alias("injected fault"))]
+pub use crate::reduction::Strike;
+pub use crate::reduction::{Reduction, ReductionError, StrikeKind};
+pub use crate::swarm::Draw;
 
 /// The test runner: runs a scenario for many seeds, then shrinks and reports the lowest failing one.
 ///

@@ -23,7 +23,7 @@ use crate::violation::Violation;
 /// report. Clones share the trace.
 ///
 /// ```
-/// use quorate_sim::Trace;
+/// use quorate_sim::traces::Trace;
 ///
 /// let trace = Trace::new(10);
 /// trace.line(|| "n1 installed a snapshot".into());

@@ -8,7 +8,8 @@ use crate::node::{Action, Event, Node};
 ///
 /// ```
 /// use std::collections::VecDeque;
-/// use quorate_sim::{Action, Core, Event, NodeId, Time, Wired, Wiring};
+/// use quorate_sim::node::{Core, Wired, Wiring};
+/// use quorate_sim::{Action, Event, NodeId, Time};
 /// # #[derive(Clone)]
 /// struct Counter { sum: u64, out: VecDeque<Output> }
 /// enum Input { Add { number: u64 }, Told(u64), Deadline }

@@ -1,3 +1,5 @@
+//! The discrete-event simulator, its steps and its failure budget.
+
 mod allowance;
 mod clocks;
 mod links;
@@ -36,7 +38,8 @@ use crate::violation::Violation;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_sim::{Action, Event, Node, NodeId, Swarm, Time, Trace, World};
+/// use quorate_sim::traces::Trace;
+/// use quorate_sim::{Action, Event, Node, NodeId, Swarm, Time, World};
 ///
 /// struct Counter(u32);
 /// impl Node for Counter {

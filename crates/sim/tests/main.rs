@@ -7,6 +7,7 @@ mod clients;
 mod driver;
 mod explorer;
 mod faults;
+mod golden;
 mod laws;
 #[cfg(feature = "cli")]
 mod program;

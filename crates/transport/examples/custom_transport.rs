@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use quorate_transport::backend::{BODY_MAX_LEAST, BootId, Letter, Registry};
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    BODY_MAX_LEAST, BootId, CallError, ClusterId, Handler, Lane, Letter, Message, NodeId, NodeIdentity,
-    ProtocolId, RegisterError, Registration, Registry, SendError, Transport, conformance,
+    CallError, ClusterId, Handler, Lane, Message, NodeId, NodeIdentity, ProtocolId, Registration, SendError,
+    Transport, conformance,
 };
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

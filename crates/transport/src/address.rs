@@ -11,7 +11,7 @@ type Cause = Box<dyn StdError + Send + Sync>;
 /// addresses that the transport already had are unchanged.
 ///
 /// ```
-/// use quorate_transport::AddressError;
+/// use quorate_transport::error::AddressError;
 ///
 /// let error = AddressError::invalid("db1", "the port is missing");
 /// assert_eq!(error.to_string(), r#"invalid address "db1": the port is missing"#);

@@ -1,4 +1,4 @@
-//! Serde codecs. No other module names a serialization library.
+//! Serde codecs for message bodies and stored values.
 
 #[cfg(feature = "bincode")]
 mod bincode;

@@ -1,9 +1,17 @@
+//! Errors, and whether a failed request took effect.
+
 use std::fmt;
 
 use quorate_core::{BootId, ClusterId, NodeId, Outcome};
 use thiserror::Error;
 
 use crate::{Message, ProtocolId};
+
+pub use crate::address::AddressError;
+#[cfg(feature = "bincode")]
+#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+pub use crate::rpc::RpcError;
+pub use quorate_core::HasOutcome;
 
 /// An error from [`try_send`](crate::Transport::try_send). Nothing was sent, and each variant returns the message
 /// unchanged.
@@ -74,7 +82,8 @@ impl From<SendError> for CallError {
 /// Retry a non-idempotent request only if [`outcome`](Self::outcome) is [`Outcome::NotDone`].
 ///
 /// ```
-/// use quorate_transport::{CallError, Outcome, Reason};
+/// use quorate_transport::error::Reason;
+/// use quorate_transport::{CallError, Outcome};
 ///
 /// assert_eq!(CallError::NotSent(Reason::Full).outcome(), Outcome::NotDone);
 /// assert_eq!(CallError::DeadlineExceeded { sent: true }.outcome(), Outcome::Unknown);
@@ -374,3 +383,11 @@ impl fmt::Display for StatusCode {
         })
     }
 }
+
+quorate_core::impl_has_outcome!(AddressError, CallError, RegisterError, SendError, Status);
+#[cfg(feature = "bincode")]
+quorate_core::impl_has_outcome!(RpcError);
+#[cfg(feature = "channel")]
+quorate_core::impl_has_outcome!(crate::channel::StartError);
+#[cfg(feature = "codec")]
+quorate_core::impl_has_outcome!(crate::codec::CodecError);

@@ -30,7 +30,8 @@ use crate::{
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_transport::{ClusterId, Cut, Faults, Faulty, MemoryNetwork, Message, NodeId, ProtocolId, Transport};
+/// use quorate_transport::faulty::{Cut, Faults, Faulty};
+/// use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId, ProtocolId, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));

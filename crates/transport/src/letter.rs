@@ -17,7 +17,8 @@ use crate::{Body, CallError, Incoming, Message, NodeIdentity, Reason, Registry, 
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_transport::{Letter, Message, ProtocolId, Registry};
+/// use quorate_transport::backend::{Letter, Registry};
+/// use quorate_transport::{Message, ProtocolId};
 /// # use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status};
 /// # struct Echo;
 /// # #[async_trait::async_trait]

@@ -1,137 +1,121 @@
-//! One-way messages and request/response (RPC) between cluster nodes, with deadlines, priorities and backpressure.
+//! [tutorial]: manual::tutorial
+//! [design]: manual::design
 //!
-//! Requires Rust 1.85. With `QUORATE` set to the path of a checkout of the repository:
-//!
-//! ```sh
-//! cargo add quorate-transport --path "$QUORATE/crates/transport"
-//! cargo add async-trait
-//! cargo add tokio --features macros,rt-multi-thread
-//! ```
-//!
-//! Send a [`Message`] through a [`Transport`] and receive it in a [`Handler`], or use `Rpc` for calls with serde types.
-//! Delivery is at most once, and a [`CallError`] says whether a retry is safe. [`Transport`] documents the full
-//! contract. For TCP, TLS and QUIC, use the `quorate-net` crate.
-//!
-//! # Example
-//!
-#![doc = concat!("```\n", include_str!("../examples/hello_transport.rs"), "```")]
-//!
-//! # Features
-//!
-//! | Feature | Enables |
-//! |---|---|
-//! | `memory` (default) | `MemoryNetwork`, with controllable partitions and restarts |
-//! | `bincode` (default), `postcard` | The serde codecs `Bincode` and `Postcard`; `Rpc` needs the first |
-//! | `self-describing` | `SelfDescribing`, a codec for stored values whose types change |
-//! | `codec` | Only the `Codec` trait |
-//! | `channel` | `ChannelTransport`, a transport over a message broker |
-//! | `faulty` | `Faulty`, for fault injection |
-//! | `metrics`, `tracing` | `Metered` and `Traced` |
-//! | `letter` | `Letter`, the envelope for in-process transports |
-//! | `conformance` | The test kit for transport implementations |
-//!
-//! The crate's `README.md` lists the limits, `docs/tutorial.md` shows how to write a transport, and
-//! `docs/design.md` explains the design.
+#![cfg_attr(any(not(doctest), all(feature = "bincode", feature = "memory")), doc = include_str!("../README.md"))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod address;
 mod body;
-mod error;
-mod events;
-mod handler;
-mod message;
-mod registry;
-mod transport;
-
-pub use address::AddressError;
-pub use body::Body;
-// Some rustdoc versions index the aliases of a re-export only, not those of its item.
-#[doc(alias("authentication", "certificate error"))]
-pub use error::Mistrust;
-pub use error::{CallError, Reason, Refusal, RegisterError, SendError, Status, StatusCode};
-pub use events::{PeerEvent, PeerEventSender, PeerEvents};
-pub use handler::{Handler, Incoming};
-pub use message::{Lane, Message, NodeIdentity, ProtocolId};
-pub use quorate_core::{BootId, ClusterId, NodeId, Outcome};
-pub use registry::{Registration, Registry};
-pub use transport::{BODY_MAX_LEAST, Transport};
-
-#[cfg(feature = "codec")]
-#[cfg_attr(docsrs, doc(cfg(feature = "codec")))]
-mod codec;
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
-pub use codec::Bincode;
-#[cfg(feature = "codec")]
-#[cfg_attr(docsrs, doc(cfg(feature = "codec")))]
-pub use codec::{Codec, CodecError};
-
-#[cfg(feature = "postcard")]
-#[cfg_attr(docsrs, doc(cfg(feature = "postcard")))]
-pub use codec::Postcard;
-#[cfg(feature = "self-describing")]
-#[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
-pub use codec::SelfDescribing;
-
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
-mod rpc;
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
-pub use rpc::{Rpc, RpcError};
-
-#[cfg(feature = "letter")]
-#[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
-mod letter;
-#[cfg(feature = "letter")]
-#[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
-#[doc(alias("envelope"))]
-pub use letter::Letter;
-#[cfg(feature = "letter")]
-#[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
-pub use letter::{Answered, Reply};
-
-#[cfg(feature = "memory")]
-#[cfg_attr(docsrs, doc(cfg(feature = "memory")))]
-mod memory;
-#[cfg(feature = "memory")]
-#[cfg_attr(docsrs, doc(cfg(feature = "memory")))]
-pub use memory::{MemoryConfig, MemoryNetwork, MemoryTransport};
-
-#[cfg(feature = "faulty")]
-#[cfg_attr(docsrs, doc(cfg(feature = "faulty")))]
-mod faulty;
-#[cfg(feature = "faulty")]
-#[cfg_attr(docsrs, doc(cfg(feature = "faulty")))]
-pub use faulty::{Cut, FaultCounts, Faults, Faulty, FaultyConfig, LinkQueue};
-
-#[cfg(feature = "metrics")]
-#[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
-mod metered;
-#[cfg(feature = "metrics")]
-#[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
-pub use metered::Metered;
-
-#[cfg(feature = "tracing")]
-#[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
-mod traced;
-#[cfg(feature = "tracing")]
-#[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
-pub use traced::Traced;
-
 #[cfg(feature = "channel")]
 #[cfg_attr(docsrs, doc(cfg(feature = "channel")))]
 pub mod channel;
-
+#[cfg(feature = "codec")]
+#[cfg_attr(docsrs, doc(cfg(feature = "codec")))]
+pub mod codec;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
+pub mod error;
+mod events;
+#[cfg(feature = "faulty")]
+#[cfg_attr(docsrs, doc(cfg(feature = "faulty")))]
+pub mod faulty;
+mod handler;
+#[cfg(feature = "letter")]
+#[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
+mod letter;
+pub mod manual;
+#[cfg(feature = "memory")]
+#[cfg_attr(docsrs, doc(cfg(feature = "memory")))]
+pub mod memory;
+mod message;
+#[cfg(feature = "metrics")]
+#[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
+mod metered;
+mod registry;
+#[cfg(feature = "bincode")]
+#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+mod rpc;
+#[cfg(feature = "tracing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
+mod traced;
+mod transport;
 
-#[cfg(all(doctest, feature = "bincode", feature = "memory"))]
-#[doc = include_str!("../README.md")]
-struct Readme;
+/// Parts for implementing [`Transport`]. The [tutorial](manual::tutorial) shows how to use them.
+pub mod backend {
+    pub use crate::events::PeerEventSender;
+    // Some rustdoc versions index the aliases of a re-export only, not those of its item.
+    #[cfg(feature = "letter")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
+    #[doc(alias("envelope"))]
+    pub use crate::letter::Letter;
+    #[cfg(feature = "letter")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "letter")))]
+    pub use crate::letter::{Answered, Reply};
+    pub use crate::registry::Registry;
+    pub use crate::transport::BODY_MAX_LEAST;
+    pub use quorate_core::BootId;
+}
 
-#[cfg(all(doctest, feature = "channel", feature = "conformance"))]
-#[doc = include_str!("../docs/tutorial.md")]
-struct Tutorial;
+/// Wrappers that add metrics or tracing to any transport.
+#[cfg(any(feature = "metrics", feature = "tracing"))]
+pub mod telemetry {
+    #[cfg(feature = "metrics")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
+    pub use crate::metered::Metered;
+    #[cfg(feature = "tracing")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
+    pub use crate::traced::Traced;
+}
+
+pub use body::Body;
+#[doc(inline)]
+pub use error::{CallError, SendError, Status, StatusCode};
+pub use events::{PeerEvent, PeerEvents};
+pub use handler::{Handler, Incoming};
+#[cfg(feature = "memory")]
+#[cfg_attr(docsrs, doc(cfg(feature = "memory")))]
+#[doc(inline)]
+pub use memory::MemoryNetwork;
+pub use message::{Lane, Message, NodeIdentity, ProtocolId};
+pub use quorate_core::{ClusterId, NodeId, Outcome};
+pub use registry::Registration;
+#[cfg(feature = "bincode")]
+#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+pub use rpc::Rpc;
+pub use transport::Transport;
+
+// Paths of earlier releases.
+#[cfg(feature = "letter")]
+#[doc(hidden)]
+pub use backend::{Answered, Letter, Reply};
+#[cfg(feature = "postcard")]
+#[doc(hidden)]
+pub use codec::Postcard;
+#[cfg(feature = "self-describing")]
+#[doc(hidden)]
+pub use codec::SelfDescribing;
+#[cfg(feature = "codec")]
+#[doc(hidden)]
+pub use codec::{Codec, CodecError};
+#[cfg(feature = "faulty")]
+#[doc(hidden)]
+pub use faulty::{Cut, FaultCounts, Faults, Faulty, FaultyConfig, LinkQueue};
+#[cfg(feature = "memory")]
+#[doc(hidden)]
+pub use memory::{MemoryConfig, MemoryTransport};
+#[cfg(feature = "metrics")]
+#[doc(hidden)]
+pub use telemetry::Metered;
+#[cfg(feature = "tracing")]
+#[doc(hidden)]
+pub use telemetry::Traced;
+#[doc(hidden)]
+pub use {
+    backend::{BODY_MAX_LEAST, BootId, PeerEventSender, Registry},
+    error::{AddressError, Mistrust, Reason, Refusal, RegisterError},
+};
+#[cfg(feature = "bincode")]
+#[doc(hidden)]
+pub use {codec::Bincode, error::RpcError};

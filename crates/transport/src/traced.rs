@@ -15,7 +15,8 @@ use crate::{
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Traced, Transport};
+/// use quorate_transport::telemetry::Traced;
+/// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, Transport};
 ///
 /// # tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(async {
 /// let network = MemoryNetwork::new(ClusterId::new(1));

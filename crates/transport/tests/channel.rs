@@ -353,3 +353,13 @@ proptest! {
         });
     }
 }
+
+#[test]
+fn check_config_reports_the_field_value_and_range() {
+    use quorate_core::{CheckConfig, ClusterId, InvalidConfig};
+
+    let mut config = Config::new(ClusterId::new(1), NodeId::new(1));
+    assert_eq!(config.check(), Ok(()));
+    config.frame_bytes_max = 255;
+    assert_eq!(config.check(), Err(InvalidConfig::new("frame_bytes_max", 255, "at least 256")));
+}

@@ -1,4 +1,6 @@
-use quorate_core::StoreId;
+use std::fmt;
+
+use quorate_core::{CheckConfig, InvalidConfig, StoreId};
 
 use crate::Error;
 use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
@@ -56,6 +58,12 @@ pub struct Config {
     pub store_id: Option<StoreId>,
 }
 
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.rules().map_err(|(field, value, allowed)| InvalidConfig::new(field, value, allowed))
+    }
+}
+
 impl Config {
     /// The defaults with another segment size. Records are limited to a quarter of a segment and states to a sixteenth,
     /// where that is below their default.
@@ -77,40 +85,40 @@ impl Config {
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {
-        let check = |held: bool, field: &'static str, reason: String| {
-            if held { Ok(()) } else { Err(Error::Config { field, reason }) }
+        self.rules().map_err(|(field, value, allowed)| Error::Config {
+            field,
+            reason: format!("{value} is not {allowed}"),
+        })
+    }
+
+    /// Fails with the first invalid field, its value and the values that it allows.
+    fn rules(&self) -> Result<(), (&'static str, u64, String)> {
+        let require = |holds: bool, field, value: u64, allowed: fmt::Arguments<'_>| {
+            if holds { Ok(()) } else { Err((field, value, allowed.to_string())) }
         };
-        let segment = self.segment_bytes;
-        check(
+        let at_most =
+            |field, value: u64, max: u64| require(value <= max, field, value, format_args!("at most {max}"));
+        let at_least =
+            |field, value: u64, min: u64| require(value >= min, field, value, format_args!("at least {min}"));
+        let (segment, record) = (u64::from(self.segment_bytes), self.record_bytes_max as u64);
+        require(
             (4096..=1 << 30).contains(&segment) && segment % 512 == 0,
             "segment_bytes",
-            format!("{segment} is not a multiple of 512 from 4096 to {}", 1 << 30),
+            segment,
+            format_args!("a multiple of 512 from 4096 to {}", 1 << 30),
         )?;
-        check(
-            self.spare_segments <= 64,
-            "spare_segments",
-            format!("{} exceeds the maximum of 64", self.spare_segments),
-        )?;
-        let record_max = segment as usize - RECORD_OVERHEAD;
-        check(
-            (1..=record_max).contains(&self.record_bytes_max),
+        at_most("spare_segments", self.spare_segments as u64, 64)?;
+        let record_max = segment - RECORD_OVERHEAD as u64;
+        require(
+            (1..=record_max).contains(&record),
             "record_bytes_max",
-            format!("{} is outside 1..={record_max}", self.record_bytes_max),
+            record,
+            format_args!("from 1 to {record_max}"),
         )?;
-        let state_max = self.record_bytes_max.min(1 << 20);
-        check(
-            self.state_bytes_max <= state_max,
-            "state_bytes_max",
-            format!("{} exceeds the maximum of {state_max}", self.state_bytes_max),
-        )?;
-        let stage_min = self.record_bytes_max + 1024;
-        check(
-            self.stage_bytes_max >= stage_min,
-            "stage_bytes_max",
-            format!("{} is below the minimum of {stage_min}", self.stage_bytes_max),
-        )?;
-        check(self.streams_max >= 1, "streams_max", "0 is below the minimum of 1".to_owned())?;
-        check(self.sealed_bytes_max >= 1, "sealed_bytes_max", "0 is below the minimum of 1".to_owned())
+        at_most("state_bytes_max", self.state_bytes_max as u64, record.min(1 << 20))?;
+        at_least("stage_bytes_max", self.stage_bytes_max as u64, record + 1024)?;
+        at_least("streams_max", self.streams_max as u64, 1)?;
+        at_least("sealed_bytes_max", self.sealed_bytes_max, 1)
     }
 
     /// The length of the segment with this number: new logs start small, so that opening one is quick.

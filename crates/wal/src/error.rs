@@ -282,6 +282,8 @@ pub enum Error {
     },
 }
 
+quorate_core::impl_has_outcome!(Error);
+
 impl Error {
     /// Whether the call took effect.
     ///

@@ -47,10 +47,11 @@ pub use sealed::Sealed;
 pub use simulated::SimulatedDisk;
 pub use stream::StreamId;
 
+// Paths of earlier releases.
 #[cfg(any(unix, windows))]
-#[doc(no_inline)]
+#[doc(hidden)]
 pub use disk::Directory;
-#[doc(no_inline)]
+#[doc(hidden)]
 pub use {
     disk::{Claim, Disk, File, Open},
     simulated::{Chances, CrashFates, SimulatedFile, Tear},

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Backoff, Jitter, Rng, Time};
-use quorate_resilience::{
-    AdaptiveLimiter, AdaptivePermit, BudgetConfig, CodelConfig, Popped, Priority, RetryBudget, ShedQueue,
-    ShedQueueConfig, Vegas, VegasConfig,
-};
+use quorate_resilience::Priority;
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, AdaptivePermit, Vegas, VegasConfig};
+use quorate_resilience::load_shed::{CodelConfig, Popped, ShedQueue, ShedQueueConfig};
+use quorate_resilience::retry::{BudgetConfig, RetryBudget};
 
 use super::chart::Chart;
 

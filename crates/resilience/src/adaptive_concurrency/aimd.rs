@@ -10,7 +10,8 @@ use crate::{ConfigError, Rate};
 /// signal.
 ///
 /// ```
-/// use quorate_resilience::{Aimd, AimdConfig, LimitLaw, LimitSample, Time};
+/// use quorate_resilience::adaptive_concurrency::{Aimd, AimdConfig, LimitLaw, LimitSample};
+/// use quorate_resilience::Time;
 ///
 /// let mut aimd = Aimd::new(AimdConfig { initial: 19, ..AimdConfig::default() })?;
 /// let success = LimitSample { began: Time::ZERO, now: Time::from_millis(10), in_flight: 19, dropped: false };

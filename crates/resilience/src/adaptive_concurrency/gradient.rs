@@ -11,7 +11,8 @@ use crate::{ConfigError, Rate};
 /// timeouts would become the average, and the limit would keep growing.
 ///
 /// ```
-/// use quorate_resilience::{Gradient, GradientConfig, LimitLaw, LimitSample, Time};
+/// use quorate_resilience::adaptive_concurrency::{Gradient, GradientConfig, LimitLaw, LimitSample};
+/// use quorate_resilience::Time;
 ///
 /// let mut gradient = Gradient::new(GradientConfig { initial: 100, ..GradientConfig::default() })?;
 /// let call = |millis| {

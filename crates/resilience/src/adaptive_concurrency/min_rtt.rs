@@ -19,7 +19,8 @@ use crate::{ConfigError, Rate};
 /// the limit does not grow it.
 ///
 /// ```
-/// use quorate_resilience::{LimitLaw, LimitSample, MinRtt, MinRttConfig, Time};
+/// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample, MinRtt, MinRttConfig};
+/// use quorate_resilience::Time;
 ///
 /// let mut min_rtt = MinRtt::new(MinRttConfig { probe_calls: 5, ..MinRttConfig::default() })?;
 /// let call = |n: u64| {

@@ -14,7 +14,8 @@ use crate::ConfigError;
 /// an overloaded one.
 ///
 /// ```
-/// use quorate_resilience::{LimitLaw, LimitSample, Time, Vegas, VegasConfig};
+/// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample, Vegas, VegasConfig};
+/// use quorate_resilience::Time;
 ///
 /// let mut vegas = Vegas::new(VegasConfig { initial: 20, ..VegasConfig::default() })?;
 /// let call = |millis| {

@@ -71,7 +71,9 @@ impl Bulkhead {
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::{io, sync::Arc, time::Duration};
-/// use quorate_resilience::{Bulkhead, BulkheadConfig, Pipeline, Stages, TokioClock};
+/// use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+/// use quorate_resilience::clock::TokioClock;
+/// use quorate_resilience::{Pipeline, Stages};
 ///
 /// let bulkhead = Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() })?);
 /// let stages = Stages::new().timeout(Duration::from_secs(1)).bulkhead_line(bulkhead.clone());

@@ -16,7 +16,9 @@ impl Bulkhead {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use std::time::Duration;
-    /// use quorate_resilience::{Bulkhead, BulkheadConfig, Clock, Deadline, ManualClock};
+    /// use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+    /// use quorate_resilience::clock::{Clock, ManualClock};
+    /// use quorate_resilience::timeout::Deadline;
     ///
     /// let (bulkhead, clock) = (Bulkhead::new(BulkheadConfig::default())?, ManualClock::new());
     /// let deadline = Deadline::after(clock.now(), Duration::from_millis(250));

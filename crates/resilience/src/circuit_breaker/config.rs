@@ -9,7 +9,8 @@ use crate::{ConfigError, Rate};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{BreakerConfig, Rate, Window};
+/// use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+/// use quorate_resilience::Rate;
 ///
 /// let config = BreakerConfig {
 ///     window: Window::Calls(50),

@@ -12,7 +12,8 @@ use crate::clock::step::Onward;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{CubicRate, Time};
+/// use quorate_resilience::client_throttle::CubicRate;
+/// use quorate_resilience::Time;
 ///
 /// let mut rate = CubicRate::new(Time::ZERO);
 /// assert_eq!(rate.acquire(Time::ZERO), Duration::ZERO);

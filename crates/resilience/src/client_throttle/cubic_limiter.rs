@@ -15,7 +15,11 @@ use crate::{Ended, Gate, GateKind, Pass, Rejected, RejectedBy};
 /// ```
 /// use std::sync::Arc;
 /// use std::time::Duration;
-/// use quorate_resilience::{Clock, CubicLimiter, Failure, ManualClock, Outcome, Pipeline, Stages, Verdict};
+/// use quorate_resilience::client_throttle::CubicLimiter;
+/// use quorate_resilience::clock::{Clock, ManualClock};
+/// use quorate_resilience::pipeline::Verdict;
+/// use quorate_resilience::retry::Failure;
+/// use quorate_resilience::{Outcome, Pipeline, Stages};
 ///
 /// let clock = ManualClock::new();
 /// let limiter = Arc::new(CubicLimiter::new(clock.now(), Duration::from_secs(5)));

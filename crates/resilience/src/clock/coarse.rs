@@ -10,7 +10,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// Tick it regularly, for example once per event-loop iteration.
 ///
 /// ```
-/// use quorate_resilience::{Clock, CoarseClock, ManualClock};
+/// use quorate_resilience::clock::{Clock, CoarseClock, ManualClock};
 /// use std::time::Duration;
 ///
 /// let source = ManualClock::new();

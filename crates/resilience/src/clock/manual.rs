@@ -14,7 +14,8 @@ use super::{Clock, Timer};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Clock, ManualClock};
+/// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig, BreakerState};
+/// use quorate_resilience::clock::{Clock, ManualClock};
 ///
 /// let clock = ManualClock::new();
 /// let breaker = Breaker::new(BreakerConfig::default()).expect("valid config");

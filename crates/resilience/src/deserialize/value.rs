@@ -97,35 +97,7 @@ enum JitterName {
 ///
 /// The value is not text, lacks a unit, or does not fit in a [`Duration`].
 pub fn deserialize_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    struct WithUnit;
-
-    impl Visitor<'_> for WithUnit {
-        type Value = Duration;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str(r#"a duration with a unit, such as "250ms" or "1m 30s""#)
-        }
-
-        fn visit_str<E: Error>(self, text: &str) -> Result<Duration, E> {
-            parse_duration(text).ok_or_else(|| E::invalid_value(Unexpected::Str(text), &self))
-        }
-    }
-
-    deserializer.deserialize_str(WithUnit)
-}
-
-/// Adds the terms one by one, because `humantime` panics if their sum reaches exactly 2^64 seconds.
-fn parse_duration(mut text: &str) -> Option<Duration> {
-    let mut sum = Duration::ZERO;
-    loop {
-        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
-        let end = text[unit..].find(|c: char| c.is_ascii_digit()).map_or(text.len(), |next| unit + next);
-        sum = sum.checked_add(humantime::parse_duration(&text[..end]).ok()?)?;
-        text = &text[end..];
-        if text.is_empty() {
-            return Some(sum);
-        }
-    }
+    quorate_core::config::duration::deserialize(deserializer)
 }
 
 /// Reads a percentage such as `"12.5%"`, or a fraction such as `0.125`. The integer `1` is ambiguous and is rejected.

@@ -162,3 +162,17 @@ impl HealthConfig {
         ])
     }
 }
+
+impl CheckConfig {
+    /// Applies the rules of [`HealthConfig::check`], which names the fields `checks.*`.
+    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+        HealthConfig { checks: Some(*self), ..HealthConfig::default() }.check()
+    }
+}
+
+impl OutlierConfig {
+    /// Applies the rules of [`HealthConfig::check`], which names the fields `outliers.*`.
+    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+        HealthConfig { outliers: *self, ..HealthConfig::default() }.check()
+    }
+}

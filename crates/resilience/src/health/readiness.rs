@@ -21,7 +21,7 @@ use crate::sync::{Mutex, hold};
 /// With the `stream` feature, a receiver is a `Stream`. [`EndpointChanges`] adapts one for a load balancer.
 ///
 /// ```
-/// use quorate_resilience::readiness;
+/// use quorate_resilience::health::readiness;
 ///
 /// let (publisher, mut follower) = readiness("starting");
 /// assert_eq!(follower.current(), "starting");
@@ -114,7 +114,7 @@ fn follow<T>(shared: &Arc<Mutex<State<T>>>) -> Readiness<T> {
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_resilience::readiness;
+/// use quorate_resilience::health::readiness;
 ///
 /// let (publisher, mut ready) = readiness(false);
 /// tokio::spawn(async move { publisher.publish(true) });

@@ -18,7 +18,8 @@ use crate::{ConfigError, Readiness, ReadinessPublisher, Timer, readiness};
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_resilience::{EndpointChanges, HealthConfig, ManualClock, NodeId, SharedHealth};
+/// use quorate_resilience::clock::ManualClock;
+/// use quorate_resilience::health::{EndpointChanges, HealthConfig, NodeId, SharedHealth};
 /// # async fn ping(_: NodeId) -> std::io::Result<()> { Ok(()) }
 ///
 /// let (health, driver) = SharedHealth::new(HealthConfig::default(), ManualClock::new())?;

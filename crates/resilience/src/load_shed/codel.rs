@@ -9,7 +9,8 @@ use crate::ConfigError;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{Codel, CodelConfig, Time};
+/// use quorate_resilience::load_shed::{Codel, CodelConfig};
+/// use quorate_resilience::Time;
 ///
 /// let mut codel = Codel::new(CodelConfig::default()).expect("valid config");
 /// let waited = Duration::from_millis(50);

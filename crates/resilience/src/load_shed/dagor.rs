@@ -18,7 +18,8 @@ use crate::{ConfigError, Rejected, RejectedBy, clock};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{Dagor, DagorConfig, Time};
+/// use quorate_resilience::load_shed::{Dagor, DagorConfig};
+/// use quorate_resilience::Time;
 ///
 /// let dagor = Dagor::new(DagorConfig::default()).expect("valid config");
 /// for call in 0..2_000_u32 {

@@ -21,7 +21,9 @@ use crate::{Caller, ConfigError, Ended, Gate, Pass, Quantile, Rate, Rejected, Re
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
 /// use std::time::Duration;
-/// use quorate_resilience::{ManualClock, Pipeline, ShedLine, ShedQueueConfig, Stages};
+/// use quorate_resilience::clock::ManualClock;
+/// use quorate_resilience::load_shed::{ShedLine, ShedQueueConfig};
+/// use quorate_resilience::{Pipeline, Stages};
 ///
 /// let workers = Arc::new(ShedLine::new(10, ShedQueueConfig::default())?);
 /// let stages = Stages::new().timeout(Duration::from_secs(1)).shedding(workers);

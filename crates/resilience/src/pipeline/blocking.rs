@@ -19,7 +19,9 @@ impl<C: Clock> Pipeline<C> {
     ///
     /// ```
     /// use std::sync::Arc;
-    /// use quorate_resilience::{Breaker, BreakerConfig, Pipeline, Stages, SystemClock};
+    /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+    /// use quorate_resilience::clock::SystemClock;
+    /// use quorate_resilience::{Pipeline, Stages};
     ///
     /// let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));
     /// let disk = Pipeline::new("disk", SystemClock, Stages::new().breaker(breaker)).expect("valid stages");

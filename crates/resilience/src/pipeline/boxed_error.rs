@@ -21,7 +21,9 @@ type BoxError = Box<dyn Error + Send + Sync>;
 ///
 /// ```
 /// use std::{error::Error, io};
-/// use quorate_resilience::{BoxCallError, Outcome, Pipeline, Stages, SystemClock};
+/// use quorate_resilience::clock::SystemClock;
+/// use quorate_resilience::pipeline::BoxCallError;
+/// use quorate_resilience::{Outcome, Pipeline, Stages};
 ///
 /// let disk = Pipeline::new("disk", SystemClock, Stages::new())?;
 /// let save = |_| Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull));

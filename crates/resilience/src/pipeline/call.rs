@@ -69,7 +69,9 @@ pin_project! {
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// use std::{future::pending, io, time::Duration};
-    /// use quorate_resilience::{Clock, Deadline, Pipeline, Stages, TokioClock};
+    /// use quorate_resilience::clock::{Clock, TokioClock};
+    /// use quorate_resilience::timeout::Deadline;
+    /// use quorate_resilience::{Pipeline, Stages};
     ///
     /// let users = Pipeline::new("users", TokioClock::new(), Stages::new())?;
     /// let deadline = Deadline::after(users.clock().now(), Duration::from_millis(200));
@@ -228,9 +230,11 @@ where
     ///
     /// ```
     /// use std::sync::Arc;
-    /// use quorate_resilience::{
-    ///     Breaker, BreakerConfig, Clock, Failure, Outcome, Pipeline, Stages, TokioClock, Verdict,
-    /// };
+    /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+    /// use quorate_resilience::clock::{Clock, TokioClock};
+    /// use quorate_resilience::pipeline::Verdict;
+    /// use quorate_resilience::retry::Failure;
+    /// use quorate_resilience::{Outcome, Pipeline, Stages};
     ///
     /// fn classify(result: &Result<String, u16>) -> Verdict {
     ///     match result {

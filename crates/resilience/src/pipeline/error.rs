@@ -15,7 +15,9 @@ use crate::{Caller, Deadline, NoRetry, Rejected};
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_resilience::{ManualClock, Outcome, Pipeline, Quota, RateLimiter, Stages};
+/// use quorate_resilience::clock::ManualClock;
+/// use quorate_resilience::rate_limit::{Quota, RateLimiter};
+/// use quorate_resilience::{Outcome, Pipeline, Stages};
 ///
 /// let limiter = Arc::new(RateLimiter::new(Quota::per_second(2, 1)?));
 /// let pipeline = Pipeline::new("users", ManualClock::new(), Stages::new().limiter(limiter))?;
@@ -118,7 +120,9 @@ impl<E> CallError<E> {
     /// [`BoxCallError`](crate::BoxCallError) also puts the operation's error itself in the chain.
     ///
     /// ```
-    /// use quorate_resilience::{CallError, Pipeline, Stages, SystemClock};
+    /// use quorate_resilience::clock::SystemClock;
+    /// use quorate_resilience::pipeline::CallError;
+    /// use quorate_resilience::{Pipeline, Stages};
     ///
     /// let disk = Pipeline::new("disk", SystemClock, Stages::new())?;
     /// let save = |_| Err::<(), _>(anyhow::Error::from(std::fmt::Error).context("saving"));
@@ -213,9 +217,10 @@ impl<E> CallError<E> {
 /// that inspects responses and uses `verdict` for errors.
 ///
 /// ```
-/// use quorate_resilience::{
-///     Breaker, BreakerConfig, ByCallError, Clock, Pipeline, Stages, SystemClock,
-/// };
+/// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
+/// use quorate_resilience::clock::{Clock, SystemClock};
+/// use quorate_resilience::pipeline::ByCallError;
+/// use quorate_resilience::{Pipeline, Stages};
 /// use std::sync::Arc;
 ///
 /// let breaker = || Arc::new(Breaker::new(BreakerConfig::default()).expect("valid config"));

@@ -23,7 +23,9 @@ impl<C> Pipeline<C> {
     /// ```
     /// use std::sync::Arc;
     /// use std::time::Duration;
-    /// use quorate_resilience::{Clock, LastGood, ManualClock, Pipeline, Stages};
+    /// use quorate_resilience::clock::{Clock, ManualClock};
+    /// use quorate_resilience::fallback::LastGood;
+    /// use quorate_resilience::{Pipeline, Stages};
     ///
     /// let clock = ManualClock::new();
     /// let good = LastGood::new(Duration::from_secs(60));

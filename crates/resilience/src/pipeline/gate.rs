@@ -15,7 +15,10 @@ use crate::{
 ///
 /// ```
 /// use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
-/// use quorate_resilience::{Ended, Gate, Pass, Pipeline, Rejected, RejectedBy, Stages, SystemClock, Time};
+/// use quorate_resilience::clock::SystemClock;
+/// use quorate_resilience::error::{Rejected, RejectedBy};
+/// use quorate_resilience::pipeline::{Ended, Gate, Pass};
+/// use quorate_resilience::{Pipeline, Stages, Time};
 ///
 /// struct Maintenance(AtomicBool);
 ///

@@ -9,7 +9,9 @@ use super::Pipeline;
 /// A bounded map of named pipelines, for building and reconfiguring them in one place.
 ///
 /// ```
-/// use quorate_resilience::{Pipeline, Registry, Stages, SystemClock};
+/// use quorate_resilience::clock::SystemClock;
+/// use quorate_resilience::pipeline::Registry;
+/// use quorate_resilience::{Pipeline, Stages};
 /// use std::time::Duration;
 ///
 /// let registry = Registry::new(100);

@@ -18,7 +18,9 @@ use crate::{
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
-/// use quorate_resilience::{Bulkhead, BulkheadConfig, Pipeline, Stages, SystemClock};
+/// use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+/// use quorate_resilience::clock::SystemClock;
+/// use quorate_resilience::{Pipeline, Stages};
 ///
 /// let stages = Stages::new()
 ///     .timeout(Duration::from_secs(1)) // includes the wait for a permit

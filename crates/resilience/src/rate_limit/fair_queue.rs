@@ -8,7 +8,7 @@ use crate::{ConfigError, Rejected, RejectedBy};
 /// A weighted fair queue across tenants, using start-time fair queueing (Goyal, Vin and Cheng, 1996).
 ///
 /// ```
-/// use quorate_resilience::{FairQueue, FairQueueConfig};
+/// use quorate_resilience::rate_limit::{FairQueue, FairQueueConfig};
 ///
 /// let mut queue = FairQueue::new(FairQueueConfig::default()).expect("valid config");
 /// for call in 0..3 {

@@ -107,7 +107,8 @@ impl RateLimiter {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use quorate_resilience::{Clock, Quota, RateLimiter, SystemClock};
+    /// use quorate_resilience::clock::{Clock, SystemClock};
+    /// use quorate_resilience::rate_limit::{Quota, RateLimiter};
     ///
     /// let (now, max_wait) = (SystemClock.now(), Duration::from_secs(1));
     /// let limiter = RateLimiter::new(Quota::per_second(10, 1)?).with_reservations(max_wait);

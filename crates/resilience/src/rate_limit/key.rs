@@ -48,7 +48,7 @@ impl LimiterKey for IpAddr {
 /// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses.
 ///
 /// ```
-/// use quorate_resilience::IpPrefix;
+/// use quorate_resilience::rate_limit::IpPrefix;
 ///
 /// let prefix = |address: &str| IpPrefix::of(address.parse().expect("it is an address"));
 /// assert_eq!(prefix("2001:db8::1"), prefix("2001:db8::ffff:1"), "the same /64");

@@ -13,7 +13,8 @@ use crate::{ConfigError, Rejected, RejectedBy};
 /// A per-key rate limiter with fixed memory. Each key behaves like its own [`RateLimiter`].
 ///
 /// ```
-/// use quorate_resilience::{KeyedLimiter, Quota, Time};
+/// use quorate_resilience::rate_limit::{KeyedLimiter, Quota};
+/// use quorate_resilience::Time;
 ///
 /// let quota = Quota::per_second(1, 1).expect("valid config");
 /// let limiter = KeyedLimiter::new(quota, 10_000, 42).expect("valid config");

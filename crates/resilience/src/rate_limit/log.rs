@@ -13,7 +13,8 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{SlidingLog, Time};
+/// use quorate_resilience::rate_limit::SlidingLog;
+/// use quorate_resilience::Time;
 ///
 /// let limiter = SlidingLog::new(2, Duration::from_secs(1)).expect("valid config");
 /// assert!(limiter.check(Time::from_millis(0)).is_ok());

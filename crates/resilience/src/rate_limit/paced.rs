@@ -19,7 +19,9 @@ use crate::{Caller, Ended, Gate, GateKind, Pass, RateLimiter, Rejected, Turn};
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::{io, sync::Arc, time::Duration};
-/// use quorate_resilience::{PacedLimiter, Pipeline, Quota, RateLimiter, Stages, TokioClock};
+/// use quorate_resilience::clock::TokioClock;
+/// use quorate_resilience::rate_limit::{PacedLimiter, Quota, RateLimiter};
+/// use quorate_resilience::{Pipeline, Stages};
 ///
 /// let limiter = Arc::new(RateLimiter::new(Quota::per_second(10, 1)?));
 /// let stages = Stages::new().paced(PacedLimiter::new(limiter, Duration::from_secs(1)));

@@ -17,7 +17,8 @@ use crate::{ConfigError, Rejected, RejectedBy};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{SlidingCounter, Time};
+/// use quorate_resilience::rate_limit::SlidingCounter;
+/// use quorate_resilience::Time;
 ///
 /// let limiter = SlidingCounter::new(100, Duration::from_secs(1)).expect("valid config");
 /// assert!(limiter.check_n(Time::from_millis(999), 100).is_ok());

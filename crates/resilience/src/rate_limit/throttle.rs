@@ -16,7 +16,8 @@ use crate::{ConfigError, FairQueue, FairQueueConfig, Quota, RateLimiter, Rejecte
 /// [`deadline`](Self::deadline). [`SharedThrottle`] is the async form.
 ///
 /// ```
-/// use quorate_resilience::{FairQueueConfig, Quota, Released, Throttle, Time};
+/// use quorate_resilience::rate_limit::{FairQueueConfig, Quota, Released, Throttle};
+/// use quorate_resilience::Time;
 ///
 /// let quota = Quota::per_second(10, 1).expect("valid config");
 /// let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("valid config");

@@ -12,7 +12,7 @@ impl Hint {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use quorate_resilience::Hint;
+    /// use quorate_resilience::retry::Hint;
     ///
     /// let wall_clock = Duration::from_secs(784_111_777 - 30);
     /// let after = |secs| Some(Hint::After(Duration::from_secs(secs)));

@@ -21,7 +21,8 @@ use crate::{ConfigError, Quota, RateLimiter, clock};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{BudgetConfig, RetryBudget, Time};
+/// use quorate_resilience::retry::{BudgetConfig, RetryBudget};
+/// use quorate_resilience::Time;
 ///
 /// let config = BudgetConfig { percent: 20, reserve_per_second: 0, ..BudgetConfig::default() };
 /// let budget = RetryBudget::new(config).expect("valid config");

@@ -18,7 +18,7 @@ use crate::{Clock, Timer, TokioClock, seed};
 /// # async fn main() -> std::io::Result<()> {
 /// # async fn fetch_user(_id: u64) -> std::io::Result<&'static str> { Ok("Ada") }
 /// use std::io::ErrorKind;
-/// use quorate_resilience::retry_if;
+/// use quorate_resilience::retry::retry_if;
 ///
 /// let user = retry_if(|| fetch_user(7), |error| error.kind() == ErrorKind::ConnectionRefused).await?;
 /// # assert_eq!(user, "Ada");
@@ -55,7 +55,7 @@ impl RetryPolicy {
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use quorate_resilience::{RetryConfig, RetryPolicy};
+    /// use quorate_resilience::retry::{RetryConfig, RetryPolicy};
     ///
     /// let policy = RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() })?;
     /// assert_eq!(policy.run_if(|| async { Err::<(), u16>(503) }, |status| *status >= 500).await, Err(503));

@@ -54,7 +54,7 @@ impl RetryPolicy {
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// use quorate_resilience::{RetryConfig, RetryPolicy};
+    /// use quorate_resilience::retry::{RetryConfig, RetryPolicy};
     ///
     /// let policy = RetryPolicy::new(RetryConfig { attempts: 5, ..RetryConfig::default() })?.idempotent();
     /// let error = policy.run(|| async { Err::<(), _>("down") }).await.unwrap_err();

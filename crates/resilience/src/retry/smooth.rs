@@ -11,7 +11,7 @@ use crate::Rate;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{Rng, SmoothBackoff};
+/// use quorate_resilience::retry::{Rng, SmoothBackoff};
 ///
 /// let longest = Duration::from_secs(10);
 /// let mut backoff = SmoothBackoff::new(Duration::from_millis(100), longest, Rng::from_seed(7));

@@ -11,7 +11,8 @@ use quorate_core::Time;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_resilience::{Deadline, Time};
+/// use quorate_resilience::timeout::Deadline;
+/// use quorate_resilience::Time;
 ///
 /// let now = Time::from_millis(1_000);
 /// let deadline = Deadline::after(now, Duration::from_millis(250));

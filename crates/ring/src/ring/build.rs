@@ -1,4 +1,4 @@
-use quorate_core::NodeId;
+use quorate_core::{CheckConfig, InvalidConfig, NodeId};
 
 use super::lines::Lines;
 use super::{Member, RingConfig, SLOT, Snapshot};
@@ -21,6 +21,18 @@ impl Snapshot {
     }
 }
 
+impl CheckConfig for RingConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        let points = self.points_per_weight;
+        InvalidConfig::require(
+            (1..=POINTS_PER_WEIGHT_MAX).contains(&points),
+            "points_per_weight",
+            points,
+            "1 to 65,536",
+        )
+    }
+}
+
 /// How many points the node has.
 pub(super) fn points_number(config: RingConfig, node: Node) -> u32 {
     node.weight.saturating_mul(config.points_per_weight)
@@ -28,7 +40,7 @@ pub(super) fn points_number(config: RingConfig, node: Node) -> u32 {
 
 /// How many points all nodes have together, if a ring can hold them.
 pub(super) fn count_points(config: RingConfig, nodes: &[Node]) -> Result<usize, Error> {
-    if !(1..=POINTS_PER_WEIGHT_MAX).contains(&config.points_per_weight) {
+    if config.check().is_err() {
         return Err(Error::Config { field: "points_per_weight", reason: "must be 1 to 65,536" });
     }
     // At most 2²⁴ nodes of 2³² times 2¹⁶ each: no overflow in 128 bits, and the sum saturates into an error.

@@ -97,7 +97,8 @@ impl ReplicaMove {
 /// Returns the exact hash ranges that change owner between two rings. Linear in their virtual nodes.
 ///
 /// ```
-/// use quorate_ring::{NodeId, Ring, diff};
+/// use quorate_ring::movement::diff;
+/// use quorate_ring::{NodeId, Ring};
 /// # fn main() -> Result<(), quorate_ring::Error> {
 /// let before = Ring::new([1, 2, 3])?;
 /// let change = diff(&before, &before.with(4)?);
@@ -133,7 +134,8 @@ pub fn diff(before: &Ring, after: &Ring) -> Diff {
 /// ring.
 ///
 /// ```
-/// use quorate_ring::{NodeId, Ring, diff_owners};
+/// use quorate_ring::movement::diff_owners;
+/// use quorate_ring::{NodeId, Ring};
 ///
 /// let before = Ring::new([1, 2, 3])?;
 /// for range in diff_owners(&before, &before.with(4)?, 2) {

@@ -3,7 +3,7 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_core::{BootId, ClusterId, NodeId, Outcome};
+use quorate_core::{BootId, CheckConfig, ClusterId, InvalidConfig, NodeId, Outcome};
 use thiserror::Error;
 
 use crate::BODY_MAX_LEAST;
@@ -66,12 +66,30 @@ impl Config {
     }
 
     pub(super) fn validate(&self) -> Result<(), StartError> {
+        self.rules().map_err(|Invalid { field, value, range }| StartError::Config { field, value, range })
+    }
+
+    fn rules(&self) -> Result<(), Invalid> {
         check("loss_timeout", self.loss_timeout, Duration::from_millis(6)..=Duration::from_secs(3600))?;
         check("frame_bytes_max", self.frame_bytes_max, 256..=1 << 20)?;
         check("body_max", self.body_max, BODY_MAX_LEAST..=1 << 30)?;
         check("queue_messages", self.queue_messages, 1..=usize::MAX)?;
         check("calls_max", self.calls_max, 1..=usize::MAX)
     }
+}
+
+impl CheckConfig for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.rules().map_err(|Invalid { field, value, range }| {
+            InvalidConfig::new(field, format_args!("{value}"), range)
+        })
+    }
+}
+
+struct Invalid {
+    field: &'static str,
+    value: String,
+    range: String,
 }
 
 /// Why a [`ChannelTransport`](super::ChannelTransport) did not start.
@@ -105,11 +123,11 @@ fn check<T: PartialOrd + Debug>(
     field: &'static str,
     value: T,
     range: RangeInclusive<T>,
-) -> Result<(), StartError> {
+) -> Result<(), Invalid> {
     let range = match range.into_inner() {
         (min, _) if value < min => format!("at least {min:?}"),
         (_, max) if value > max => format!("at most {max:?}"),
         _ => return Ok(()),
     };
-    Err(StartError::Config { field, value: format!("{value:?}"), range })
+    Err(Invalid { field, value: format!("{value:?}"), range })
 }

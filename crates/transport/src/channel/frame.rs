@@ -1,4 +1,4 @@
-//! The channel frame format, version 1. `docs/design.md` gives the layout.
+//! The channel frame format, version 1. The [design page](crate::manual::design) gives the layout.
 
 use std::time::Duration;
 

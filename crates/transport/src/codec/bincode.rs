@@ -13,7 +13,7 @@ use super::{Codec, CodecError};
 /// The encoding is byte-compatible with bincode 1 and wincode.
 ///
 /// ```
-/// use quorate_transport::{Bincode, Codec};
+/// use quorate_transport::codec::{Bincode, Codec};
 /// let bytes = Bincode::default().encode(&(7u32, "seven"))?;
 /// assert_eq!(Bincode::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));
 /// # Ok::<(), quorate_transport::CodecError>(())

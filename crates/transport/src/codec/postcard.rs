@@ -11,7 +11,7 @@ use super::{Codec, CodecError};
 /// Unlike postcard's own decoder, this one accepts only the shortest encoding of each integer.
 ///
 /// ```
-/// use quorate_transport::{Codec, Postcard};
+/// use quorate_transport::codec::{Codec, Postcard};
 /// let bytes = Postcard::default().encode(&(7u32, "seven"))?;
 /// assert_eq!(bytes, &b"\x07\x05seven"[..]);
 /// assert_eq!(Postcard::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));

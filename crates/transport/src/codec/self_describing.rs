@@ -1,4 +1,4 @@
-//! The storage encoding for users' values. `docs/design.md` gives its layout.
+//! The storage encoding for users' values. The [design page](crate::manual::design) gives its layout.
 
 mod decoder;
 mod digest;
@@ -42,7 +42,7 @@ fn collection_name<T>() -> &'static str {
 /// values with [`equal`](Self::equal) or [`digest`](Self::digest).
 ///
 /// ```
-/// use quorate_transport::{Codec, SelfDescribing};
+/// use quorate_transport::codec::{Codec, SelfDescribing};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize)]

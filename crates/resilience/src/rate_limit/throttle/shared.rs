@@ -24,7 +24,9 @@ use crate::{
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
-/// use quorate_resilience::{Deadline, FairQueueConfig, ManualClock, Quota, SharedThrottle};
+/// use quorate_resilience::clock::ManualClock;
+/// use quorate_resilience::rate_limit::{FairQueueConfig, Quota, SharedThrottle};
+/// use quorate_resilience::timeout::Deadline;
 ///
 /// let quota = Quota::per_second(100, 10)?;
 /// let throttle = Arc::new(SharedThrottle::new(ManualClock::new(), quota, FairQueueConfig::default())?);

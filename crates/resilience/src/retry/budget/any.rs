@@ -13,7 +13,8 @@ use crate::Failure;
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_resilience::{HedgeConfig, HedgePolicy, RetryConfig, RetryPolicy, ThrottleBudget};
+/// use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+/// use quorate_resilience::retry::{RetryConfig, RetryPolicy, ThrottleBudget};
 ///
 /// let budget = Arc::new(ThrottleBudget::new(10, 100).expect("valid config"));
 /// let retries = RetryPolicy::new(RetryConfig::default()).expect("valid config").with_budget(budget.clone());

@@ -11,7 +11,7 @@ use crate::sync::{AtomicU32, Ordering};
 /// tokens remain.
 ///
 /// ```
-/// use quorate_resilience::ThrottleBudget;
+/// use quorate_resilience::retry::ThrottleBudget;
 ///
 /// let budget = ThrottleBudget::new(10, 100).expect("valid config");
 /// (0..4).for_each(|_| budget.failure());
@@ -91,7 +91,7 @@ impl fmt::Debug for ThrottleBudget {
 /// [`TokenConfig::first_try`] if it needed none.
 ///
 /// ```
-/// use quorate_resilience::{TokenBudget, TokenConfig};
+/// use quorate_resilience::retry::{TokenBudget, TokenConfig};
 ///
 /// let budget = TokenBudget::new(TokenConfig::default()).expect("valid config");
 /// let paid = budget.withdraw().expect("there are 500");

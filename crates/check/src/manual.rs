@@ -1,0 +1,9 @@
+//! The `quorate-check` program, and the design of the checkers.
+
+/// [read]: crate::read
+///
+#[doc = include_str!("../docs/cli.md")]
+pub mod cli {}
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}

@@ -1,0 +1,24 @@
+//! Overload, HTTP services, configuration files, testing and design.
+
+#[cfg_attr(any(not(doctest), feature = "serde"), doc = include_str!("../docs/configuration.md"))]
+pub mod configuration {}
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
+
+/// [overload]: crate::manual::overload
+///
+#[cfg_attr(any(not(doctest), feature = "http"), doc = include_str!("../docs/http.md"))]
+pub mod http {}
+
+#[doc = include_str!("../docs/overload.md")]
+///
+/// <style>.docblock img { display: none }</style>
+///
+#[doc = include_str!("../docs/overload.svg")]
+///
+#[doc = include_str!("../docs/outage.svg")]
+pub mod overload {}
+
+#[doc = include_str!("../docs/testing.md")]
+pub mod testing {}

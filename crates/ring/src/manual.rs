@@ -1,0 +1,8 @@
+//! The design of the placements.
+
+#[doc = include_str!("../docs/design.md")]
+///
+/// <style>.docblock img { display: none }</style>
+///
+#[doc = include_str!("../docs/ring_picture.svg")]
+pub mod design {}
