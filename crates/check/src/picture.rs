@@ -1,6 +1,8 @@
 //! SVG diagrams of histories and transaction anomalies.
 
-use std::fmt::{Display, Write};
+use std::fmt::Display;
+
+use quorate_core::svg::{Svg, truncate};
 
 use super::history::{History, Operation, OperationId, Reply};
 use super::linear::{Minimal, Violation};
@@ -79,8 +81,7 @@ fn draw<I: Display, O: Display>(
         + lanes.iter().map(|lane| lane.rows as f64 * ROW).sum::<f64>()
         + notes.captions.len() as f64 * CAPTION_HEIGHT
         + BOTTOM;
-    let mut svg = String::new();
-    header(&mut svg, title, width, height);
+    let mut svg = header(title, width, height);
     let mut top = TOP;
     let mut tops = Vec::new();
     for (process, lane) in processes.iter().zip(&lanes) {
@@ -88,33 +89,24 @@ fn draw<I: Display, O: Display>(
         let middle = top + lane.rows as f64 * ROW / 2.0;
         let name =
             if *process >= 1 << 63 { format!("n{}", process - (1 << 63)) } else { format!("p{process}") };
-        line(
-            &mut svg,
-            format_args!(
-                "<text class='lane' x='{:.0}' y='{:.1}'>{name}</text><line class='rule' x1='{LEFT}' y1='{top:.1}' \
-             x2='{width:.0}' y2='{top:.1}'/>",
-                LEFT - 12.0,
-                middle + 4.0
-            ),
+        svg.text(format_args!("class='lane' x='{:.0}' y='{:.1}'", LEFT - 12.0, middle + 4.0), &name);
+        svg.shape(
+            "line",
+            format_args!("class='rule' x1='{LEFT}' y1='{top:.1}' x2='{width:.0}' y2='{top:.1}'"),
         );
         top += lane.rows as f64 * ROW;
     }
     footer(&mut svg, &notes.captions, top);
     if !before.is_empty() {
-        line(
-            &mut svg,
-            format_args!(
-                "<g class='done'><title>{}</title><rect x='{LEFT}' y='{:.1}' width='{:.1}' height='{:.1}' rx='4'/>\
-             <text x='{:.1}' y='{:.1}'>{}</text></g>",
-                escape(&cut(&before, TITLE_MAX)),
-                TOP + 4.0,
-                left - LEFT - 12.0,
-                top - TOP - 8.0,
-                LEFT + 6.0,
-                f64::midpoint(TOP, top) + 4.0,
-                escape(&label)
-            ),
-        );
+        let (y, width, height) = (TOP + 4.0, left - LEFT - 12.0, top - TOP - 8.0);
+        svg.group("class='done'", |svg| {
+            svg.plain("title", &truncate(&before, TITLE_MAX));
+            svg.shape(
+                "rect",
+                format_args!("x='{LEFT}' y='{y:.1}' width='{width:.1}' height='{height:.1}' rx='4'"),
+            );
+            svg.text(format_args!("x='{:.1}' y='{:.1}'", LEFT + 6.0, f64::midpoint(TOP, top) + 4.0), &label);
+        });
     }
     let place =
         |time: u64, part: f64| left + (times.partition_point(|other| *other < time) as f64 + part) * stride;
@@ -129,8 +121,7 @@ fn draw<I: Display, O: Display>(
         };
         bar(&mut svg, operation, top, &place, width, step, class);
     }
-    line(&mut svg, format_args!("</svg>"));
-    svg
+    svg.finish()
 }
 
 /// Draws an anomaly's dependency cycle, with transactions as boxes and dependencies as arrows.
@@ -146,11 +137,10 @@ pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction
     let captions: Vec<String> = anomaly.map(ToString::to_string).into_iter().chain(proofs).collect();
     let bottom = TOP + involved.len() as f64 * BOX_STEP;
     let height = bottom + (captions.len() + 1) as f64 * CAPTION_HEIGHT;
-    let mut svg = String::new();
-    header(&mut svg, title, (BOX_WIDTH + 220.0).max(text_width(title, &captions)), height);
+    let mut svg = header(title, (BOX_WIDTH + 220.0).max(text_width(title, &captions)), height);
     let Some(anomaly) = anomaly else {
-        line(&mut svg, format_args!("<text x='16' y='60'>no anomaly</text></svg>"));
-        return svg;
+        svg.text("x='16' y='60'", "no anomaly");
+        return svg.finish();
     };
     footer(&mut svg, &captions, bottom);
     for (index, id) in involved.iter().enumerate() {
@@ -158,46 +148,25 @@ pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction
         let accesses: Vec<String> = transactions[*id].accesses.iter().map(ToString::to_string).collect();
         let label = match index {
             0 if others > 0 => format!("{} transactions", others + 1),
-            _ => cut(&format!("T{id}: {}", accesses.join(", ")), (BOX_WIDTH / CHAR_WIDTH) as usize),
+            _ => truncate(&format!("T{id}: {}", accesses.join(", ")), (BOX_WIDTH / CHAR_WIDTH) as usize),
         };
-        line(
-            &mut svg,
-            format_args!(
-                "<g class='done'><rect x='16' y='{top:.0}' width='{BOX_WIDTH}' height='30' rx='4'/><text x='24' \
-             y='{:.0}'>{}</text></g>",
-                top + 20.0,
-                escape(&label)
-            ),
-        );
+        svg.group("class='done'", |svg| {
+            svg.shape("rect", format_args!("x='16' y='{top:.0}' width='{BOX_WIDTH}' height='30' rx='4'"));
+            svg.text(format_args!("x='24' y='{:.0}'", top + 20.0), &label);
+        });
         let Some(edge) = anomaly.edges.get(others + index) else { continue };
-        let label = escape(&cut(&edge.to_string(), 24));
-        if index + 1 < involved.len() {
-            line(
-                &mut svg,
-                format_args!(
-                    "<path class='arrow' d='M60 {:.0}V{:.0}m-4 -6l4 6l4 -6'/><text x='70' y='{:.0}'>{label}</text>",
-                    top + 30.0,
-                    top + BOX_STEP,
-                    top + 48.0
-                ),
-            );
+        let (path, x, y) = if index + 1 < involved.len() {
+            (format!("M60 {:.0}V{:.0}m-4 -6l4 6l4 -6", top + 30.0, top + BOX_STEP), 70.0, top + 48.0)
         } else {
+            // The last arrow leads back to the first box.
             let right = BOX_WIDTH + 16.0;
-            line(
-                &mut svg,
-                format_args!(
-                    "<path class='arrow' d='M{right} {:.0}h40V{:.0}h-40m6 -4l-6 4l6 4'/><text x='{:.0}' \
-                 y='{:.0}'>{label}</text>",
-                    top + 15.0,
-                    TOP + 15.0,
-                    right + 46.0,
-                    (top + TOP) / 2.0 + 19.0
-                ),
-            );
-        }
+            let path = format!("M{right} {:.0}h40V{:.0}h-40m6 -4l-6 4l6 4", top + 15.0, TOP + 15.0);
+            (path, right + 46.0, (top + TOP) / 2.0 + 19.0)
+        };
+        svg.shape("path", format_args!("class='arrow' d='{path}'"));
+        svg.text(format_args!("x='{x:.0}' y='{y:.0}'"), &truncate(&edge.to_string(), 24));
     }
-    line(&mut svg, format_args!("</svg>"));
-    svg
+    svg.finish()
 }
 
 /// The rows of a process. It needs several if an unknown operation overlaps its later ones.
@@ -230,7 +199,7 @@ fn lanes<I, O>(drawn: &[(usize, &Operation<I, O>)], processes: &[u64]) -> Vec<La
 }
 
 fn bar<I: Display, O: Display>(
-    svg: &mut String,
+    svg: &mut Svg,
     operation: &Operation<I, O>,
     top: f64,
     place: &impl Fn(u64, f64) -> f64,
@@ -243,20 +212,18 @@ fn bar<I: Display, O: Display>(
     let label = bar_label(operation);
     let shown = step.map_or_else(|| label.clone(), |step| format!("{}. {label}", step + 1));
     let room = (((to - from) / CHAR_WIDTH) as usize).max(3);
-    line(
-        svg,
-        format_args!(
-            "<g class='{class}'><title>{}</title><rect x='{from:.1}' y='{:.1}' width='{:.1}' height='{:.1}' rx='4'/>\
-         <text x='{:.1}' y='{:.1}'>{}</text></g>",
-            escape(&cut(&label, TITLE_MAX)),
-            top + 4.0,
-            to - from,
-            ROW - 8.0,
-            from + 6.0,
-            top + ROW / 2.0 + 4.0,
-            escape(&cut(&shown, room))
-        ),
-    );
+    let (y, width, height) = (top + 4.0, to - from, ROW - 8.0);
+    svg.group(format_args!("class='{class}'"), |svg| {
+        svg.plain("title", &truncate(&label, TITLE_MAX));
+        svg.shape(
+            "rect",
+            format_args!("x='{from:.1}' y='{y:.1}' width='{width:.1}' height='{height:.1}' rx='4'"),
+        );
+        svg.text(
+            format_args!("x='{:.1}' y='{:.1}'", from + 6.0, top + ROW / 2.0 + 4.0),
+            &truncate(&shown, room),
+        );
+    });
 }
 
 fn bar_label<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
@@ -268,24 +235,21 @@ fn bar_label<I: Display, O: Display>(operation: &Operation<I, O>) -> String {
     format!("{}{response}", operation.asked())
 }
 
-fn header(svg: &mut String, title: &str, width: f64, height: f64) {
-    line(
-        svg,
-        format_args!(
-            "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width:.0} {height:.0}' width='{width:.0}' \
-         height='{height:.0}' font-family='ui-monospace, monospace' font-size='12'>"
-        ),
-    );
-    line(svg, format_args!("<style>{STYLE}</style>"));
-    line(svg, format_args!("<rect class='ground' width='{width:.0}' height='{height:.0}'/>"));
-    line(svg, format_args!("<text class='title' x='16' y='26'>{}</text>", escape(&cut(title, TITLE_MAX))));
+fn header(title: &str, width: f64, height: f64) -> Svg {
+    let size = format!("width='{width:.0}' height='{height:.0}'");
+    let mut svg =
+        Svg::new(width, height, format_args!("{size} font-family='ui-monospace, monospace' font-size='12'"));
+    svg.plain("style", STYLE);
+    svg.shape("rect", format_args!("class='ground' {size}"));
+    svg.text("class='title' x='16' y='26'", &truncate(title, TITLE_MAX));
+    svg
 }
 
 /// Writes the captions, from `top` downwards.
-fn footer(svg: &mut String, captions: &[String], top: f64) {
+fn footer(svg: &mut Svg, captions: &[String], top: f64) {
     for (index, caption) in captions.iter().enumerate() {
         let base = top + (index + 1) as f64 * CAPTION_HEIGHT;
-        line(svg, format_args!("<text x='16' y='{base:.0}'>{}</text>", escape(&cut(caption, TITLE_MAX))));
+        svg.text(format_args!("x='16' y='{base:.0}'"), &truncate(caption, TITLE_MAX));
     }
 }
 
@@ -293,19 +257,6 @@ fn footer(svg: &mut String, captions: &[String], top: f64) {
 fn text_width(title: &str, captions: &[String]) -> f64 {
     let width = |text: &str, char_width: f64| text.chars().count().min(TITLE_MAX) as f64 * char_width + 32.0;
     captions.iter().map(|caption| width(caption, CHAR_WIDTH)).fold(width(title, TITLE_CHAR_WIDTH), f64::max)
-}
-
-fn line(svg: &mut String, text: std::fmt::Arguments<'_>) {
-    // Writing to a string can't fail.
-    let _ = writeln!(svg, "{text}");
-}
-
-/// Truncates `text` to `max_chars` characters, ending in an ellipsis.
-pub(super) fn cut(text: &str, max_chars: usize) -> String {
-    match text.char_indices().nth(max_chars) {
-        Some(_) => text.chars().take(max_chars.saturating_sub(1)).chain(['…']).collect(),
-        None => text.to_owned(),
-    }
 }
 
 /// Shortens `text` to `max_chars` characters by cutting out the middle, because either end of a state can matter.
@@ -317,24 +268,6 @@ pub(super) fn cut_middle(text: &str, max_chars: usize) -> String {
     let kept = max_chars.saturating_sub(1);
     let (first, last) = (kept / 2, kept - kept / 2);
     text.chars().take(first).chain(['…']).chain(text.chars().skip(count - last)).collect()
-}
-
-/// Escapes XML markup and replaces characters that XML forbids.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '&' => escaped.push_str("&amp;"),
-            '\'' => escaped.push_str("&apos;"),
-            '"' => escaped.push_str("&quot;"),
-            '\u{fffe}' | '\u{ffff}' => escaped.push('\u{fffd}'),
-            other if other.is_control() => escaped.push('\u{fffd}'),
-            other => escaped.push(other),
-        }
-    }
-    escaped
 }
 
 const STYLE: &str = ".ground{fill:#fff}.title{font-size:14px;font-weight:bold}.lane{text-anchor:end;fill:#555}\

@@ -23,6 +23,9 @@ mod outcome;
 mod placement;
 mod protocol;
 mod rng;
+#[cfg(feature = "svg")]
+#[doc(hidden)]
+pub mod svg;
 #[doc(hidden)]
 pub mod text;
 mod time;

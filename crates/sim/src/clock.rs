@@ -2,7 +2,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use quorate_core::Time;
+use quorate_core::{Rng, Time};
 
 /// A node's simulated wall clock, which can jump in either direction.
 ///
@@ -135,3 +135,13 @@ impl Clock {
 /// What a wall clock shows at the start: far enough from zero that it can be set back.
 const WALL_START: Duration = Duration::from_secs(1 << 30);
 const DRIFT_MAX_PPM: i64 = 500_000;
+
+/// A number from minus `most` to `most`.
+pub(crate) fn either_way(rng: &mut Rng, most: i64) -> i64 {
+    let most = most.unsigned_abs();
+    rng.range(0..most.saturating_mul(2).saturating_add(1)).wrapping_sub(most) as i64
+}
+
+pub(crate) fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}

@@ -51,9 +51,9 @@
 mod boot;
 mod cluster;
 mod links;
+mod nemesis;
 mod program;
 mod run;
-mod warden;
 mod witness;
 
 pub use boot::Boot;

@@ -21,6 +21,7 @@ mod promise;
 mod queue;
 mod recorder;
 mod reduction;
+mod scheduler;
 pub mod seeds;
 mod swarm;
 mod trace;

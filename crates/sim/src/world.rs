@@ -20,11 +20,11 @@ pub use self::step::{Step, StepKind};
 use self::waiting::Waiting;
 
 use crate::clock::Clock;
-use crate::faults::Faults;
 use crate::network::{Link, Network};
 use crate::node::{Node, Start};
 use crate::queue::Queue;
-use crate::reduction::{Reduction, StrikeKind};
+use crate::reduction::Reduction;
+use crate::scheduler::{Scheduled, Scheduler};
 use crate::swarm::Swarm;
 use crate::trace::Trace;
 use crate::violation::Violation;
@@ -76,20 +76,18 @@ pub struct World<N: Node> {
     slots: BTreeMap<NodeId, Slot<N>>,
     clocks: BTreeMap<NodeId, Clock>,
     network: Network,
-    faults: Option<Faults>,
+    scheduler: Scheduler,
     // The generation of the fault settings. Faults scheduled under an earlier one are skipped.
-    reign: u64,
-    // How many faults of each kind there were.
-    strikes: BTreeMap<StrikeKind, u64>,
-    // Names each fault of the links.
+    generation: u64,
+    // The next link fault ID.
     link_faults: u64,
     messages: u64,
-    // Numbers what has to wait, in the order in which it was due.
+    // The sequence number of the next deferred event.
     waited: u64,
     allowance: Allowance,
     start: Box<StartFn<N>>,
     invariants: Vec<(&'static str, Box<InvariantFn<N>>)>,
-    // What all draws of the world come from.
+    // The seed of all the world's random streams.
     seed: u64,
     trace: Trace,
     reduction: Arc<Reduction>,
@@ -131,8 +129,8 @@ enum Item<N: Node> {
         life: u64,
     },
     Fault {
-        reign: u64,
-        fault: nemesis::Fault,
+        generation: u64,
+        fault: Scheduled,
     },
 }
 
@@ -162,22 +160,23 @@ impl<N: Node> World<N> {
         start: impl FnMut(Start<N>) -> Result<N, Violation> + 'static,
     ) -> Self {
         let mut rng = swarm.rng().fork();
+        let network = Network::new(Link::quiet(), rng.fork());
+        let seed = rng.next_u64();
         Self {
             now: Time::ZERO,
             queue: Queue::new(),
             slots: BTreeMap::new(),
             clocks: BTreeMap::new(),
-            network: Network::new(Link::quiet(), rng.fork()),
-            faults: None,
-            reign: 0,
-            strikes: BTreeMap::new(),
+            network,
+            scheduler: Scheduler::new(seed, swarm.reduction(), trace.clone()),
+            generation: 0,
             link_faults: 0,
             messages: 0,
             waited: 0,
             allowance: Allowance::default(),
             start: Box::new(start),
             invariants: Vec::new(),
-            seed: rng.next_u64(),
+            seed,
             trace: trace.clone(),
             reduction: swarm.reduction(),
             instant_events: 0,

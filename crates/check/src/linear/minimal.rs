@@ -4,7 +4,7 @@ use std::fmt::Display;
 use super::super::history::{History, Operation, OperationId};
 use super::super::minimization::{EXACT_MAX, effort_max};
 use super::super::model::Model;
-use super::super::picture::{cut, cut_middle};
+use super::super::picture::cut_middle;
 use super::prepare::Item;
 use super::shrink::{SHORT_MAX, Shrink, is_short, may_take_effect_later};
 use super::{Budget, Violation, objects};
@@ -91,7 +91,7 @@ impl Minimal {
         let Some((name, other)) = others.max_by_key(|(_, text)| common(text)) else { return Vec::new() };
         let around = |text: &str| {
             let rest: String = text.chars().skip(common(&other) - CONTEXT_CHARS).collect();
-            cut(&rest, 4 * CONTEXT_CHARS)
+            quorate_core::svg::truncate(&rest, 4 * CONTEXT_CHARS)
         };
         vec![format!("this output:   …{}", around(&wrong)), format!("{name} …{}", around(&other))]
     }

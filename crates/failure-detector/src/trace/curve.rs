@@ -1,6 +1,8 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use quorate_core::svg::Svg;
+
 use super::{Score, Trace};
 use crate::Method;
 
@@ -55,10 +57,8 @@ impl Panel {
 pub fn svg(panels: &[Panel]) -> String {
     let width = MARGIN + panels.len() as f64 * PANEL;
     let height = TOP + PLOT + 70.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
-         font-size=\"11\">\n<rect width=\"{width}\" height=\"{height}\" fill=\"white\"/>\n"
-    );
+    let mut svg = Svg::new(width, height, r#"font-family="sans-serif" font-size="11""#);
+    svg.shape("rect", format_args!(r#"width="{width}" height="{height}" fill="white""#));
     for (at, panel) in panels.iter().enumerate() {
         draw(&mut svg, MARGIN + at as f64 * PANEL, panel);
     }
@@ -66,46 +66,38 @@ pub fn svg(panels: &[Panel]) -> String {
         let x = MARGIN + at as f64 * 110.0;
         let y = height - 14.0;
         let stroke = stroke(method);
-        line(&mut svg, &format!("<path d=\"M{x} {y}h24\" fill=\"none\" {stroke}/>"));
-        line(&mut svg, &format!("<text x=\"{}\" y=\"{}\">{method}</text>", x + 30.0, y + 4.0));
+        svg.shape("path", format_args!(r#"d="M{x} {y}h24" fill="none" {stroke}"#));
+        svg.text(format_args!(r#"x="{}" y="{}""#, x + 30.0, y + 4.0), &method.to_string());
     }
-    svg.push_str("</svg>\n");
-    svg
+    svg.finish()
 }
 
-fn draw(svg: &mut String, left: f64, panel: &Panel) {
-    let name = escape(&panel.name);
+fn draw(svg: &mut Svg, left: f64, panel: &Panel) {
     let (right, bottom) = (left + PLOT, TOP + PLOT);
-    line(svg, &format!("<text x=\"{left}\" y=\"{}\" font-weight=\"bold\">{name}</text>", TOP - 8.0));
-    line(
-        svg,
-        &format!(
-            "<rect x=\"{left}\" y=\"{TOP}\" width=\"{PLOT}\" height=\"{PLOT}\" fill=\"none\" stroke=\"#999\"/>"
-        ),
+    svg.text(format_args!(r#"x="{left}" y="{}" font-weight="bold""#, TOP - 8.0), &panel.name);
+    svg.shape(
+        "rect",
+        format_args!(r##"x="{left}" y="{TOP}" width="{PLOT}" height="{PLOT}" fill="none" stroke="#999""##),
     );
     for power in 0..=RATE_DECADES {
         let rate = RATE_MIN * libm::pow(10.0, f64::from(power));
         let y = down(rate);
-        line(svg, &format!("<path d=\"M{left} {y:.1}H{right}\" stroke=\"#ddd\"/>"));
-        line(
-            svg,
-            &format!("<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{rate}</text>", left - 4.0, y + 4.0),
+        svg.shape("path", format_args!(r##"d="M{left} {y:.1}H{right}" stroke="#ddd""##));
+        svg.text(
+            format_args!(r#"x="{}" y="{:.1}" text-anchor="end""#, left - 4.0, y + 4.0),
+            &rate.to_string(),
         );
     }
     for intervals in [1.0, 3.0, 10.0, 30.0, 100.0] {
         let ms = intervals * panel.interval.as_secs_f64() * 1e3;
         let x = left + panel.across(ms);
         let ms = if ms < 10.0 { format!("{ms:.2}") } else { format!("{ms:.0}") };
-        line(svg, &format!("<path d=\"M{x:.1} {TOP}V{bottom}\" stroke=\"#ddd\"/>"));
-        line(svg, &format!("<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{ms}</text>", bottom + 14.0));
+        svg.shape("path", format_args!(r##"d="M{x:.1} {TOP}V{bottom}" stroke="#ddd""##));
+        svg.text(format_args!(r#"x="{x:.1}" y="{}" text-anchor="middle""#, bottom + 14.0), &ms);
     }
-    line(
-        svg,
-        &format!(
-            "<text x=\"{}\" y=\"{}\">x: detection (ms), y: false positives/h</text>",
-            left,
-            bottom + 30.0
-        ),
+    svg.text(
+        format_args!(r#"x="{}" y="{}""#, left, bottom + 30.0),
+        "x: detection (ms), y: false positives/h",
     );
     for curve in &panel.curves {
         let mut path = String::new();
@@ -122,18 +114,8 @@ fn draw(svg: &mut String, left: f64, panel: &Panel) {
                 break;
             }
         }
-        line(svg, &format!("<path d=\"{path}\" fill=\"none\" {}/>", stroke(curve.method)));
+        svg.shape("path", format_args!(r#"d="{path}" fill="none" {}"#, stroke(curve.method)));
     }
-}
-
-fn line(svg: &mut String, element: &str) {
-    svg.push_str(element);
-    svg.push('\n');
-}
-
-/// Escapes XML, because a title may come from a file name.
-fn escape(name: &str) -> String {
-    name.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 fn down(rate: f64) -> f64 {

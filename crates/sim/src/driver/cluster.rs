@@ -11,12 +11,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::boot::{Boot, Tasks};
-use super::links::{LinkFault, Links};
+use super::links::Links;
+use super::nemesis::Nemesis;
 use super::program::{Plan, Program};
-use super::warden::Plot;
 use super::witness::{Kind, Passage, Seen, Watched, Wires};
 use crate::faults::Faults;
 use crate::partition::Partition;
+use crate::scheduler::{LinkFault, Scheduler};
 use crate::seeds::Run;
 use crate::trace::{Trace, What, cut};
 use crate::violation::Violation;
@@ -34,7 +35,7 @@ pub(super) struct Inner<P: Program> {
     nodes: Vec<NodeId>,
     pub(super) slots: RefCell<BTreeMap<NodeId, Slot<P::Node>>>,
     pub(super) links: RefCell<Links>,
-    pub(super) plot: RefCell<Plot>,
+    pub(super) nemesis: RefCell<Nemesis>,
     invariants: RefCell<Vec<Invariant<P::Node>>>,
     violation: RefCell<Option<Violation>>,
     broken: Notify,
@@ -74,7 +75,11 @@ impl<P: Program> Cluster<P> {
             slots: RefCell::new(nodes.iter().map(|node| (*node, down())).collect()),
             nodes,
             links: RefCell::new(Links::quiet()),
-            plot: RefCell::new(Plot::new(seed, run.swarm.reduction())),
+            nemesis: RefCell::new(Nemesis::new(Scheduler::new(
+                seed,
+                run.swarm.reduction(),
+                run.trace.clone(),
+            ))),
             invariants: RefCell::default(),
             violation: RefCell::default(),
             broken: Notify::new(),
@@ -190,7 +195,7 @@ impl<P: Program> Cluster<P> {
         self.0.trace.note_unleashed(ignored.map(str::to_owned).or_else(undeclared));
         self.0.links.borrow_mut().set_link(faults.link.clone());
         self.refresh();
-        self.0.plot.borrow_mut().begin(self.now(), faults);
+        self.0.nemesis.borrow_mut().begin(self.now(), faults);
     }
 
     /// Stops fault injection, restores all links, and waits until all nodes are running.
@@ -201,7 +206,7 @@ impl<P: Program> Cluster<P> {
     ///
     /// If a node fails to restart, [`simulate`](super::simulate) ends the scenario and returns that violation.
     pub async fn heal(&self) -> Result<(), Violation> {
-        self.0.plot.borrow_mut().end();
+        self.0.nemesis.borrow_mut().end();
         *self.0.links.borrow_mut() = Links::quiet();
         self.refresh();
         self.take_down();
@@ -213,7 +218,7 @@ impl<P: Program> Cluster<P> {
     /// Partitions the network until [`mend`](Self::mend) or [`heal`](Self::heal). Returns the fault's ID.
     #[doc(alias = "partition")]
     pub fn cut(&self, links: Partition) -> u64 {
-        self.strike("cut", links.to_string(), LinkFault::Cut(links))
+        self.add_link_fault(LinkFault::Cut(links))
     }
 
     /// Heals the link fault with this ID.
@@ -325,10 +330,15 @@ impl<P: Program> Cluster<P> {
     }
 
     /// Adds a link fault and returns its ID.
-    pub(super) fn strike(&self, kind: &'static str, label: String, fault: LinkFault) -> u64 {
+    pub(super) fn add_link_fault(&self, fault: LinkFault) -> u64 {
+        let (kind, links) = match &fault {
+            LinkFault::Cut(links) => ("cut", links),
+            LinkFault::Slow(links, _) => ("slow", links),
+            LinkFault::Clog(links, _) => ("clog", links),
+        };
         let number = self.0.link_faults.replace(self.0.link_faults.get() + 1);
         self.event(StepKind::Network, number);
-        self.0.trace.record(|| What::Links { number, fault: kind, label });
+        self.0.trace.record(|| What::Links { number, fault: kind, label: links.to_string() });
         self.0.links.borrow_mut().add(number, fault);
         self.refresh();
         number
@@ -411,7 +421,7 @@ impl<P: Program> Cluster<P> {
 
     /// Ends all nodes, and mixes what the network did to their messages into the trace.
     pub(super) fn stop_all(&self) {
-        self.0.plot.borrow_mut().end();
+        self.0.nemesis.borrow_mut().end();
         self.take_down();
         self.0.trace.mix(self.now().as_nanos());
         for node in self.nodes() {

@@ -6,15 +6,7 @@ use quorate_core::{NodeId, Time};
 use quorate_transport::{Cut, Faults};
 
 use crate::network::{Link, Network};
-use crate::partition::Partition;
-
-/// An active fault on a set of links.
-pub(super) enum LinkFault {
-    Cut(Partition),
-    Slow(Partition, u32),
-    /// What is sent before this moment arrives then at the earliest.
-    Clog(Partition, Time),
-}
+use crate::scheduler::LinkFault;
 
 pub(super) struct Links {
     link: Link,

@@ -5,8 +5,8 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 use super::cluster::Cluster;
+use super::nemesis;
 use super::program::{Plan, Program};
-use super::warden;
 use crate::seeds::Run;
 use crate::violation::Violation;
 
@@ -37,7 +37,7 @@ pub fn simulate<P: Program>(
     let local = LocalSet::new();
     let result = local.block_on(&runtime, async {
         let cluster = Cluster::new(run, plan, program);
-        let warden = tokio::task::spawn_local(warden::watch(cluster.clone()));
+        let nemesis = tokio::task::spawn_local(nemesis::watch(cluster.clone()));
         let course = async {
             cluster.start_all().await?;
             scenario(cluster.clone()).await
@@ -54,7 +54,7 @@ pub fn simulate<P: Program>(
         if let Err(violation) = &result {
             cluster.tell(violation);
         }
-        warden.abort();
+        nemesis.abort();
         cluster.stop_all();
         result
     });

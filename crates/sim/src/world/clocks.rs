@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
 
-use super::nemesis::{NODE, REIGN};
+use super::nemesis::{GENERATION, NODE};
 use super::{StepKind, World};
+use crate::clock::{either_way, nanos};
 use crate::faults::Clocks;
 use crate::node::Node;
 use crate::trace::What;
@@ -43,10 +44,11 @@ impl<N: Node> World<N> {
 
     /// Applies the active clock faults to a node.
     pub(super) fn set_clock(&mut self, id: NodeId) {
-        let (Some(faults), Some(clock)) = (&self.faults, self.clocks.get_mut(&id)) else { return };
+        let (Some(faults), Some(clock)) = (&self.scheduler.faults, self.clocks.get_mut(&id)) else { return };
         let Clocks { skew_max, drift_ppm_max, jump_max, .. } = faults.clocks;
-        let mut rng =
-            Rng::from_seed(self.seed ^ self.reign.wrapping_mul(REIGN) ^ id.get().wrapping_mul(NODE) ^ CLOCK);
+        let mut rng = Rng::from_seed(
+            self.seed ^ self.generation.wrapping_mul(GENERATION) ^ id.get().wrapping_mul(NODE) ^ CLOCK,
+        );
         let skew = either_way(&mut rng, nanos(skew_max));
         let drift = either_way(&mut rng, i64::from(drift_ppm_max));
         clock.bound(nanos(skew_max.saturating_add(jump_max)));
@@ -61,16 +63,6 @@ impl<N: Node> World<N> {
             self.set_timer(id);
         }
     }
-}
-
-pub(super) fn nanos(duration: Duration) -> i64 {
-    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
-}
-
-/// A number from minus `most` to `most`.
-pub(super) fn either_way(rng: &mut Rng, most: i64) -> i64 {
-    let most = most.unsigned_abs();
-    rng.range(0..most.saturating_mul(2).saturating_add(1)).wrapping_sub(most) as i64
 }
 
 const CLOCK: u64 = 0x2545_f491_4f6c_dd1d;

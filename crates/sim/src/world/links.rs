@@ -1,15 +1,11 @@
 //! Faults of links: cut, slow and clogged.
 
-use std::time::Duration;
+use quorate_core::Time;
 
-use quorate_core::{Rng, Time};
-
-use super::nemesis::Fault;
 use super::{StepKind, World};
 use crate::network::OWN;
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::reduction::StrikeKind;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
@@ -45,29 +41,6 @@ impl<N: Node> World<N> {
             self.trace.record(|| What::Mended { number: number & !OWN });
             self.network.mend(number);
         }
-    }
-
-    pub(super) fn strike_links(&mut self, kind: StrikeKind, lasting: Duration, rng: &mut Rng) {
-        let (kinds, factor_max) = match &self.faults {
-            Some(faults) if !faults.partition_kinds.is_empty() => {
-                (&faults.partition_kinds[..], faults.slow_factor_max)
-            }
-            Some(faults) => (&crate::PartitionKind::ALL[..], faults.slow_factor_max),
-            None => return,
-        };
-        let shape = kinds[rng.index(kinds.len())];
-        let nodes: Vec<_> = self.nodes().collect();
-        let links = Partition::draw(shape, &nodes, rng);
-        let until = self.now + lasting;
-        let number = match kind {
-            StrikeKind::Slow => {
-                let factor = rng.range(2..u64::from(factor_max.max(2)) + 1) as u32;
-                self.slow(links, factor)
-            }
-            StrikeKind::Clog => self.clog(links, until),
-            _ => self.cut(links),
-        };
-        self.push_fault(until, Fault::Mend(number));
     }
 
     /// Traces a link fault and gives it an ID in the world's reserved range.

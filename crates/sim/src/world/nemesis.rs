@@ -5,24 +5,15 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
 
-use super::clocks::{either_way, nanos};
 use super::{Held, Item, Slot, Step, StepKind, Waiting, World};
 use crate::clock::Clock;
-use crate::faults::{Faults, Rhythm, Victim};
+use crate::faults::Faults;
 use crate::network::Link;
 use crate::node::{Node, Start};
-use crate::reduction::{Strike, StrikeKind};
+use crate::reduction::StrikeKind;
+use crate::scheduler::{Effect, Injection, LinkFault, Scheduled, Scheduler};
 use crate::trace::{Loss, What};
 use crate::violation::Violation;
-
-pub(super) enum Fault {
-    /// A recurring fault, which schedules its successor.
-    Rhythmic(StrikeKind),
-    Mend(u64),
-    Coup(Strike, NodeId),
-    /// Restarts the node if this incarnation is the one that is down.
-    Restart(NodeId, u64),
-}
 
 impl<N: Node> World<N> {
     /// Starts fault injection, which lasts until [`heal`](World::heal).
@@ -31,16 +22,16 @@ impl<N: Node> World<N> {
     /// [`Seeds`](crate::Seeds) fails the run if `faults` has a disk fault that [`Node::disk_faults`] does not declare.
     #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&mut self, faults: Faults) {
-        self.reign += 1;
+        self.generation += 1;
         self.network.set_link(faults.link.clone());
         self.allowance.set_down_max(faults.down_max);
         self.trace.note_unleashed(faults.disks.beyond(&N::disk_faults(), "Node::disk_faults"));
-        self.faults = Some(faults);
+        self.scheduler.faults = Some(faults);
         for id in self.nodes().collect::<Vec<_>>() {
             self.set_clock(id);
             self.reset_timer(id);
         }
-        for kind in RHYTHMIC {
+        for kind in Scheduler::RECURRING {
             self.schedule_next(kind);
         }
     }
@@ -54,8 +45,8 @@ impl<N: Node> World<N> {
     ///
     /// Fails if a node cannot restart or an invariant is violated.
     pub fn heal(&mut self) -> Result<(), Violation> {
-        self.reign += 1;
-        self.faults = None;
+        self.generation += 1;
+        self.scheduler.faults = None;
         self.allowance.set_down_max(None);
         self.network.heal();
         self.network.set_link(Link::quiet());
@@ -168,92 +159,64 @@ impl<N: Node> World<N> {
         }
     }
 
-    pub(super) fn strike(&mut self, fault: Fault) -> Result<(), Violation> {
-        match fault {
-            Fault::Restart(node, life) => {
-                // It may have been started and have crashed again, and then has its own time to come back.
+    pub(super) fn inject(&mut self, event: Scheduled) -> Result<(), Violation> {
+        match event {
+            Scheduled::Restart(node, life) => {
+                // If the node has restarted and crashed again, a later restart is scheduled.
                 let is_same = self.slots.get(&node).is_some_and(|slot| slot.life == life);
                 if is_same { self.start(node) } else { Ok(()) }
             }
-            Fault::Mend(number) => {
+            Scheduled::Heal(number) => {
                 self.mend(number);
                 Ok(())
             }
-            Fault::Coup(strike, node) => {
-                let coup = self.faults.as_ref().and_then(|faults| faults.coups.clone());
-                match coup.filter(|_| self.is_up(node)) {
-                    Some(coup) => {
-                        let mut rng = strike.rng(self.seed);
-                        let _ = rng.next_u64();
-                        self.crash_within_limits(node, rng.duration(coup.lasting))
-                    }
-                    None => Ok(()),
-                }
+            Scheduled::LeaderCrash(strike, node) => {
+                let downtime = self.scheduler.leader_downtime(|seed| {
+                    // The first draw decided that the leader crashes.
+                    let mut rng = strike.rng(seed);
+                    rng.next_u64();
+                    rng
+                });
+                downtime.map_or(Ok(()), |lasting| self.crash_within_limits(node, lasting))
             }
-            Fault::Rhythmic(kind) => {
-                let result = self.strike_by_rhythm(kind);
+            Scheduled::Recurring(kind) => {
+                let nodes: Vec<_> = self.nodes().collect();
+                let running: Vec<_> = self.alive().map(|(id, node)| (id, node.prominent())).collect();
+                let injection = self.scheduler.draw(kind, self.now, &nodes, &running);
+                let result = injection.map_or(Ok(()), |injection| self.apply(injection));
                 self.schedule_next(kind);
                 result
             }
         }
     }
 
-    fn strike_by_rhythm(&mut self, kind: StrikeKind) -> Result<(), Violation> {
-        let Some(rhythm) = self.rhythm(kind) else { return Ok(()) };
-        let Some(strike) = self.next_strike(kind) else { return Ok(()) };
-        let mut rng = strike.rng(self.seed);
-        let lasting = rng.duration(rhythm.lasting);
-        match kind {
-            StrikeKind::Cut | StrikeKind::Slow | StrikeKind::Clog => {
-                self.strike_links(kind, lasting, &mut rng)
+    fn apply(&mut self, Injection { effect, lasting }: Injection) -> Result<(), Violation> {
+        match effect {
+            Effect::Links(fault) => {
+                let number = match fault {
+                    LinkFault::Cut(links) => self.cut(links),
+                    LinkFault::Slow(links, factor) => self.slow(links, factor),
+                    LinkFault::Clog(links, until) => self.clog(links, until),
+                };
+                self.push_fault(self.now + lasting, Scheduled::Heal(number));
             }
-            StrikeKind::Crash => {
-                let victims = self.faults.as_ref().map_or(&[][..], |faults| &faults.victims);
-                let victim = victims.get(rng.index(victims.len())).copied().unwrap_or(Victim::One);
-                for node in self.victims(victim, &mut rng) {
-                    self.crash_within_limits(node, lasting + rng.duration(Duration::ZERO..lasting / 4))?;
+            Effect::Crash(nodes) => {
+                for (node, extra) in nodes {
+                    self.crash_within_limits(node, lasting + extra)?;
                 }
             }
-            StrikeKind::Pause => {
-                self.victims(Victim::One, &mut rng).into_iter().for_each(|node| self.pause(node, lasting));
-            }
-            StrikeKind::Stall => {
-                let victim = if rng.chance(400_000) { Victim::Prominent } else { Victim::One };
-                self.victims(victim, &mut rng).into_iter().for_each(|node| self.stall(node, lasting));
-            }
-            StrikeKind::Jump => {
-                let most = self.faults.as_ref().map_or(Duration::ZERO, |faults| faults.clocks.jump_max);
-                let ahead = rng.duration(Duration::ZERO..most);
-                let wall = either_way(&mut rng, nanos(most));
-                self.victims(Victim::One, &mut rng).into_iter().for_each(|node| self.leap(node, ahead, wall));
-            }
-            StrikeKind::Coup => {}
+            Effect::Pause(node) => self.pause(node, lasting),
+            Effect::Stall(node) => self.stall(node, lasting),
+            Effect::Jump { node, ahead, wall } => self.leap(node, ahead, wall),
         }
         Ok(())
     }
 
     /// May schedule a crash of a newly elected leader.
-    pub(super) fn plot(&mut self, node: NodeId) {
-        let Some(coup) = self.faults.as_ref().and_then(|faults| faults.coups.clone()) else {
-            return;
-        };
-        let Some(strike) = self.next_strike(StrikeKind::Coup) else { return };
-        let mut rng = strike.rng(self.seed);
-        if rng.chance(coup.chance) {
-            let at = self.now + rng.duration(coup.after);
-            self.push_fault(at, Fault::Coup(strike, node));
+    pub(super) fn on_elected(&mut self, node: NodeId) {
+        if let Some((at, crash)) = self.scheduler.on_elected(node, self.now) {
+            self.push_fault(at, crash);
         }
-    }
-
-    fn victims(&mut self, victim: Victim, rng: &mut Rng) -> Vec<NodeId> {
-        let mut alive: Vec<_> = self.alive().map(|(id, node)| (id, node.prominent())).collect();
-        if victim == Victim::Prominent && alive.iter().any(|(_, prominent)| *prominent) {
-            alive.retain(|(_, prominent)| *prominent);
-        }
-        if victim == Victim::All || alive.is_empty() {
-            return alive.into_iter().map(|(id, _)| id).collect();
-        }
-        vec![alive[rng.index(alive.len())].0]
     }
 
     fn crash_within_limits(&mut self, node: NodeId, lasting: Duration) -> Result<(), Violation> {
@@ -264,56 +227,28 @@ impl<N: Node> World<N> {
         self.allowance.set_down(self.slots.values().filter(|slot| !slot.up).count());
     }
 
-    /// Crashes a node, and starts it again after a while.
+    /// Crashes a node, and schedules its restart.
     pub(super) fn crash_for(&mut self, node: NodeId, lasting: Duration) -> Result<(), Violation> {
         let Some(life) = self.slots.get(&node).filter(|slot| slot.up).map(|slot| slot.life) else {
             return Ok(());
         };
         self.crash(node)?;
-        self.push_fault(self.now + lasting, Fault::Restart(node, life));
+        self.push_fault(self.now + lasting, Scheduled::Restart(node, life));
         Ok(())
     }
 
-    /// Numbers a fault; `None` for one that a reduction leaves out.
-    fn next_strike(&mut self, kind: StrikeKind) -> Option<Strike> {
-        let count = self.strikes.entry(kind).or_default();
-        let strike = Strike { kind, number: *count };
-        *count += 1;
-        if self.reduction.without_faults.contains(&strike) {
-            return None;
-        }
-        self.trace.struck(strike);
-        Some(strike)
-    }
-
-    fn rhythm(&self, kind: StrikeKind) -> Option<Rhythm> {
-        self.faults.as_ref()?.rhythm(kind)
-    }
-
     fn schedule_next(&mut self, kind: StrikeKind) {
-        if let Some(rhythm) = self.rhythm(kind) {
-            let number = self.strikes.get(&kind).copied().unwrap_or(0);
-            let mut rng = Strike { kind, number }.timing_rng(self.seed);
-            let at = rhythm.next(self.now, &mut rng);
-            self.push_fault(at, Fault::Rhythmic(kind));
+        if let Some(at) = self.scheduler.next(kind, self.now) {
+            self.push_fault(at, Scheduled::Recurring(kind));
         }
     }
 
-    pub(super) fn push_fault(&mut self, at: Time, fault: Fault) {
-        self.queue.push(at, Item::Fault { reign: self.reign, fault });
+    fn push_fault(&mut self, at: Time, fault: Scheduled) {
+        self.queue.push(at, Item::Fault { generation: self.generation, fault });
     }
 }
 
-const RHYTHMIC: [StrikeKind; 7] = [
-    StrikeKind::Cut,
-    StrikeKind::Slow,
-    StrikeKind::Clog,
-    StrikeKind::Crash,
-    StrikeKind::Pause,
-    StrikeKind::Stall,
-    StrikeKind::Jump,
-];
-// Odd numbers without a pattern, by which the draws for different purposes are kept apart.
-pub(super) const REIGN: u64 = 0xe703_7ed1_a0b4_28db;
+// Arbitrary odd multipliers that separate the random streams.
+pub(super) const GENERATION: u64 = 0xe703_7ed1_a0b4_28db;
 pub(super) const NODE: u64 = 0x8ebc_6af0_9c88_c6e3;
 const LIFE: u64 = 0x5899_65cc_7537_4cc3;

@@ -5,11 +5,11 @@ use std::hash::Hasher as _;
 
 use quorate_core::{Fingerprint, NodeId, Rng, Time};
 
-use super::nemesis::Fault;
 use super::{Held, Item, Letter, Slot, Step, StepKind, World};
 use crate::network::Arrival;
 use crate::node::NO_FINGERPRINT;
 use crate::node::{Action, Event, Node};
+use crate::scheduler::Scheduled;
 use crate::trace::{Loss, What, cut};
 use crate::violation::Violation;
 
@@ -41,11 +41,11 @@ impl<N: Node> World<N> {
             Item::Task { node, life, task } => self.come_due(node, life, Held::Task(task))?,
             Item::Timer { node, life } => self.come_due(node, life, Held::Timer(at))?,
             Item::Wake { node, life } => self.wake(node, life)?,
-            Item::Fault { reign, fault } => {
+            Item::Fault { generation, fault } => {
                 // Heals and restarts still apply after the fault settings change.
-                let ends = matches!(fault, Fault::Mend(_) | Fault::Restart(..));
-                if ends || reign == self.reign {
-                    self.strike(fault)?;
+                let ends = matches!(fault, Scheduled::Heal(_) | Scheduled::Restart(..));
+                if ends || generation == self.generation {
+                    self.inject(fault)?;
                 }
             }
         }
@@ -211,7 +211,7 @@ impl<N: Node> World<N> {
             rises = !before && slot.node.prominent();
         }
         if rises {
-            self.plot(id);
+            self.on_elected(id);
         }
         self.drain(id)?;
         self.check(Step { at: self.now, node: Some(id), kind })

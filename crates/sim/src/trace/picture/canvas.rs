@@ -1,9 +1,9 @@
-use std::fmt::Write as _;
+use quorate_core::svg::{Svg, truncate};
 
-/// An SVG under construction. Writing to a string can't fail, so the results are dropped.
+/// The shapes of a space-time diagram.
 pub(super) struct Canvas {
-    text: String,
-    // Where labels are, so that the next ones keep clear of them.
+    svg: Svg,
+    // The placed labels, which later ones must not overlap.
     labels: Vec<Baseline>,
 }
 
@@ -30,38 +30,35 @@ impl Baseline {
 
 impl Canvas {
     pub(super) fn new(width: f64, height: f64) -> Self {
-        let mut text = String::new();
-        let _ = writeln!(
-            text,
-            r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0} {height:.0}" width="{width:.0}" height="{height:.0}" font-family="system-ui, sans-serif" class="spacetime">"#
+        let size = format!(r#"width="{width:.0}" height="{height:.0}""#);
+        let mut svg = Svg::new(
+            width,
+            height,
+            format_args!(r#"{size} font-family="system-ui, sans-serif" class="spacetime""#),
         );
         // Scope the CSS so that it does not affect an embedding page.
         let scoped: String = STYLE.split_inclusive('}').map(|rule| format!(".spacetime {rule}")).collect();
-        let _ = writeln!(text, "<style>{scoped}</style>");
-        let _ = writeln!(text, "{ARROW_HEAD}");
-        let _ = writeln!(text, r##"<rect width="100%" height="100%" fill="#fdfdfc"/>"##);
-        Self { text, labels: Vec::new() }
+        svg.plain("style", &scoped);
+        svg.markup(format_args!("{ARROW_HEAD}"));
+        svg.shape("rect", r##"width="100%" height="100%" fill="#fdfdfc""##);
+        Self { svg, labels: Vec::new() }
     }
 
-    pub(super) fn finish(mut self) -> String {
-        self.text.push_str("</svg>\n");
-        self.text
+    pub(super) fn finish(self) -> String {
+        self.svg.finish()
     }
 
     pub(super) fn line(&mut self, a: Point, b: Point, class: &str) {
-        let _ = writeln!(
-            self.text,
-            r#"<line class="{class}" x1="{:.1}" y1="{:.1}" x2="{:.1}" y2="{:.1}"/>"#,
-            a.0, a.1, b.0, b.1
-        );
+        self.segment(a, b, class, "");
     }
 
     pub(super) fn arrow(&mut self, a: Point, b: Point, class: &str) {
-        let _ = writeln!(
-            self.text,
-            r##"<line class="{class}" x1="{:.1}" y1="{:.1}" x2="{:.1}" y2="{:.1}" marker-end="url(#spacetime-head)"/>"##,
-            a.0, a.1, b.0, b.1
-        );
+        self.segment(a, b, class, r#" marker-end="url(#spacetime-head)""#);
+    }
+
+    fn segment(&mut self, (x1, y1): Point, (x2, y2): Point, class: &str, marker: &str) {
+        let ends = format!(r#"x1="{x1:.1}" y1="{y1:.1}" x2="{x2:.1}" y2="{y2:.1}""#);
+        self.svg.shape("line", format_args!(r#"class="{class}" {ends}{marker}"#));
     }
 
     pub(super) fn cross(&mut self, x: f64, y: f64, size: f64, class: &str) {
@@ -70,14 +67,11 @@ impl Canvas {
     }
 
     pub(super) fn circle(&mut self, x: f64, y: f64, radius: f64, class: &str) {
-        let _ = writeln!(self.text, r#"<circle class="{class}" cx="{x:.1}" cy="{y:.1}" r="{radius:.1}"/>"#);
+        self.svg.shape("circle", format_args!(r#"class="{class}" cx="{x:.1}" cy="{y:.1}" r="{radius:.1}""#));
     }
 
     pub(super) fn rect(&mut self, x: f64, y: f64, width: f64, height: f64, colour: &str, class: &str) {
-        let _ = writeln!(
-            self.text,
-            r#"<rect class="{class}" x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" rx="3" fill="{colour}"/>"#
-        );
+        self.svg.shape("rect", format_args!(r#"class="{class}" x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" rx="3" fill="{colour}""#));
     }
 
     pub(super) fn text(&mut self, x: f64, y: f64, class: &str, text: &str) {
@@ -94,18 +88,15 @@ impl Canvas {
         self.write(x, y, class, "middle", text);
     }
 
-    /// Text that runs downwards, cut to what fits.
+    /// Writes text downwards, truncated to `length`.
     pub(super) fn upright_text(&mut self, x: f64, y: f64, class: &str, text: &str, length: f64) {
         let text = fit(text, length, 5.6);
-        let _ = writeln!(
-            self.text,
-            r#"<text class="{class}" transform="translate({x:.1} {y:.1}) rotate(90)">{}</text>"#,
-            escape(&text)
-        );
+        self.svg
+            .text(format_args!(r#"class="{class}" transform="translate({x:.1} {y:.1}) rotate(90)""#), &text);
     }
 
-    /// The label of an arrow: along it, cut to what fits between two lifelines, and where it meets no other. An
-    /// arrow on which there is no such place has none.
+    /// Writes a label along an arrow, truncated to fit between two lifelines. Omits it if it would overlap another
+    /// label in every position.
     pub(super) fn label(&mut self, a: Point, b: Point, class: &str, text: &str) {
         let run = (b.0 - a.0).abs();
         let text = fit(text, run.clamp(60.0, 260.0) - 14.0, LETTER);
@@ -124,14 +115,10 @@ impl Canvas {
         let Some(line) = lines.into_iter().find(is_free) else { return };
         self.labels.push(line);
         let ((x, y), slope) = (line.middle, slope.atan().to_degrees());
-        let _ = writeln!(
-            self.text,
-            r#"<text class="{class}" text-anchor="middle" transform="translate({x:.1} {y:.1}) rotate({slope:.1})">{}</text>"#,
-            escape(&text)
-        );
+        self.svg.text(format_args!(r#"class="{class}" text-anchor="middle" transform="translate({x:.1} {y:.1}) rotate({slope:.1})""#), &text);
     }
 
-    /// The box that says what was violated.
+    /// Draws the box that describes the violation.
     pub(super) fn boxed(&mut self, x: f64, y: f64, width: f64, head: &str, body: &str) {
         let lines = wrap(body, ((width - 24.0) / 6.6) as usize);
         let height = 36.0 + lines.len() as f64 * 16.0;
@@ -143,24 +130,16 @@ impl Canvas {
     }
 
     fn write(&mut self, x: f64, y: f64, class: &str, anchor: &str, text: &str) {
-        let _ = writeln!(
-            self.text,
-            r#"<text class="{class}" x="{x:.1}" y="{y:.1}" text-anchor="{anchor}">{}</text>"#,
-            escape(text)
-        );
+        self.svg.text(format_args!(r#"class="{class}" x="{x:.1}" y="{y:.1}" text-anchor="{anchor}""#), text);
     }
 }
 
-/// As much of a text as fits a length, if each character is so wide.
-fn fit(text: &str, length: f64, wide: f64) -> String {
-    let most = (length / wide).max(4.0) as usize;
-    if text.chars().count() <= most {
-        return text.to_owned();
-    }
-    text.chars().take(most - 1).chain(['…']).collect()
+/// Truncates text to `length`, given the width of a character.
+fn fit(text: &str, length: f64, char_width: f64) -> String {
+    truncate(text, (length / char_width).max(4.0) as usize)
 }
 
-/// Words in lines of at most so many characters; six lines at most.
+/// Wraps text into at most six lines of `width` characters.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
@@ -179,22 +158,6 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
         lines[last].push_str(word);
     }
     lines
-}
-
-/// Text for XML: markup is escaped, and characters that XML can't hold become a blank.
-fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            c if c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}') => escaped.push(' '),
-            c => escaped.push(c),
-        }
-    }
-    escaped
 }
 
 /// How wide a letter of a label is, on average, and how high a line.
