@@ -4,6 +4,7 @@ mod balance;
 mod configs;
 mod contract;
 mod cqrs;
+mod discovery;
 mod leaders;
 mod messaging;
 mod partition;

@@ -43,3 +43,5 @@ impl Error {
         Self::Invalid { field, value: value.chars().take(80).collect(), reason }
     }
 }
+
+quorate_core::impl_has_outcome!(Error);

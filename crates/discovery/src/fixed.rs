@@ -9,7 +9,24 @@ use crate::{Error, Instance};
 
 /// A read-only provider of lists that the program sets, for instance from its config file. Clones share the lists.
 ///
-/// A service that has not been set has no instances. See the [example](crate).
+/// A service that has not been set has no instances.
+///
+/// ```
+/// use quorate_discovery::{Discovery, Health, Instance, Static};
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), quorate_discovery::Error> {
+///
+/// let (a, b) = (Instance::new("a", "10.0.0.1:80"), Instance::new("b", "10.0.0.2:80"));
+/// let lists = Static::new();
+/// lists.set("orders", [a.clone(), b.clone()])?;
+///
+/// let mut watch = Discovery::new(lists.clone()).watch("orders")?;
+/// assert_eq!(watch.next().await.unwrap().ready().count(), 2);
+///
+/// lists.set("orders", [a, b.with_health(Health::Draining)])?;
+/// assert_eq!(watch.next().await.unwrap().ready().count(), 1);
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Static(watch::Sender<BTreeMap<String, Vec<Instance>>>);
 

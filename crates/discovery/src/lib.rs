@@ -1,33 +1,14 @@
-//! Service discovery: register an instance under a lease, and watch a service as a stream of snapshots.
+//! [when a dead instance leaves]: manual::providers#when-a-dead-instance-leaves
+//! [monitor]: manual::operations#monitor
+//! [providers]: manual::providers
+//! [operations]: manual::operations
+//! [design]: manual::design
 //!
-//! [`Discovery`] gives one API over all providers.
-//!
-//! | Provider | Feature | Registers | Source |
-//! |---|---|---|---|
-//! | [`Static`] | | no | lists that the program sets |
-//! | `Dns` | `dns` | no | A, AAAA and SRV records |
-//! | `Gossip` | `gossip` (default) | yes | the metadata of `quorate-membership` |
-//! | `registry::Client` | `registry` (default) | yes | a registry embedded in your processes, on Raft |
-//! | `etcd::Etcd` | `etcd` | yes | etcd |
-//!
-//! With the `balance` feature, `balancer.follow(watch)` feeds a `quorate-balance` load balancer.
-//!
-//! ```
-//! use quorate_discovery::{Discovery, Health, Instance, Static};
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> Result<(), quorate_discovery::Error> {
-//!
-//! let (a, b) = (Instance::new("a", "10.0.0.1:80"), Instance::new("b", "10.0.0.2:80"));
-//! let lists = Static::new();
-//! lists.set("orders", [a.clone(), b.clone()])?;
-//!
-//! let mut watch = Discovery::new(lists.clone()).watch("orders")?;
-//! assert_eq!(watch.next().await.unwrap().ready().count(), 2);
-//!
-//! lists.set("orders", [a, b.with_health(Health::Draining)])?;
-//! assert_eq!(watch.next().await.unwrap().ready().count(), 1);
-//! # Ok(()) }
-//! ```
+#![cfg_attr(feature = "registry", doc = include_str!("../README.md"))]
+#![cfg_attr(
+    not(feature = "registry"),
+    doc = "Service discovery: register an instance under a lease, and watch a service as a stream of snapshots."
+)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "balance")]
@@ -43,7 +24,9 @@ pub mod etcd;
 mod fixed;
 #[cfg(feature = "gossip")]
 mod gossip;
+pub mod handle;
 mod instance;
+pub mod manual;
 pub mod provider;
 mod registration;
 #[cfg(feature = "registry")]
@@ -64,10 +47,6 @@ pub use fixed::Static;
 pub use gossip::Gossip;
 pub use instance::{Health, Instance};
 pub use provider::Provider;
+pub use quorate_driver::Handle;
 pub use registration::Registration;
 pub use watch::{Snapshot, Watch};
-
-#[cfg(all(doctest, feature = "registry"))]
-#[doc = include_str!("../README.md")]
-#[doc = include_str!("../docs/operations.md")]
-struct Pages;

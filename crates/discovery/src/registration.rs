@@ -1,11 +1,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_driver::handle::{
+    Events, Handle, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch,
+};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::discovery::backoff;
+use crate::handle::{RegistrationStatus, SourceEvent};
 use crate::provider::{Lease, Provider, Renewal};
 use crate::{Error, Health};
 
@@ -13,24 +16,28 @@ use crate::{Error, Health};
 ///
 /// It renews the lease, and registers again if the lease was lost. If a later registration takes the instance's ID,
 /// this one stands by until the ID is free.
+///
+/// As a [`Handle`], it is healthy while its last renewal succeeded, and so not while it stands by. A shutdown removes
+/// the instance.
 #[must_use = "dropping the registration removes the instance"]
 #[derive(Debug)]
 pub struct Registration {
     health: watch::Sender<Health>,
-    error: watch::Receiver<Option<Error>>,
-    task: JoinHandle<Result<(), Error>>,
+    observer: Observer<RegistrationStatus, SourceEvent>,
+    task: Task,
 }
 
 impl Registration {
     pub(crate) async fn start(provider: Arc<dyn Provider>, lease: Lease) -> Result<Self, Error> {
         retry(|| provider.put(&lease)).await?;
         let (health, wanted) = watch::channel(lease.instance.health);
-        let (report, error) = watch::channel(None);
-        let task = tokio::spawn(async move {
-            keep_alive(&*provider, lease.clone(), wanted, report).await;
+        let publisher = Publisher::new(RegistrationStatus { health: lease.instance.health, error: None });
+        let observer = publisher.observer();
+        let task = Task::spawn(|shutdown| async move {
+            keep_alive(&*provider, lease.clone(), wanted, &publisher, shutdown).await;
             retry(|| provider.revoke(&lease)).await
         });
-        Ok(Self { health, error, task })
+        Ok(Self { health, observer, task })
     }
 
     /// Changes the instance's health. It is sent at once, and retried until the source has it.
@@ -40,7 +47,7 @@ impl Registration {
 
     /// Why the instance may not be listed, or `None` if the last renewal succeeded.
     pub fn error(&self) -> Option<Error> {
-        self.error.borrow().clone()
+        self.observer.status().error
     }
 
     /// Removes the instance, and waits until the source has confirmed it.
@@ -54,17 +61,51 @@ impl Registration {
     /// [`Error::Unavailable`] after retrying for ten seconds. The instance then expires with its lease.
     #[doc(alias = "unregister")]
     pub async fn deregister(self) -> Result<(), Error> {
-        drop(self.health);
-        self.task.await.map_err(Error::unavailable)?
+        match self.task.shutdown().await {
+            Stop::Shutdown => Ok(()),
+            Stop::Failed(error) => Err(error.downcast_ref().cloned().unwrap_or(Error::Unavailable(error))),
+            stop => Err(Error::unavailable(stop)),
+        }
     }
 }
 
-/// Runs until the registration is dropped. A call in flight is awaited, so that a put cannot follow the revocation.
+impl Handle for Registration {
+    type Status = RegistrationStatus;
+    type Event = SourceEvent;
+
+    fn status(&self) -> RegistrationStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<RegistrationStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<SourceEvent> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        self.error().map_or(Ok(()), |error| Err(Unhealthy::new(format!("cannot renew the lease: {error}"))))
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
+    }
+}
+
+/// Runs until the shutdown. A call in flight is awaited, so that a put cannot follow the revocation.
 async fn keep_alive(
     provider: &dyn Provider,
     mut lease: Lease,
     mut health: watch::Receiver<Health>,
-    report: watch::Sender<Option<Error>>,
+    publisher: &Publisher<RegistrationStatus, SourceEvent>,
+    shutdown: ShutdownSignal,
 ) {
     let mut backoff = backoff();
     let interval = lease.ttl / 3;
@@ -74,6 +115,7 @@ async fn keep_alive(
         tokio::select! {
             biased;
             changed = health.changed() => if changed.is_err() { return },
+            () = shutdown.requested() => return,
             () = sleep_until(due) => {}
         }
         lease.instance.health = *health.borrow_and_update();
@@ -85,12 +127,35 @@ async fn keep_alive(
             backoff.reset();
             due = started + interval;
         }
-        let (service, id) = (&lease.service, &lease.instance.id);
-        match (report.send_replace(error.clone()), error) {
-            (None, Some(error)) => tracing::warn!(service, id, %error, "cannot renew the lease; retrying"),
-            (Some(_), None) => tracing::info!(service, id, "the instance is registered again"),
-            _ => {}
+        report(publisher, &lease, error);
+    }
+}
+
+fn report(publisher: &Publisher<RegistrationStatus, SourceEvent>, lease: &Lease, error: Option<Error>) {
+    let (service, id) = (&lease.service, &lease.instance.id);
+    let mut was_failing = false;
+    publisher.update_status(|status| {
+        was_failing = std::mem::replace(&mut status.error, error.clone()).is_some();
+        match error {
+            Some(_) => !was_failing,
+            None => {
+                std::mem::replace(&mut status.health, lease.instance.health) != status.health || was_failing
+            }
         }
+    });
+    #[cfg(feature = "metrics")]
+    metrics::counter!("quorate_discovery_renewal_failures_total", "service" => service.clone())
+        .increment(error.is_some().into());
+    match error {
+        Some(error) if !was_failing => {
+            tracing::warn!(service, id, %error, "cannot renew the lease; retrying");
+            publisher.emit(SourceEvent::Failed(error));
+        }
+        None if was_failing => {
+            tracing::info!(service, id, "the instance is registered again");
+            publisher.emit(SourceEvent::Recovered);
+        }
+        _ => {}
     }
 }
 

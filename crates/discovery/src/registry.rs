@@ -28,6 +28,7 @@ mod client;
 mod expiry;
 mod message;
 mod server;
+mod status;
 mod table;
 
 use std::time::Duration;
@@ -38,6 +39,7 @@ use quorate_transport::ProtocolId;
 
 pub use self::client::Client;
 pub use self::server::Server;
+pub use self::status::{RegistryEvent, RegistryStatus};
 
 /// The transport protocol ID of calls to the registry.
 pub const REGISTRY_PROTOCOL: ProtocolId = ProtocolId::new(0x0040);

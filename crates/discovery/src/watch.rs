@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::stream::{self, Stream, StreamExt};
-use tokio::sync::watch;
+use quorate_driver::handle::{self, Events, Handle, Observer, Stop, Task, Unhealthy};
 use tokio::time::{Instant, sleep};
 
 use crate::discovery::backoff;
+use crate::handle::{SourceEvent, WatchStatus};
 use crate::{Error, Health, Instance, Provider};
 
 /// A service's instances at one moment, ordered by ID. Clones share them.
@@ -47,46 +48,49 @@ impl IntoIterator for Snapshot {
 /// the last good list; [`error`](Self::error) says why.
 ///
 /// Clones share one subscription, which ends when the last is dropped. A clone starts with the current list.
+///
+/// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good list still
+/// serves; its status and events report the outage.
 pub struct Watch {
-    state: watch::Receiver<State>,
+    observer: Observer<WatchStatus, SourceEvent>,
+    task: Arc<Task>,
     changes: Pin<Box<dyn Stream<Item = Snapshot> + Send + Sync>>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    snapshot: Option<Snapshot>,
-    error: Option<Error>,
 }
 
 impl Watch {
     pub(crate) fn start(provider: Arc<dyn Provider>, service: String) -> Self {
-        let (state, receiver) = watch::channel(State::default());
-        let publisher = Publisher { service, state };
-        tokio::spawn(async move {
+        let publisher = Publisher { service, state: handle::Publisher::new(WatchStatus::default()) };
+        let observer = publisher.state.observer();
+        let task = Task::spawn(|shutdown| async move {
             tokio::select! {
-                () = publisher.state.closed() => {}
+                biased;
+                () = shutdown.requested() => {}
                 () = follow(&*provider, &publisher) => {}
             }
+            Ok::<_, Error>(())
         });
-        Self::new(receiver)
+        Self::new(observer, Arc::new(task))
     }
 
-    fn new(mut state: watch::Receiver<State>) -> Self {
-        state.mark_changed();
-        let changes = stream::unfold(state.clone(), |mut state| async move {
+    fn new(observer: Observer<WatchStatus, SourceEvent>, task: Arc<Task>) -> Self {
+        let mut status = observer.receiver().clone();
+        status.mark_changed();
+        let changes = stream::unfold((status, None::<Snapshot>), |(mut status, last)| async move {
             loop {
-                state.changed().await.ok()?;
-                let snapshot = state.borrow_and_update().snapshot.clone();
-                if let Some(snapshot) = snapshot {
-                    return Some((snapshot, state));
+                status.changed().await.ok()?;
+                let snapshot = status.borrow_and_update().snapshot.clone();
+                // The status also changes with its error, which leaves the list in place.
+                let is_new = |new: &Snapshot| last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.0, &new.0));
+                if let Some(snapshot) = snapshot.filter(is_new) {
+                    return Some((snapshot.clone(), (status, Some(snapshot))));
                 }
             }
         });
-        Self { state, changes: Box::pin(changes.fuse()) }
+        Self { observer, task, changes: Box::pin(changes.fuse()) }
     }
 
-    /// Waits for the next snapshot, without a time limit. `None` means that the provider panicked or the runtime
-    /// shut down.
+    /// Waits for the next snapshot, without a time limit. `None` means that the watch has stopped, and
+    /// [`Handle::stopped`] gives the reason.
     ///
     /// # Cancel safety
     ///
@@ -97,12 +101,48 @@ impl Watch {
 
     /// The last good list, or `None` if the source has not answered yet.
     pub fn current(&self) -> Option<Snapshot> {
-        self.state.borrow().snapshot.clone()
+        self.observer.status().snapshot
     }
 
     /// Why the list may be stale, or `None` if the last attempt to refresh it succeeded.
     pub fn error(&self) -> Option<Error> {
-        self.state.borrow().error.clone()
+        self.observer.status().error
+    }
+}
+
+impl Handle for Watch {
+    type Status = WatchStatus;
+    type Event = SourceEvent;
+
+    fn status(&self) -> WatchStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> handle::Watch<WatchStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<SourceEvent> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        match self.observer.status() {
+            WatchStatus { snapshot: Some(_), .. } => Ok(()),
+            WatchStatus { error: Some(error), .. } => {
+                Err(Unhealthy::new(format!("no list of instances yet: {error}")))
+            }
+            _ => Err(Unhealthy::new("no list of instances yet")),
+        }
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
     }
 }
 
@@ -116,13 +156,13 @@ impl Stream for Watch {
 
 impl Clone for Watch {
     fn clone(&self) -> Self {
-        Self::new(self.state.clone())
+        Self::new(self.observer.clone(), Arc::clone(&self.task))
     }
 }
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Watch").field(&*self.state.borrow()).finish()
+        f.debug_tuple("Watch").field(&self.observer.status()).finish()
     }
 }
 
@@ -130,11 +170,11 @@ impl fmt::Debug for Watch {
 #[derive(Debug)]
 pub struct Publisher {
     service: String,
-    state: watch::Sender<State>,
+    state: handle::Publisher<WatchStatus, SourceEvent>,
 }
 
 impl Publisher {
-    /// Replaces the list and clears the error. Readers wake only if the list differs.
+    /// Replaces the list and clears the error. The watch yields it only if it differs.
     ///
     /// Invalid instances are logged and left out. Of several with one ID, the last counts.
     pub fn publish(&self, instances: impl IntoIterator<Item = Instance>) {
@@ -145,24 +185,39 @@ impl Publisher {
                 Err(error) => tracing::warn!(service = self.service, %error, "ignoring an instance"),
             }
         }
+        #[cfg(feature = "metrics")]
+        metrics::gauge!("quorate_discovery_instances", "service" => self.service.clone())
+            .set(by_id.len() as f64);
         let snapshot = Some(Snapshot(by_id.into_values().collect()));
-        self.state.send_if_modified(|state| {
-            if state.error.take().is_some() {
-                tracing::info!(service = self.service, "the discovery source is available again");
+        let mut has_recovered = false;
+        self.state.update_status(|status| {
+            has_recovered = status.error.take().is_some();
+            let differs = status.snapshot != snapshot;
+            if differs {
+                status.snapshot = snapshot;
             }
-            std::mem::replace(&mut state.snapshot, snapshot) != state.snapshot
+            differs || has_recovered
         });
+        if has_recovered {
+            tracing::info!(service = self.service, "the discovery source is available again");
+            self.state.emit(SourceEvent::Recovered);
+        }
     }
 
     /// Marks the list as stale and keeps it. For a provider that retries on its own schedule.
     pub fn fail(&self, error: Error) {
-        self.state.send_if_modified(|state| {
-            if state.error.is_none() {
-                tracing::warn!(service = self.service, %error, "keeping the last good list of instances");
-            }
-            state.error = Some(error);
-            false
+        #[cfg(feature = "metrics")]
+        metrics::counter!("quorate_discovery_refresh_failures_total", "service" => self.service.clone())
+            .increment(1);
+        let mut is_first = false;
+        self.state.update_status(|status| {
+            is_first = status.error.replace(error.clone()).is_none();
+            is_first
         });
+        if is_first {
+            tracing::warn!(service = self.service, %error, "keeping the last good list of instances");
+            self.state.emit(SourceEvent::Failed(error));
+        }
     }
 }
 

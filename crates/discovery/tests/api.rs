@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_discovery::conformance::{self, Fault, Harness};
+use quorate_discovery::handle::SourceEvent;
 use quorate_discovery::provider::{Lease, Publisher, Renewal};
-use quorate_discovery::{Discovery, Error, Health, Instance, Provider, Static};
+use quorate_discovery::{Discovery, Error, Handle, Health, Instance, Provider, Static};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
@@ -76,6 +77,45 @@ async fn iteration_yields_the_healthy_instances_of_the_best_priority() {
         assert_eq!(ids(&snapshot), ["backup", "main"]);
         assert_eq!(Vec::from_iter(snapshot.into_iter().map(|instance| instance.id)), [wanted]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_is_healthy_once_it_has_a_list_and_reports_each_outage_once() {
+    let provider = Arc::new(Model { unreachable: true.into(), ..Model::default() });
+    let mut watch = Discovery::from(provider.clone() as Arc<dyn Provider>).watch("s").unwrap();
+    let mut events = watch.events();
+    for has_list in [false, true] {
+        provider.unreachable.store(true, Ordering::Relaxed);
+        expect_no_change(&mut watch, TTL).await;
+        assert_eq!((watch.health().is_ok(), watch.status().error.is_some()), (has_list, true));
+        provider.unreachable.store(false, Ordering::Relaxed);
+        assert!(matches!(events.next().await, Some(Ok(SourceEvent::Failed(_)))));
+        assert!(matches!(events.next().await, Some(Ok(SourceEvent::Recovered))));
+        assert_eq!(watch.health(), Ok(()));
+        if !has_list {
+            expect(&mut watch, &[]).await;
+        }
+    }
+    expect_no_change(&mut watch, TTL).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registration_is_unhealthy_while_it_stands_by_and_a_shutdown_removes_it() {
+    fn is_unwind_safe(_: &(impl std::panic::UnwindSafe + std::panic::RefUnwindSafe)) {}
+
+    let provider = Arc::new(Model::default());
+    let discovery = Discovery::from(provider.clone() as Arc<dyn Provider>);
+    let first = discovery.register("s", instance("a"), TTL).await.unwrap();
+    is_unwind_safe(&first);
+    let mut events = first.events();
+    let second = discovery.register("s", instance("a"), TTL).await.unwrap();
+    assert!(matches!(events.next().await, Some(Ok(SourceEvent::Failed(Error::Refused(_))))));
+    assert!(first.health().is_err_and(|why| !why.is_stopped()) && second.health().is_ok());
+
+    second.shutdown().await;
+    assert_eq!(provider.list("s"), []);
+    assert!(matches!(events.next().await, Some(Ok(SourceEvent::Recovered))));
+    assert_eq!((first.health(), provider.list("s").len()), (Ok(()), 1));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use quorate_core::{NodeId, Rng};
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::provider::{Lease, Renewal};
-use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
-use quorate_discovery::{Discovery, Error, Provider, Registration, Watch};
+use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, RegistryEvent, Server};
+use quorate_discovery::{Discovery, Error, Handle, Provider, Registration, Watch};
 use quorate_raft::RoleKind;
 use quorate_transport::{
     Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, Status, Transport,
@@ -326,4 +326,27 @@ async fn a_silent_server_leaves_time_to_renew_a_short_lease_at_another() {
     let error = client.renew(&lease).await.unwrap_err().to_string();
     assert!(error.contains("registry server 4"), "{error}");
     assert_eq!(client.renew(&lease).await.unwrap(), Renewal::Current);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_reports_its_changes_and_is_unhealthy_without_a_majority() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let server = cluster.servers.remove(&leader).unwrap();
+    let mut events = server.events();
+    let mut next = async || events.next().await.unwrap().unwrap();
+    cluster.register("a").await.deregister().await.unwrap();
+    assert!(matches!(next().await, RegistryEvent::Registered { id, .. } if id == "a"));
+    assert!(matches!(next().await, RegistryEvent::Deregistered { id, .. } if id == "a"));
+    cluster.abandon("b").await;
+    assert!(matches!(next().await, RegistryEvent::Registered { .. }));
+    let status = server.status();
+    assert_eq!((status.leader, status.services, status.instances), (Some(leader.into()), 1, 1));
+    assert!(matches!(next().await, RegistryEvent::Expired { id, .. } if id == "b"));
+    assert_eq!((server.health(), server.status().instances), (Ok(()), 0));
+
+    (1..=3).filter(|id| *id != leader).for_each(|id| cluster.crash(id));
+    sleep(10 * SECOND).await;
+    assert!(server.health().is_err_and(|why| !why.is_stopped()));
+    assert_eq!(server.status().leader, None);
 }

@@ -1,15 +1,16 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use async_trait::async_trait;
+use quorate_driver::handle::{Events, Handle, Observer, Stop, Task, Unhealthy, Watch};
+use quorate_driver::network::Network;
 use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
-use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Registration, Status, StatusCode, Transport};
+use quorate_transport::{Body, Status, StatusCode, Transport};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::client::{Client, call};
 use super::message::{Command, Request, Response};
+use super::status::{Publisher, RegistryEvent, RegistryStatus};
 use super::table::{Machine, Table};
 use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL, expiry};
 use crate::provider::{Lease, Renewal};
@@ -19,10 +20,14 @@ use crate::{Error, wire};
 ///
 /// Any replica answers clients, as long as it reaches a majority. Registrations, health changes and removals are
 /// Raft writes. Renewals stay in the leader's memory, and a new leader starts each lease again.
+///
+/// As a [`Handle`], it is healthy while its Raft node is. It stops with that node, whose [`StopReason`] is the error of a
+/// failure.
 pub struct Server {
     replica: Arc<Replica>,
-    expiry: JoinHandle<()>,
-    _registration: Registration,
+    observer: Observer<RegistryStatus, RegistryEvent>,
+    task: Task,
+    _network: Network,
 }
 
 pub(super) struct Replica {
@@ -30,9 +35,6 @@ pub(super) struct Replica {
     table: watch::Sender<Table>,
     transport: Arc<dyn Transport>,
 }
-
-/// Weak, because the transport owns its handlers.
-struct Calls(Weak<Replica>);
 
 impl Server {
     /// Starts a replica. The arguments are those of a Raft [`Node`], which must be the only one on `transport`.
@@ -50,13 +52,34 @@ impl Server {
         transport: Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         let table = watch::Sender::new(Table::default());
-        let raft = Node::start(config, storage, Machine(table.clone()), Arc::clone(&transport)).await?;
-        let replica = Arc::new(Replica { raft: raft.clone(), table: table.clone(), transport });
-        let registration = replica
-            .transport
-            .register(REGISTRY_PROTOCOL, Arc::new(Calls(Arc::downgrade(&replica))))
-            .map_err(|error| StartError::Transport(error.to_string()))?;
-        Ok(Self { replica, expiry: tokio::spawn(expiry::run(raft, table)), _registration: registration })
+        let publisher = Publisher::new(RegistryStatus::default());
+        let machine = Machine { table: table.clone(), publisher: publisher.clone() };
+        let raft = Node::start(config, storage, machine, Arc::clone(&transport)).await?;
+        let replica =
+            Arc::new(Replica { raft: raft.clone(), table: table.clone(), transport: Arc::clone(&transport) });
+        // Weak, because the transport owns its callbacks.
+        let weak = Arc::downgrade(&replica);
+        let network = Network::serve(
+            transport,
+            REGISTRY_PROTOCOL,
+            |_, _| Ok(()),
+            move |_, call| wire::decode(&call.body).map(|request| respond(weak.clone(), request)),
+        )
+        .map_err(|error| StartError::Transport(error.to_string()))?;
+        let observer = publisher.observer();
+        let task = Task::spawn(|dropped| async move {
+            let work = async {
+                tokio::join!(expiry::run(raft.clone(), table), report_leader(&raft, &publisher));
+                std::future::pending().await
+            };
+            tokio::select! {
+                biased;
+                reason = raft.stopped() => if matches!(reason, StopReason::Shutdown) { Ok(()) } else { Err(reason) },
+                () = dropped.requested() => Ok(()),
+                never = work => never,
+            }
+        });
+        Ok(Self { replica, observer, task, _network: network })
     }
 
     /// A provider for this process, which calls this replica directly.
@@ -75,13 +98,40 @@ impl Server {
     ///
     /// The replica stops even if the future is dropped.
     pub async fn shutdown(self) -> StopReason {
-        self.replica.raft.shutdown().await
+        let reason = self.replica.raft.shutdown().await;
+        self.task.stopped().await;
+        reason
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.expiry.abort();
+impl Handle for Server {
+    type Status = RegistryStatus;
+    type Event = RegistryEvent;
+
+    fn status(&self) -> RegistryStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<RegistryStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<RegistryEvent> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        Handle::health(&self.replica.raft)
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.replica.raft.shutdown().await;
+        self.task.stopped().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
     }
 }
 
@@ -151,14 +201,21 @@ impl Replica {
     }
 }
 
-#[async_trait]
-impl Handler for Calls {
-    async fn on_call(&self, _from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let request = wire::decode(&call.body).map_err(|cause| Status::new(StatusCode::Rejected, cause))?;
-        match Replica::handle(&self.0, request).await {
-            Ok(response) => Ok(wire::encode(&response).into()),
-            Err(Error::Unavailable(cause)) => Err(Status::new(StatusCode::Failed, cause.to_string())),
-            Err(error) => Err(Status::new(StatusCode::Failed, error.to_string())),
+async fn respond(replica: Weak<Replica>, request: Request) -> Result<Body, Status> {
+    match Replica::handle(&replica, request).await {
+        Ok(response) => Ok(wire::encode(&response).into()),
+        Err(Error::Unavailable(cause)) => Err(Status::new(StatusCode::Failed, cause.to_string())),
+        Err(error) => Err(Status::new(StatusCode::Failed, error.to_string())),
+    }
+}
+
+async fn report_leader(raft: &Node<Machine>, publisher: &Publisher) {
+    let mut statuses = raft.watch();
+    loop {
+        let leader = statuses.borrow_and_update().leader;
+        publisher.update_status(|status| std::mem::replace(&mut status.leader, leader) != leader);
+        if statuses.changed().await.is_err() {
+            return;
         }
     }
 }

@@ -10,11 +10,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::message::{Command, Response};
+use super::status::{Publisher, RegistryEvent};
 use crate::provider::{Lease, Renewal};
 use crate::wire;
 
 /// Shares the table between Raft, which writes it, and the calls that wait for a change.
-pub(super) struct Machine(pub(super) watch::Sender<Table>);
+pub(super) struct Machine {
+    pub(super) table: watch::Sender<Table>,
+    pub(super) publisher: Publisher,
+}
 
 #[derive(Default)]
 pub(super) struct Table {
@@ -22,6 +26,7 @@ pub(super) struct Table {
     /// The number of puts so far.
     revision: u64,
     bytes: usize,
+    instances: usize,
 }
 
 #[derive(Default)]
@@ -71,12 +76,14 @@ impl Table {
         lease.compare(Some((entry.lease.token, &entry.lease.instance)))
     }
 
-    fn apply(&mut self, command: Command) -> Response {
+    fn apply(&mut self, command: Command, events: &mut Vec<RegistryEvent>) -> Response {
         match command {
-            Command::Put(lease) => return self.put(lease),
+            Command::Put(lease) => return self.put(lease, events),
             Command::Revoke(lease) => {
                 if self.stored(&lease).is_some_and(|stored| stored.token == lease.token) {
                     self.remove(&lease);
+                    events
+                        .push(RegistryEvent::Deregistered { service: lease.service, id: lease.instance.id });
                 }
             }
             Command::Expire(revisions) => {
@@ -84,13 +91,14 @@ impl Table {
                 let expired = self.entries().filter(|entry| revisions.contains(&entry.revision));
                 for lease in expired.map(|entry| entry.lease.clone()).collect::<Vec<_>>() {
                     self.remove(&lease);
+                    events.push(RegistryEvent::Expired { service: lease.service, id: lease.instance.id });
                 }
             }
         }
         Response::Done
     }
 
-    fn put(&mut self, lease: Lease) -> Response {
+    fn put(&mut self, lease: Lease, events: &mut Vec<RegistryEvent>) -> Response {
         let growth = measure(&lease).0.saturating_sub(self.stored(&lease).map_or(0, |old| measure(old).0));
         let service_bytes = self.services.get(&lease.service).map_or(0, |service| service.bytes);
         if service_bytes + growth > SERVICE_BYTES_MAX || self.bytes + growth > TABLE_BYTES_MAX {
@@ -100,6 +108,10 @@ impl Table {
                 lease.service, self.bytes
             ));
         }
+        events.push(RegistryEvent::Registered {
+            service: lease.service.clone(),
+            id: lease.instance.id.clone(),
+        });
         self.revision += 1;
         self.insert(self.revision, lease);
         Response::Done
@@ -113,6 +125,7 @@ impl Table {
         self.remove(&lease);
         let (bytes, hash) = measure(&lease);
         let service = self.services.entry(lease.service.clone()).or_default();
+        self.instances += 1;
         self.bytes += bytes;
         service.bytes += bytes;
         service.hash = service.hash.wrapping_add(hash);
@@ -125,6 +138,7 @@ impl Table {
         let Some(service) = self.services.get_mut(&lease.service) else { return };
         let Some(entry) = service.entries.remove(&lease.instance.id) else { return };
         let (bytes, hash) = measure(&entry.lease);
+        self.instances -= 1;
         self.bytes -= bytes;
         service.bytes -= bytes;
         service.hash = service.hash.wrapping_sub(hash);
@@ -134,18 +148,39 @@ impl Table {
     }
 }
 
+impl Machine {
+    fn report(&self) {
+        let table = self.table.borrow();
+        let counts = (table.services.len(), table.instances);
+        self.publisher.update_status(|status| {
+            let changed = (status.services, status.instances) != counts;
+            (status.services, status.instances) = counts;
+            changed
+        });
+        #[cfg(feature = "metrics")]
+        {
+            metrics::gauge!("quorate_discovery_registry_instances").set(table.instances as f64);
+            metrics::gauge!("quorate_discovery_registry_bytes").set(table.bytes as f64);
+        }
+    }
+}
+
 impl StateMachine for Machine {
     type Command = Command;
     type Response = Response;
 
     fn apply(&mut self, batch: Vec<Command>) -> Vec<Response> {
-        let mut responses = Vec::new();
-        self.0.send_modify(|table| responses.extend(batch.into_iter().map(|command| table.apply(command))));
+        let (mut responses, mut events) = (Vec::new(), Vec::new());
+        self.table.send_modify(|table| {
+            responses.extend(batch.into_iter().map(|command| table.apply(command, &mut events)))
+        });
+        self.report();
+        events.into_iter().for_each(|event| self.publisher.emit(event));
         responses
     }
 
     fn snapshot(&self) -> Bytes {
-        let table = self.0.borrow();
+        let table = self.table.borrow();
         let entries: Vec<_> = table.entries().map(|entry| (entry.revision, entry.lease.clone())).collect();
         wire::encode(&(table.revision, entries)).into()
     }
@@ -154,7 +189,8 @@ impl StateMachine for Machine {
         let (revision, entries): (u64, Vec<(u64, Lease)>) = wire::decode(&snapshot).map_err(RestoreError)?;
         let mut table = Table { revision, ..Table::default() };
         entries.into_iter().for_each(|(revision, lease)| table.insert(revision, lease));
-        self.0.send_replace(table);
+        self.table.send_replace(table);
+        self.report();
         Ok(())
     }
 }
@@ -181,14 +217,17 @@ mod tests {
     #[test]
     fn a_late_expiry_spares_an_entry_written_after_a_snapshot() {
         let lease = Lease::new("s", Instance::new("a", "h:1"), Duration::from_secs(1)).unwrap();
-        let [mut old, mut new] = [(); 2].map(|()| Machine(watch::Sender::new(Table::default())));
+        let [mut old, mut new] = [(); 2].map(|()| Machine {
+            table: watch::Sender::default(),
+            publisher: Publisher::new(Default::default()),
+        });
         old.apply(vec![Command::Put(lease.clone())]);
         let one = 1u64.to_le_bytes();
         assert_eq!(old.snapshot(), [&[1], &one[..], &one[..4], &one, &wire::encode(&lease)[1..]].concat());
         new.restore(old.snapshot()).unwrap();
         new.apply(vec![Command::Put(lease), Command::Expire(vec![1])]);
-        assert_eq!(new.0.borrow().list("s"), old.0.borrow().list("s"));
+        assert_eq!(new.table.borrow().list("s"), old.table.borrow().list("s"));
         new.apply(vec![Command::Expire(vec![2])]);
-        assert_eq!((new.0.borrow().bytes, new.0.borrow().services.len()), (0, 0));
+        assert_eq!((new.table.borrow().bytes, new.table.borrow().services.len()), (0, 0));
     }
 }

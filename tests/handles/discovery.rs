@@ -1,0 +1,100 @@
+//! The registry's server, a watch and a registration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use quorate_discovery::provider::{Lease, Publisher, Renewal};
+use quorate_discovery::registry::{Config, Memory, Server};
+use quorate_discovery::{Discovery, Error, Instance, Provider};
+use quorate_transport::MemoryNetwork;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::contract::{check, check_lag};
+use super::recorder::with_metrics;
+
+const TTL: Duration = Duration::from_secs(10);
+
+fn instance(id: &str) -> Instance {
+    Instance::new(id, "host:1")
+}
+
+#[tokio::test(start_paused = true)]
+async fn server() {
+    with_metrics("discovery", async {
+        let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+        let config = Config::new(1).members([(1, "memory:1")]);
+        let server = Server::start(config, Memory::new(1), transport).await.unwrap();
+        let client = server.client();
+        let put = async |id| client.put(&Lease::new("s", instance(id), TTL).unwrap()).await.unwrap();
+        check_lag(&server, || put("a")).await;
+        check(&server, || put("b")).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch() {
+    with_metrics("discovery", async {
+        let source = Source::default();
+        let watch = Discovery::new(source.clone()).watch("s").unwrap();
+        check_lag(&watch, || source.outage()).await;
+        check(&watch, || source.outage()).await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn registration() {
+    with_metrics("discovery", async {
+        let source = Source::default();
+        let registration = Discovery::new(source.clone()).register("s", instance("a"), TTL).await.unwrap();
+        check_lag(&registration, || source.outage()).await;
+        check(&registration, || source.outage()).await;
+    })
+    .await;
+}
+
+/// Has no instances, and accepts each lease unless it is down.
+#[derive(Clone, Default)]
+struct Source {
+    is_down: watch::Sender<bool>,
+}
+
+impl Source {
+    async fn outage(&self) {
+        for is_down in [true, false] {
+            self.is_down.send_replace(is_down);
+            sleep(TTL).await;
+        }
+    }
+
+    fn answer(&self) -> Result<(), Error> {
+        if *self.is_down.borrow() { Err(Error::unavailable("down")) } else { Ok(()) }
+    }
+}
+
+#[async_trait]
+impl Provider for Source {
+    async fn follow(&self, _: &str, publisher: &Publisher) -> Result<(), Error> {
+        let mut changes = self.is_down.subscribe();
+        loop {
+            self.answer()?;
+            publisher.publish([]);
+            changes.changed().await.unwrap();
+        }
+    }
+
+    async fn put(&self, _: &Lease) -> Result<(), Error> {
+        self.answer()
+    }
+
+    async fn renew(&self, _: &Lease) -> Result<Renewal, Error> {
+        self.answer().map(|()| Renewal::Current)
+    }
+
+    async fn revoke(&self, _: &Lease) -> Result<(), Error> {
+        self.answer()
+    }
+}
