@@ -54,7 +54,7 @@ pub use group::Group;
 pub use jetstream::JetStream;
 pub use message::{Message, Payload, Raw};
 pub use queue::Queue;
-pub use quorate_core::{CheckConfig, Outcome};
+pub use quorate_core::Outcome;
 pub use quorate_driver::Handle;
 pub use topic::Topic;
 pub use worker::{Failure, Worker};

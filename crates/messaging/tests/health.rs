@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt;
-use quorate_messaging::handle::{Stop, WorkerEvent};
-use quorate_messaging::{CheckConfig, Embedded, Error, Failure, GroupConfig, Handle, Queue};
+use quorate_messaging::handle::{CheckConfig, Stop, WorkerEvent};
+use quorate_messaging::{Embedded, Error, Failure, GroupConfig, Handle, Queue};
 use tokio::time::{Instant, sleep};
 
 use crate::custom::Link;

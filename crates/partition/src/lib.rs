@@ -13,7 +13,7 @@ pub mod executor;
 pub mod handle {
     //! The shared types that report a handle's state, an error's outcome and an invalid config.
 
-    pub use quorate_core::{HasOutcome, InvalidConfig, Outcome};
+    pub use quorate_core::{CheckConfig, HasOutcome, InvalidConfig, Outcome};
     #[cfg(feature = "tokio")]
     pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
 }
@@ -34,7 +34,7 @@ pub use error::{BoxError, Error};
 pub use map::{Delta, PartitionMap};
 pub use partition::{Partition, PartitionId, Scheme};
 pub use plan::{Operation, Plan};
-pub use quorate_core::{CheckConfig, ClusterId, NodeId};
+pub use quorate_core::{ClusterId, NodeId};
 #[cfg(feature = "tokio")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub use quorate_driver::Handle;

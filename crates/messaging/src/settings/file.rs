@@ -14,7 +14,7 @@ use super::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 /// [`TopicConfig`] and [`GroupConfig`] have serde's derived form, which needs each field.
 ///
 /// ```
-/// use quorate_messaging::CheckConfig;
+/// use quorate_messaging::handle::CheckConfig;
 /// use quorate_messaging::settings::QueueConfig;
 ///
 /// let text = r#"{ "topic": { "age_max": "7days" }, "group": { "order": "PerKey", "backoff_min": "250ms" } }"#;
