@@ -9,7 +9,7 @@
 mod apply;
 mod audit;
 mod catch_up;
-mod config;
+pub mod config;
 mod conflicts;
 mod epochs;
 mod error;
@@ -44,7 +44,7 @@ pub use error::Error;
 pub use io::{Context, Event, Seen};
 pub use metadata::change_conflicts;
 pub use node::{Lag, Status};
-pub use quorate_core::{CheckConfig, HasOutcome};
+pub use quorate_core::HasOutcome;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::Handle;

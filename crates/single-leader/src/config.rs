@@ -1,7 +1,10 @@
+//! The configuration, and the trait that checks it.
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig, NodeId};
+use quorate_core::NodeId;
+pub use quorate_core::{CheckConfig, InvalidConfig};
 use quorate_storage::internal::config::{Broken, first_broken};
 
 /// Configuration of one node of a single-leader group.

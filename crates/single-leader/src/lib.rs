@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-mod config;
+pub mod config;
 mod context;
 mod election;
 mod entry;
@@ -43,7 +43,7 @@ pub use config::{Acknowledge, Config, Start};
 pub use entry::{Change, Epoch, Mark};
 pub use error::Error;
 pub use io::{Event, Freshness, Promotion};
-pub use quorate_core::{CheckConfig, HasOutcome};
+pub use quorate_core::HasOutcome;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::Handle;
