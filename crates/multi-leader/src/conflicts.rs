@@ -71,7 +71,7 @@ impl Conflicts {
         !matches!(self, Self::LastWriter)
     }
 
-    /// Drops the versions that have lost, and hands them out.
+    /// Removes and returns the versions that lose the conflict.
     pub(crate) fn settle(self, versions: &mut Vec<Version>) -> Vec<Version> {
         if versions.len() < 2 || !matches!(self, Self::LastWriter) {
             return Vec::new();
@@ -84,14 +84,14 @@ impl Conflicts {
         lost
     }
 
-    /// What a reader sees as the one value. For [`Conflicts::Keep`], the latest. An error if the application's function
-    /// panics: that must not end the site, and all its other keys with it.
+    /// Returns the value that a read sees; for [`Conflicts::Keep`], the latest. A panic of the application's function
+    /// becomes an error, so that it does not stop the site.
     pub(crate) fn resolve(self, key: &[u8], versions: &[Version]) -> std::thread::Result<Option<Bytes>> {
         let values = live(versions);
         if values.len() < 2 {
             return Ok(values.into_iter().next());
         }
-        // A plain function of values leaves nothing half done behind.
+        // The function has no access to state that a panic could leave inconsistent.
         catch_unwind(AssertUnwindSafe(|| match self {
             Self::Merge(merge) => values.into_iter().reduce(|one, other| merge(&one, &other)),
             Self::Resolve(resolve) => Some(resolve(key, &values)),

@@ -41,7 +41,7 @@ impl Epochs {
     }
 }
 
-/// Returns an equivalent mark that a peer's next pull can be recognized by.
+/// Returns an equivalent mark by which a peer's next pull can be recognized. Marks are opaque to peers.
 pub(crate) fn probe_mark(mark: StoreId) -> StoreId {
     mix(mark, PROBE)
 }

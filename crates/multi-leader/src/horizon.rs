@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::conflicts::Conflicts;
-use super::node::Node;
+use super::context::Ctx;
+use super::pull::Puller;
 
 /// For each distance from a peer, the local time before which all writes made within that distance have arrived.
 #[derive(Clone, Debug, Default)]
@@ -24,6 +24,10 @@ pub(crate) struct Stability {
 }
 
 impl Horizon {
+    pub(crate) const fn at(&self, hops: usize) -> Option<Time> {
+        self.0[hops]
+    }
+
     /// Records the ages, in milliseconds, of a complete reply to a pull sent at `asked`.
     pub(crate) fn advance(&mut self, asked: Time, ages: &[u64]) {
         for (time, age) in self.0.iter_mut().zip(ages) {
@@ -33,32 +37,26 @@ impl Horizon {
     }
 }
 
-impl Node {
-    /// Returns this site's ages, from distance zero up to the first that is unknown.
-    pub(crate) fn ages(&self) -> Vec<u64> {
-        let age = |time| (self.now.since(time) + Duration::from_nanos(999_999)).as_millis() as u64;
-        [0].into_iter().chain((0..HOPS_MAX - 1).map_while(|hops| self.arrived(hops).map(age))).collect()
-    }
-
+impl Stability {
     /// Returns the last change whose tombstone can no longer win a conflict.
-    pub(crate) fn stable(&mut self) -> u64 {
-        if self.upstreams.is_empty() || !matches!(self.config.conflicts, Conflicts::LastWriter) {
+    pub(crate) fn last_stable(&mut self, cx: &Ctx, puller: &Puller) -> u64 {
+        if cx.config.links.is_empty() || cx.config.conflicts.keeps_siblings() {
             return u64::MAX;
         }
-        let arrived = self.arrived(HOPS_MAX - 1);
-        let Stability { stable, next } = &mut self.stability;
+        let arrived = puller.arrived(HOPS_MAX - 1);
         // A put made up to `drift_max` later can have an earlier timestamp.
-        if let Some((change, _)) = next.take_if(|(_, at)| arrived >= Some(*at + self.config.drift_max)) {
-            *stable = change;
+        if let Some((change, _)) = self.next.take_if(|(_, at)| arrived >= Some(*at + cx.config.drift_max)) {
+            self.stable = change;
         }
-        next.get_or_insert((self.counts.changes, self.now));
-        *stable
+        self.next.get_or_insert((cx.counts.changes, cx.now));
+        self.stable
     }
+}
 
-    /// Returns the time before which all writes made within `hops` links of any peer have arrived.
-    fn arrived(&self, hops: usize) -> Option<Time> {
-        self.upstreams.values().map(|link| link.horizon.0[hops]).min().flatten()
-    }
+/// Returns this site's ages, from distance zero up to the first that is unknown.
+pub(crate) fn ages(now: Time, puller: &Puller) -> Vec<u64> {
+    let age = |time| (now.since(time) + Duration::from_nanos(999_999)).as_millis() as u64;
+    [0].into_iter().chain((0..HOPS_MAX - 1).map_while(|hops| puller.arrived(hops).map(age))).collect()
 }
 
 /// The longest path between two sites that is accounted for, in links.

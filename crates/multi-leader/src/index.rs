@@ -8,6 +8,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::outbox::{key_number, number_key};
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::{Key, KeyspaceId, Scanned, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -32,6 +33,9 @@ pub(crate) struct Index {
     /// A sparse bitmap of the change numbers.
     changes: BTreeMap<u64, u64>,
 }
+
+/// An entry of a stored index is corrupt or missing.
+pub(crate) struct IndexCorrupt;
 
 /// A key's place in the change index.
 #[derive(Clone, Copy, Debug)]
@@ -124,29 +128,20 @@ impl Index {
 /// Sets or removes the entry of `change` in the change or tombstone index.
 pub(crate) fn write_entry(keyspace: KeyspaceId, change: u64, key: Option<&Bytes>) -> Write {
     match key {
-        Some(key) => protected(keyspace, number(change), key),
-        None => Write::Record { key: Key::new(keyspace, number(change)), record: None },
+        Some(key) => protected(keyspace, number_key(change), key),
+        None => Write::Record { key: Key::new(keyspace, number_key(change)), record: None },
     }
 }
 
 /// Returns the change number and key of an index entry, unless it is corrupt.
 pub(crate) fn read_entry(keyspace: KeyspaceId, (number, stored): &(Bytes, Bytes)) -> Option<(u64, Bytes)> {
     let key = Location::record(keyspace, number).verify(stored)?;
-    Some((u64::from_be_bytes(number.as_ref().try_into().ok()?), key))
+    Some((key_number(number)?, key))
 }
 
 pub(crate) fn protected(keyspace: KeyspaceId, key: Bytes, value: &[u8]) -> Write {
     let record = Some(Location::record(keyspace, &key).protect(value));
     Write::Record { key: Key::new(keyspace, key), record }
-}
-
-pub(crate) fn number(change: u64) -> Bytes {
-    Bytes::copy_from_slice(&change.to_be_bytes())
-}
-
-/// Returns the least key that is greater than `key`.
-pub(crate) fn after(key: &[u8]) -> Bytes {
-    [key, &[0]].concat().into()
 }
 
 #[derive(Default)]

@@ -14,7 +14,7 @@ use super::message::Message;
 use super::record::Version;
 
 /// An input to the sans-IO [`Node`](super::Node).
-#[expect(clippy::large_enum_variant, reason = "it is taken in at once, never kept")]
+#[expect(clippy::large_enum_variant, reason = "inputs are handled at once, never queued here")]
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
@@ -40,7 +40,7 @@ pub enum Input {
 }
 
 /// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
-#[expect(clippy::large_enum_variant, reason = "it is carried out at once, and few wait")]
+#[expect(clippy::large_enum_variant, reason = "few outputs are queued at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.
@@ -200,7 +200,7 @@ impl Recovered {
         let quorate_storage::Recovered { store, states } = storage.recover()?;
         Tenant::MultiLeader.check(&states)?;
         restored::source(&states)?;
-        // There are 64 links at the most, of some kilobytes each.
+        // A site has at most 64 links, and a checkpoint takes a few kilobytes.
         let links = storage.scan(LINKS, &[], usize::MAX)?.records;
         Ok(Self { store, states, links })
     }
@@ -210,18 +210,18 @@ impl Recovered {
     }
 }
 
-/// Where the records are, under the application's keys.
+/// The records, under the application's keys.
 pub(crate) const RECORDS: KeyspaceId = KeyspaceId::new(0);
-/// The keys in the order of their last change here, under its big-endian number.
+/// The change index: each key, under the big-endian number of its last change.
 pub(crate) const CHANGES: KeyspaceId = KeyspaceId::new(1);
-/// Of these, the removed ones.
+/// The tombstone index: the entries of the change index whose keys are deleted.
 pub(crate) const REMOVED: KeyspaceId = KeyspaceId::new(2);
-/// How far the site has come with each other, under the big-endian bytes of its node.
+/// Each link's checkpoint, under the peer's big-endian node ID.
 pub(crate) const LINKS: KeyspaceId = KeyspaceId::new(3);
 
 /// The site's counters.
 pub(crate) const STATE_COUNTS: StateName = StateName(0x200);
-/// Of each other site, how many writes are reflected here.
+/// The version vectors of the applied writes.
 pub(crate) const STATE_KNOWLEDGE: StateName = StateName(0x201);
 /// The node, cluster and conflict policy that the storage is bound to, and its epochs.
 pub(crate) const STATE_IDENTITY: StateName = StateName(0x202);

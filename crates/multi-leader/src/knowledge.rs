@@ -6,41 +6,41 @@ use quorate_storage::internal::wire::Reader;
 use super::record::{put_vector, read_vector};
 use super::scope::Scope;
 
-/// Of each site, how many writes are reflected here: all of them up to there, on the keys of a scope.
+/// The version vectors of the writes that this site has applied, one for each scope.
 ///
-/// What came by a filtered link says nothing of the keys that it left out, so each scope has a vector of its own, and a
-/// claim about some keys is made of the vectors whose scopes hold them all.
+/// A filtered link says nothing about the keys that it omits. So the vector for a set of keys is the join of those whose
+/// scopes include all of them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Knowledge(Vec<(Scope, VersionVector)>);
 
 impl Knowledge {
-    /// What is reflected on a key.
+    /// The writes applied for a key.
     pub(crate) fn of_key(&self, key: &[u8]) -> VersionVector {
         self.joined(|scope| scope.contains(key))
     }
 
-    /// What is reflected on all keys of a scope.
+    /// The writes applied for all keys of a scope.
     pub(crate) fn of_scope(&self, wanted: &Scope) -> VersionVector {
         self.joined(|scope| scope.includes(wanted))
     }
 
-    /// An upper bound on what is reflected on any key.
+    /// An upper bound on the writes applied for any key.
     pub(crate) fn of_any_key(&self) -> VersionVector {
         self.joined(|_| true)
     }
 
-    /// Whether a write is reflected on a key.
+    /// Whether a write is applied for a key.
     pub(crate) fn contains(&self, key: &[u8], dot: Dot) -> bool {
         self.0.iter().any(|(scope, known)| known.contains(dot) && scope.contains(key))
     }
 
-    /// Takes over what another site reflects, once all its changes on these keys are here. Whether that is new.
+    /// Adopts a peer's vector once all its changes in `scope` have arrived. Returns whether it covers new writes.
     pub(crate) fn learn(&mut self, scope: &Scope, known: &VersionVector) -> bool {
         if self.of_scope(scope).descends(known) {
             return false;
         }
         match self.0.iter_mut().find(|(other, _)| other == scope) {
-            // A vector that is full stays as it is: to know less is never wrong.
+            // A vector without room claims less than is true, which is safe.
             Some((_, mine)) => drop(mine.merge(known)),
             None => {
                 if self.0.len() >= SCOPES_MAX {
@@ -79,5 +79,5 @@ impl Knowledge {
     }
 }
 
-/// How many different scopes are remembered.
+/// How many different scopes are kept.
 const SCOPES_MAX: usize = 128;

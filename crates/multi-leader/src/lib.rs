@@ -8,19 +8,22 @@
 
 mod apply;
 mod audit;
+mod batch;
 mod catch_up;
 pub mod config;
 mod conflicts;
+mod context;
+mod entry;
+mod envelope;
 mod epochs;
 mod error;
 mod evict;
-mod header;
 mod horizon;
 mod index;
 mod io;
+mod jobs;
 mod knowledge;
 pub mod manual;
-mod mend;
 mod message;
 mod metadata;
 mod node;
@@ -28,6 +31,7 @@ pub mod protocol;
 mod pull;
 mod record;
 mod recovery;
+mod repair;
 mod resend;
 mod roster;
 mod scope;
@@ -35,7 +39,7 @@ mod serve;
 #[cfg(feature = "driver")]
 mod site;
 mod stamp;
-mod turn;
+mod status;
 pub mod wire;
 
 pub use config::Config;
@@ -43,7 +47,6 @@ pub use conflicts::{Conflicts, ResolveFn};
 pub use error::Error;
 pub use io::{Context, Event, Seen};
 pub use metadata::change_conflicts;
-pub use node::{Lag, Status};
 pub use quorate_core::HasOutcome;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
@@ -54,6 +57,7 @@ pub use scope::Scope;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use site::{MULTI_LEADER_PROTOCOL, Site};
+pub use status::{Lag, Status};
 
 // Paths of earlier releases.
 #[doc(hidden)]

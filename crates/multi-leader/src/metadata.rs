@@ -10,6 +10,7 @@ use quorate_clocks::VersionVector;
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::error::{ConfigError, WireError};
 use quorate_storage::internal::checksum::Location;
+use quorate_storage::internal::outbox::{key_number, number_key};
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::internal::{owner, restored};
 use quorate_storage::{Key, StateName, Storage, StorageError, Write};
@@ -23,10 +24,11 @@ use super::io::{
     LINKS, Recovered, STATE_COUNTS, STATE_EVICTED, STATE_IDENTITY, STATE_KNOWLEDGE, STATE_OWNER,
 };
 use super::knowledge::Knowledge;
-use super::pull::Upstream;
+use super::message::Place;
 use super::record::{put_vector, read_vector};
 use super::roster::Roster;
 use super::scope::Scope;
+use super::wire::{put_place, read_place};
 
 /// Changes the conflict policy that a stopped site's storage is bound to. Blocks on I/O.
 ///
@@ -57,13 +59,13 @@ pub(crate) struct Counts {
     /// Record changes, local or replicated.
     pub(crate) changes: u64,
     /// The last change whose tombstone was evicted.
-    pub(crate) forgotten: u64,
+    pub(crate) last_evicted: u64,
     /// Tombstones.
-    pub(crate) removed: u64,
+    pub(crate) tombstones: u64,
     /// The greatest timestamp written or received.
     pub(crate) latest: u64,
     /// The greatest plausible timestamp of an evicted tombstone.
-    pub(crate) buried: u64,
+    pub(crate) latest_evicted: u64,
     /// Records, including tombstones; `u64::MAX` during migration.
     pub(crate) keys: u64,
 }
@@ -81,13 +83,22 @@ pub(crate) struct Identity {
     pub(crate) format_1_from: Option<Bytes>,
 }
 
+/// How far this site has come in one peer's changes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Checkpoint {
+    /// `None` before the first reply.
+    pub(crate) place: Option<Place>,
+    /// During a resynchronization, the peer's version vector at the first page.
+    pub(crate) resync: Option<VersionVector>,
+}
+
 /// The state in which a site starts.
 pub(crate) struct Metadata {
     pub(crate) counts: Counts,
     pub(crate) identity: Identity,
     pub(crate) knowledge: Knowledge,
     pub(crate) evicted: Evicted,
-    pub(crate) upstreams: BTreeMap<NodeId, Upstream>,
+    pub(crate) checkpoints: BTreeMap<NodeId, Checkpoint>,
     /// Whether a corrupt checkpoint was discarded.
     pub(crate) lost_checkpoint: bool,
     /// The first batch, which stores all of this in format 2.
@@ -109,7 +120,7 @@ impl Metadata {
                 read(recovered, STATE_EVICTED, Evicted::read)?,
             )
         };
-        metadata.read_links(config, recovered, boot, is_format_1)?;
+        metadata.read_links(config, recovered, is_format_1)?;
         let Self { counts, identity, knowledge, evicted, writes, .. } = &mut metadata;
         if identity.node != config.node {
             return Err(owner::wrong_node(config.node, Some(identity.node)));
@@ -134,8 +145,8 @@ impl Metadata {
     }
 
     fn new(counts: Counts, identity: Identity, knowledge: Knowledge, evicted: Evicted) -> Self {
-        let (upstreams, writes) = (BTreeMap::new(), Vec::new());
-        Self { counts, identity, knowledge, evicted, upstreams, lost_checkpoint: false, writes }
+        let (checkpoints, writes) = (BTreeMap::new(), Vec::new());
+        Self { counts, identity, knowledge, evicted, checkpoints, lost_checkpoint: false, writes }
     }
 
     /// Empty storage is format 1 too. `store` was the origin of its writes.
@@ -149,7 +160,7 @@ impl Metadata {
         let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
         let knowledge = knowledge.map_err(|_| CORRUPT)?.unwrap_or_default();
         let mut evicted = Evicted::default();
-        if counts.forgotten > 0 {
+        if counts.last_evicted > 0 {
             evicted.all = knowledge.of_any_key();
             evicted.all.raise(store, counts.writes).map_err(|_| CORRUPT)?;
         }
@@ -169,15 +180,13 @@ impl Metadata {
         &mut self,
         config: &Config,
         recovered: &Recovered,
-        boot: BootId,
         is_format_1: bool,
     ) -> Result<(), ConfigError> {
-        self.upstreams = config.links.keys().map(|node| (*node, Upstream::new(boot))).collect();
         for (key, stored) in &recovered.links {
-            let node = key.as_ref().try_into().ok().map(|node| NodeId::new(u64::from_be_bytes(node)));
+            let node = key_number(key).map(NodeId::new);
             let value =
                 if is_format_1 { Some(stored.clone()) } else { Location::record(LINKS, key).verify(stored) };
-            let link = value.and_then(|value| parse(value, |reader| Upstream::read(reader, boot)).ok());
+            let link = value.and_then(|value| parse(value, Checkpoint::read).ok());
             let Some((node, link)) = node.zip(link) else {
                 // The link starts from the beginning.
                 self.writes.push(Write::Record { key: Key::new(LINKS, key.clone()), record: None });
@@ -192,7 +201,7 @@ impl Metadata {
                 link.place.iter().for_each(|place| _ = self.identity.roster.add(place.store, node));
                 self.writes.push(protected(LINKS, key.clone(), stored));
             }
-            self.upstreams.entry(node).and_modify(|upstream| *upstream = link);
+            self.checkpoints.insert(node, link);
         }
         Ok(())
     }
@@ -200,8 +209,9 @@ impl Metadata {
 
 impl Counts {
     pub(crate) fn write(&self) -> Write {
-        let Self { writes, changes, forgotten, removed, latest, buried, keys } = *self;
-        let counts = [writes, changes, forgotten, removed, latest, buried, keys].map(u64::to_le_bytes);
+        let Self { writes, changes, last_evicted, tombstones, latest, latest_evicted, keys } = *self;
+        let counts =
+            [writes, changes, last_evicted, tombstones, latest, latest_evicted, keys].map(u64::to_le_bytes);
         state(STATE_COUNTS, counts.as_flattened())
     }
 
@@ -210,10 +220,10 @@ impl Counts {
         Ok(Self {
             writes: next()?,
             changes: next()?,
-            forgotten: next()?,
-            removed: next()?,
+            last_evicted: next()?,
+            tombstones: next()?,
             latest: next()?,
-            buried: next()?,
+            latest_evicted: next()?,
             keys: next()?,
         })
     }
@@ -254,6 +264,21 @@ impl Identity {
         }
         let format_1_from = reader.flag("migration")?.then(|| reader.rest());
         Ok(Self { node, keeps_siblings, writes_before, epochs, roster, format_1_from })
+    }
+}
+
+impl Checkpoint {
+    pub(crate) fn write(&self, peer: NodeId) -> Option<Write> {
+        let mut out = BytesMut::new();
+        put_place(&mut out, self.place.as_ref()?);
+        out.put_u8(u8::from(self.resync.is_some()));
+        self.resync.iter().for_each(|known| put_vector(&mut out, known));
+        Some(protected(LINKS, number_key(peer.get()), &out))
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let place = Some(read_place(reader)?);
+        Ok(Self { place, resync: reader.flag("comparison")?.then(|| read_vector(reader)).transpose()? })
     }
 }
 

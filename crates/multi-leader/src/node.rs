@@ -1,110 +1,48 @@
-use std::collections::{BTreeMap, VecDeque};
+//! The state machine: it routes each input to a component, and runs the components' pending work when it is polled.
+
 use std::hash::{Hash, Hasher};
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use quorate_clocks::{HybridStamp, VersionVector};
-use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
-use quorate_storage::Key;
+use quorate_clocks::VersionVector;
+use quorate_core::{BootId, Core, Fingerprint, NodeId, Time};
 use quorate_storage::error::ConfigError;
-use quorate_storage::internal::clock::StampClock;
 use quorate_storage::internal::config::Broken;
-use quorate_storage::internal::stage::Stage;
-use quorate_storage::io::{Finished, ReadId, Urgency, Work};
+use quorate_storage::internal::outbox::ReadResult;
+use quorate_storage::io::Finished;
 
-use super::audit::Audit;
-use super::catch_up::CatchUp;
+use super::batch::Batch;
+use super::catch_up::CatchUps;
 use super::config::Config;
+use super::context::{Ctx, Deferred, Purpose};
+use super::envelope::{Envelope, Payload, compat};
 use super::error::{Error, UNLINKED};
-use super::evict::Evicted;
-use super::header::Header;
-use super::horizon::Stability;
-use super::index::Index;
-use super::io::{Event, Input, Output, Recovered, Reply, Request, RequestId};
-use super::knowledge::Knowledge;
-use super::mend::{Fetch, Mending};
-use super::message::Message;
-use super::metadata::{Counts, Identity, Metadata};
-use super::pull::Upstream;
-use super::recovery::{Pass, Recovery};
+use super::evict::Evictor;
+use super::index::IndexCorrupt;
+use super::io::{Event, Input, Output, Recovered};
+use super::jobs::Jobs;
+use super::metadata::{Counts, Metadata};
+use super::pull::Puller;
+use super::recovery::Recovery;
+use super::repair::Repairs;
 use super::scope::Scope;
-use super::serve::{Downstream, Listed, Page};
-use super::stamp::{time_of, tolerance};
-use super::turn::Job;
+use super::serve::Server;
+use super::status::Status;
 
 /// One site as a sans-IO state machine. Most applications use [`Site`](super::Site), which runs it on Tokio.
 ///
-/// A driver follows the [`Core`] contract, executes each [`Work`] request, and sends [`Input::Wall`].
+/// A driver follows the [`Core`] contract, executes each [`Work`](quorate_storage::io::Work) request, and sends
+/// [`Input::Wall`].
 #[derive(Clone, Debug)]
 pub struct Node {
-    pub(crate) config: Config,
-    pub(crate) store: StoreId,
-    pub(crate) boot: BootId,
-    pub(crate) identity: Identity,
-    pub(crate) now: Time,
-    /// The last wall clock reading, and when it was taken.
-    wall: Option<(Time, Time)>,
-    pub(crate) clock: StampClock,
-    pub(crate) counts: Counts,
-    /// As written last.
-    written: Counts,
-    pub(crate) knowledge: Knowledge,
-    pub(crate) evicted: Evicted,
-    pub(crate) stability: Stability,
-    pub(crate) index: Index,
-    pub(crate) audit: Option<Audit>,
-    pub(crate) recovery: Recovery,
-    /// Scratch space for encoding records.
-    pub(crate) buffer: BytesMut,
-    pub(crate) stage: Stage<Promise>,
-    pub(crate) out: VecDeque<Output>,
-    reading: BTreeMap<ReadId, Purpose>,
-    reads: u64,
-    /// What waits for records to be read, in order.
-    pub(crate) jobs: VecDeque<Job>,
-    /// How many of the jobs, and of those of the present turn, are requests.
-    pub(crate) requests: usize,
-    /// What is waiting for the present read.
-    pub(crate) turn: Vec<Job>,
-    /// Of the removed keys that are remembered, none was removed before this change.
-    pub(crate) oldest_removed: u64,
-    /// Those up to this change can't be forgotten before more is known of other sites' writes.
-    pub(crate) unforgettable: u64,
-    /// Those whose changes come here, and those who get the changes from here: the same sites.
-    pub(crate) upstreams: BTreeMap<NodeId, Upstream>,
-    pub(crate) downstreams: BTreeMap<NodeId, Downstream>,
-    pub(crate) mending: Mending,
-    pub(crate) catch_ups: Vec<CatchUp>,
-    dirty: bool,
-}
-
-/// What may happen only once a write is durable.
-#[derive(Clone, Debug)]
-pub(crate) enum Promise {
-    Reply { id: RequestId, result: Result<Reply, Error> },
-    Send { to: NodeId, message: Box<Message> },
-    CaughtUp { with: NodeId, as_of: Time },
-}
-
-/// What a read is for.
-#[derive(Clone, Debug)]
-pub(crate) enum Purpose {
-    /// The jobs of the present turn.
-    Turn,
-    /// The oldest removed keys, to be forgotten.
-    Forget,
-    /// Which keys have changed, for another site.
-    List(Listed),
-    /// The records of these keys, for another site.
-    Changed(Listed, Vec<(u64, Bytes)>),
-    /// A part of all records, for another site.
-    Part(Page),
-    /// Records for a peer whose copies are corrupt.
-    Fetch(Fetch),
-    /// The change index from this change, to check a part against.
-    Audit(Page, u64),
-    /// A page of an index or of the records, to load or rebuild the indexes.
-    Recover(Pass),
+    cx: Ctx,
+    recovery: Recovery,
+    jobs: Jobs,
+    puller: Puller,
+    server: Server,
+    repairs: Repairs,
+    evictor: Evictor,
+    catch_ups: CatchUps,
+    /// Whether an input has arrived since the last poll.
+    has_input: bool,
 }
 
 impl Node {
@@ -117,64 +55,42 @@ impl Node {
     /// another conflict policy.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate().map_err(Broken::logged)?;
-        let Metadata { counts, identity, knowledge, evicted, upstreams, lost_checkpoint, writes } =
-            Metadata::open(&config, recovered, boot)?;
-        let mut stage = Stage::new(boot);
-        writes.into_iter().for_each(|write| stage.write(write));
-        let damage = lost_checkpoint.then_some(Event::MetadataDamaged { what: "a link's checkpoint" });
-        // What earlier runs have given is of no account: a write is later than what it replaces, whatever the clock says.
-        let mut clock = StampClock::new(0, config.drift_max);
-        clock.reserved(UNRESERVED);
+        let mut metadata = Metadata::open(&config, recovered, boot)?;
+        let (checkpoints, lost_checkpoint) =
+            (std::mem::take(&mut metadata.checkpoints), metadata.lost_checkpoint);
+        let mut cx = Ctx::new(config, metadata, recovered.store, boot, now);
+        if lost_checkpoint {
+            cx.event(Event::MetadataDamaged { what: "a link's checkpoint" });
+        }
         Ok(Self {
-            store: recovered.store,
-            boot,
-            identity,
-            now,
-            wall: None,
-            clock,
-            counts,
-            written: counts,
-            knowledge,
-            evicted,
-            stability: Stability::default(),
-            index: Index::new(boot.get()),
-            audit: None,
-            recovery: if counts.keys == 0 { Recovery::Done } else { Recovery::Due },
-            buffer: BytesMut::new(),
-            stage,
-            out: damage.into_iter().map(Output::Event).collect(),
-            reading: BTreeMap::new(),
-            reads: 0,
-            jobs: VecDeque::new(),
-            requests: 0,
-            turn: Vec::new(),
-            oldest_removed: 0,
-            unforgettable: 0,
-            upstreams,
-            downstreams: BTreeMap::new(),
-            mending: Mending::new(boot),
-            catch_ups: Vec::new(),
-            dirty: true,
-            config,
+            recovery: Recovery::new(&cx),
+            jobs: Jobs::default(),
+            puller: Puller::new(&cx, checkpoints),
+            server: Server::default(),
+            repairs: Repairs::new(boot),
+            evictor: Evictor::default(),
+            catch_ups: CatchUps::default(),
+            has_input: true,
+            cx,
         })
     }
 
     /// Returns the site's current status.
     pub fn status(&self) -> Status {
-        let link = |(node, upstream): (&NodeId, &Upstream)| (*node, upstream.lag(self.now));
+        let Ctx { config, store, counts, now, .. } = &self.cx;
         Status {
-            node: self.config.node,
-            store: self.store,
-            writes: self.counts.writes,
-            changes: self.counts.changes,
-            removed: self.counts.removed,
-            links: self.upstreams.iter().map(link).collect(),
+            node: config.node,
+            store: *store,
+            writes: counts.writes,
+            changes: counts.changes,
+            removed: counts.tombstones,
+            links: self.puller.lags(*now),
         }
     }
 
     /// Returns the version vector that this site has applied for all keys in `scope`.
     pub fn known(&self, scope: &Scope) -> VersionVector {
-        self.with_own(self.knowledge.of_scope(scope))
+        self.cx.known(scope)
     }
 
     /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and
@@ -184,154 +100,103 @@ impl Node {
     ///
     /// Fails if `peer` is not in [`Config::links`].
     pub fn merge_with(&mut self, peer: NodeId) -> Result<(), Error> {
-        self.upstreams.get_mut(&peer).ok_or(UNLINKED)?.peer.may_merge = true;
+        self.cx.peers.allow_merge(peer).ok_or(UNLINKED)
+    }
+
+    /// Starts a call of a [`Site`](super::Site).
+    #[cfg(feature = "driver")]
+    pub(crate) fn call(&mut self, now: Time, id: super::RequestId, call: super::site::Call, deadline: Time) {
+        use super::site::Call;
+        match call {
+            Call::Client(request) => self.handle(now, Input::Request { id, request }),
+            Call::CatchUp(peer) => {
+                // Advances the node's clock to the time of the call.
+                self.handle(now, Input::Deadline);
+                self.catch_ups.start(&mut self.cx, id, peer, deadline);
+            }
+            Call::Merge(peer) => {
+                let result = self.merge_with(peer).map(|()| super::Reply::Written);
+                self.cx.reply(id, result);
+            }
+        }
+    }
+
+    /// Whether the indexes are loaded, so that requests are served.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.recovery.is_done()
+    }
+
+    fn receive(&mut self, from: NodeId, Envelope { protocol, payload }: Envelope) {
+        let Self { cx, puller, jobs, .. } = self;
+        if !cx.config.links.contains_key(&from) {
+            return cx.refuse(from, "the sender is not in `Config::links`");
+        }
+        match payload {
+            Payload::Pull(pull) if pull.policy != cx.config.conflicts.number() => {
+                cx.refuse(from, "the sender uses a different `Config::conflicts`");
+            }
+            Payload::Pull(pull) => {
+                if cx.admit(from, &protocol) {
+                    puller.reset_backoff(from);
+                    self.server.on_pull(cx, from, &protocol, pull);
+                }
+            }
+            Payload::Changes(changes) => puller.on_changes(cx, jobs, from, &protocol, changes),
+            Payload::Page(page) => puller.on_page(cx, jobs, from, &protocol, page),
+            // These have no header, so the last pull or reply decides.
+            Payload::Fetch { .. } | Payload::Fetched { .. } if !cx.peers.is_admitted(from) => {}
+            Payload::Fetch { .. } if !self.recovery.is_done() => {}
+            Payload::Fetch { call, keys } => Repairs::on_fetch(cx, from, call, keys),
+            Payload::Fetched { call, records } => self.repairs.on_fetched(jobs, from, call, records),
+        }
+    }
+
+    fn finished(&mut self, finished: Finished) -> Result<(), IndexCorrupt> {
+        use ReadResult::{Page, Records};
+        let Self { cx, recovery, jobs, puller, server, repairs, evictor, .. } = self;
+        let Some((_, purpose, result)) = cx.out.finished(finished) else { return Ok(()) };
+        match (purpose, result) {
+            (Purpose::Batch, result) => Batch { cx, jobs, puller, server, repairs, evictor }.run(result),
+            (Purpose::Evict, Page(page)) => evictor.on_tombstones(cx, puller, server, jobs, &page)?,
+            (Purpose::List(reply), Page(page)) => server.on_listed(cx, reply, &page)?,
+            (Purpose::Changed(reply, changes), Records(records)) => {
+                server.on_records(cx, puller, repairs, reply, changes, records);
+            }
+            (Purpose::Page(reply), Page(page)) => server.on_page(cx, repairs, reply, page),
+            (Purpose::Audit(reply, first), Page(page)) => server.on_audit(cx, reply, first, &page)?,
+            (Purpose::Fetch(reply), Records(records)) => repairs.on_records(cx, reply, records),
+            (Purpose::Recover(pass), Page(page)) => recovery.on_page(cx, repairs, pass, &page),
+            _ => {}
+        }
         Ok(())
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
-        self.recovery == Recovery::Done
-    }
-
-    pub(crate) fn known_of_key(&self, key: &[u8]) -> VersionVector {
-        self.with_own(self.knowledge.of_key(key))
-    }
-
-    /// Adds the writes of the current epoch. Those of earlier epochs are in `knowledge`.
-    fn with_own(&self, mut known: VersionVector) -> VersionVector {
-        if self.counts.writes > self.identity.writes_before {
-            // A vector without room for this site claims less than is true, which is safe.
-            let _ = known.raise(self.identity.epochs.current, self.counts.writes);
-        }
-        known
-    }
-
-    /// Returns the wall clock in milliseconds, if it is known.
-    pub(crate) fn wall(&self) -> Option<u64> {
-        self.wall.map(|(wall, at)| time_of(HybridStamp::at(wall + self.now.since(at))).millis())
-    }
-
-    pub(crate) fn is_far_ahead(&self, stamp: HybridStamp) -> bool {
-        self.wall().is_some_and(|wall| stamp.millis().saturating_sub(wall) > tolerance(self.config.drift_max))
-    }
-
-    /// Has the storage read something, as of everything that was written before.
-    pub(crate) fn read(&mut self, purpose: Purpose, work: impl FnOnce(ReadId) -> Work) {
-        self.seal();
-        self.reads += 1;
-        let id = ReadId(self.reads);
-        self.reading.insert(id, purpose);
-        self.out.push_back(Output::Work(work(id)));
-    }
-
-    fn finished(&mut self, finished: Finished) {
-        let (id, records, scanned) = match finished {
-            Finished::Persisted(id) => return self.stage.persisted(id),
-            Finished::Read { id, records } => (id, records, None),
-            Finished::Scanned { id, scanned } => (id, Vec::new(), Some(scanned)),
-        };
-        let Some(purpose) = self.reading.remove(&id) else { return };
-        match (purpose, scanned) {
-            (Purpose::Turn, None) => self.turn_read(records),
-            (Purpose::Turn, Some(scanned)) => self.part_read(scanned),
-            (Purpose::Forget, Some(scanned)) => self.removed_read(scanned),
-            (Purpose::List(listed), Some(scanned)) => self.changes_listed(listed, scanned),
-            (Purpose::Changed(listed, keys), None) => self.changes_read(listed, keys, records),
-            (Purpose::Fetch(fetch), None) => self.fetch_read(fetch, records),
-            (Purpose::Audit(page, first), Some(scanned)) => self.audit_scanned(page, first, scanned),
-            (Purpose::Recover(pass), Some(scanned)) => self.recovery_scanned(pass, scanned),
-            (Purpose::Part(page), Some(scanned)) => self.part_scanned(page, scanned),
-            _ => {}
-        }
-    }
-
-    /// Hands out what was written, and the counters with it.
-    fn seal(&mut self) {
-        if self.written != self.counts {
-            self.written = self.counts;
-            self.stage.write(self.counts.write());
-        }
-        if std::mem::take(&mut self.evicted.is_dirty) {
-            self.stage.write(self.evicted.write());
-        }
-        self.out.extend(self.stage.seal().map(Output::Work));
-    }
-
-    pub(crate) fn write_identity(&mut self) {
-        self.stage.write(self.identity.write());
-    }
-
-    pub(crate) fn write_knowledge(&mut self) {
-        if std::mem::take(&mut self.unforgettable) > 0 {
-            self.oldest_removed = 0;
-        }
-        self.stage.write(self.knowledge.write());
-    }
-
-    pub(crate) fn send(&mut self, to: NodeId, message: Message, urgency: Urgency) {
-        self.out.push_back(Output::Send { to, message, urgency });
-    }
-
-    pub(crate) fn event(&mut self, event: Event) {
-        self.out.push_back(Output::Event(event));
-    }
-
-    fn keep(&mut self, promise: Promise) {
-        match promise {
-            Promise::Reply { id, result } => self.out.push_back(Output::Reply { id, result }),
-            Promise::Send { to, message } => self.send(to, *message, Urgency::Normal),
-            Promise::CaughtUp { with, as_of } => {
-                self.upstreams.entry(with).and_modify(|link| link.even = Some(as_of));
-            }
-        }
-    }
-
-    fn receive(&mut self, from: NodeId, message: Message) {
-        let Some(link) = self.upstreams.get(&from) else {
-            return self.refuse(from, "the sender is not in `Config::links`");
-        };
-        match message {
-            Message::Pull { settles, .. } if settles != self.config.conflicts.number() => {
-                self.refuse(from, "the sender uses a different `Config::conflicts`");
-            }
-            Message::Pull { call, place, mut known, hold, .. } => {
-                let header = Header::detach(&mut known);
-                if self.admit(from, header.as_ref()) {
-                    self.upstreams.entry(from).and_modify(Upstream::reset_backoff);
-                    self.pulled(from, (call, hold), place, known, header);
+    /// Releases what has become durable, and starts the work that is due.
+    fn run_pending(&mut self) {
+        let Self { cx, recovery, jobs, puller, server, repairs, .. } = self;
+        loop {
+            while let Some(action) = cx.out.next_ready() {
+                match action {
+                    Deferred::Reply { id, result } => cx.reply(id, result),
+                    Deferred::Send { to, envelope } => cx.send(to, *envelope),
+                    Deferred::CaughtUp { with, as_of } => puller.set_caught_up(with, as_of),
                 }
             }
-            Message::Changes { call, place, behind, records, known } => {
-                self.changes(from, call, (place, behind), records, known);
+            if !jobs.is_reading() {
+                recovery.start_if_due(cx);
             }
-            Message::Part { call, place, from: first, records, known } => {
-                self.part(from, call, place, first, records, known);
+            if recovery.is_done() {
+                jobs.start_batch(cx);
+                puller.pull(cx);
+                repairs.fetch(cx, puller);
+                server.serve(cx, puller);
             }
-            // These have no header, so the last pull or reply decides.
-            Message::Fetch { .. } | Message::Fetched { .. } if !link.peer.is_admitted => {}
-            Message::Fetch { call, keys } => self.answer_fetch(from, call, keys),
-            Message::Fetched { call, records } => self.fetched(from, call, records),
-        }
-    }
-
-    /// Does whatever can be done now.
-    fn wake(&mut self) {
-        loop {
-            while let Some(promise) = self.stage.kept() {
-                self.keep(promise);
-            }
-            self.recover();
-            if self.is_ready() {
-                self.begin_turn();
-                self.pull();
-                self.fetch();
-                self.serve();
-            }
-            if !self.stage.has_kept() {
+            if !cx.out.has_ready() {
                 break;
             }
         }
-        self.answer_catch_ups();
-        self.seal();
+        self.catch_ups.answer(cx, puller);
+        cx.flush();
     }
 }
 
@@ -340,90 +205,41 @@ impl Core for Node {
     type Output = Output;
 
     fn handle(&mut self, now: Time, input: Input) {
-        self.now = self.now.max(now);
-        self.dirty = true;
+        self.cx.now = self.cx.now.max(now);
+        self.has_input = true;
         match input {
-            Input::Message { from, message } => self.receive(from, message),
+            Input::Message { from, message } => self.receive(from, compat::decode(message)),
             Input::Deadline => {}
-            Input::Wall(wall) => {
-                self.wall = Some((wall, self.now));
-                self.clock.tell(self.now, wall);
-                // If it was set back, it was wrong before, or is now. Stamps follow it either way.
-                self.clock.doubt();
-                if self.clock.set_back(self.now) {
-                    self.clock.reserved(UNRESERVED);
+            Input::Wall(wall) => self.cx.set_wall(wall),
+            Input::Request { id, request } => self.jobs.submit(&mut self.cx, id, request),
+            Input::Finished(finished) => {
+                if self.finished(finished).is_err() && self.recovery.schedule() {
+                    // The peers repeat the pulls whose replies are abandoned.
+                    self.server = Server::default();
                 }
-            }
-            Input::Finished(finished) => self.finished(finished),
-            Input::Request { id, request } => {
-                let limit = self.config.requests_max;
-                let (Request::Write { key, .. } | Request::Read { key }) = &request;
-                let refused = if self.requests >= limit {
-                    Error::Overloaded { limit }
-                } else if key.len() > Key::BYTES_MAX {
-                    Error::Invalid { field: "key", reason: "exceeds 4,096 bytes" }
-                } else {
-                    self.requests += 1;
-                    return self.jobs.push_back(Job::Request { id, request });
-                };
-                self.out.push_back(Output::Reply { id, result: Err(refused) });
             }
         }
     }
 
     fn poll(&mut self) -> Option<Output> {
-        if std::mem::take(&mut self.dirty) {
-            self.wake();
+        if std::mem::take(&mut self.has_input) {
+            self.run_pending();
         }
-        self.out.pop_front()
+        self.cx.out.pop()
     }
 
     fn deadline(&self) -> Option<Time> {
-        let deadlines = self.pull_deadlines().chain(self.holds()).chain(self.fetch_deadlines());
-        let links = deadlines.min().filter(|_| self.recovery == Recovery::Done);
-        self.catch_ups.iter().map(|call| call.deadline).chain(links).min()
+        let Self { cx, puller, .. } = self;
+        let links = [puller.deadline(cx), self.server.deadline(), self.repairs.deadline(cx, puller)];
+        links.into_iter().flatten().filter(|_| self.is_ready()).chain(self.catch_ups.deadline()).min()
     }
 
     fn fingerprint(&self) -> u64 {
-        let mut hasher = Fingerprint::default();
-        let Counts { writes, changes, forgotten, removed, .. } = self.counts;
-        (self.store, writes, changes, forgotten, removed, &self.knowledge).hash(&mut hasher);
-        (self.jobs.len(), self.turn.len(), self.stage.promised()).hash(&mut hasher);
-        self.upstreams.iter().for_each(|(node, upstream)| (node, &upstream.place).hash(&mut hasher));
+        let (mut hasher, cx) = (Fingerprint::default(), &self.cx);
+        let Counts { writes, changes, last_evicted, tombstones, .. } = cx.counts;
+        (cx.store, writes, changes, last_evicted, tombstones, &cx.knowledge).hash(&mut hasher);
+        (self.jobs.lengths(), cx.out.deferred()).hash(&mut hasher);
+        self.puller.places().for_each(|place| place.hash(&mut hasher));
         hasher.finish()
     }
 }
-
-/// A snapshot of a site's state.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Status {
-    /// The node ID.
-    pub node: NodeId,
-    /// The store ID, from which the origins of this site's writes are derived.
-    pub store: StoreId,
-    /// The number of local writes accepted.
-    pub writes: u64,
-    /// The number of record changes, local or replicated.
-    pub changes: u64,
-    /// The number of tombstones kept.
-    pub removed: u64,
-    /// This site's lag behind each linked site. Each peer reports the reverse direction.
-    pub links: Vec<(NodeId, Lag)>,
-}
-
-/// The replication lag behind a linked site.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Lag {
-    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup. It is measured when
-    /// the status is taken, so it does not show that a recent write has arrived.
-    ///
-    /// An idle link shows up to twice [`Config::idle`] plus a round trip. More means that the link is down or too slow,
-    /// or that the peer has a corrupt record ([`Event::Damaged`]).
-    pub time: Duration,
-    /// An upper bound on the missing changes at last contact; `None` before any contact and during a full
-    /// resynchronization.
-    pub changes: Option<u64>,
-}
-
-/// Stamps are durable before anybody else sees them, so that none need be reserved.
-const UNRESERVED: u64 = u64::MAX - 1;

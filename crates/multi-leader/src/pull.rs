@@ -1,352 +1,346 @@
-//! The receiving side of a link. Records and the link's checkpoint are written in one batch, so a crash skips no
+//! The receiving side of the links. Records and a link's checkpoint are written in one batch, so a crash skips no
 //! change.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::{HybridStamp, VersionVector};
-use quorate_core::{BootId, NodeId, Time};
-use quorate_storage::error::WireError;
-use quorate_storage::internal::wire::Reader;
-use quorate_storage::io::Urgency;
-use quorate_storage::{Key, Write};
+use bytes::Bytes;
+use quorate_clocks::VersionVector;
+use quorate_core::{NodeId, Time};
+use quorate_storage::internal::outbox::number_key;
 
+use super::context::{Ctx, Deferred};
+use super::envelope::{Changes, Envelope, Page, Payload, Protocol, Pull};
 use super::epochs::store_tag;
-use super::header::Header;
-use super::horizon::{HOPS_MAX, Horizon};
-use super::index::{number, protected};
+use super::horizon::Horizon;
 use super::io::{Event, LINKS};
-use super::message::{Message, Place};
-use super::node::{Lag, Node, Promise};
-use super::record::{Record, put_vector, read_vector};
+use super::jobs::{Job, Jobs};
+use super::message::Place;
+use super::metadata::Checkpoint;
+use super::record::Record;
 use super::resend::Received;
-use super::roster::Peer;
 use super::scope::Scope;
 use super::stamp::{time_of, tolerance};
-use super::turn::Job;
-use super::wire::{put_place, read_place};
+use super::status::Lag;
 
-/// A site whose changes come here.
+/// Pulls changes from each linked site, one reply at a time.
 #[derive(Clone, Debug)]
-pub(crate) struct Upstream {
-    pub(crate) peer: Peer,
-    pub(crate) horizon: Horizon,
-    pub(crate) received: Received,
-    /// How many milliseconds its wall clock is ahead; zero if that is within the tolerance.
-    pub(crate) skew: i64,
-    /// When the last pull that asked for its ages was first sent.
-    ages_asked: Option<Time>,
-    /// The ages of the reply that is being applied.
+pub(crate) struct Puller(BTreeMap<NodeId, Upstream>);
+
+/// Where a link stands once the records of a reply are merged. The fields are those of [`Changes`].
+#[derive(Clone, Debug)]
+pub(crate) struct Progress {
+    place: Place,
+    behind: u64,
+    known: Option<VersionVector>,
     ages: Vec<u64>,
-    /// How often the open pull was resent without a sign of life.
-    resends: u32,
-    /// When the last pull that was answered was first sent.
-    pub(crate) answered: Option<Time>,
-    /// How far they have come.
-    pub(crate) place: Option<Place>,
-    /// While all records are compared: what the first part reflected.
-    starting: Option<VersionVector>,
-    /// The last question; each boot begins elsewhere.
+}
+
+#[derive(Clone, Debug, Default)]
+struct Upstream {
+    checkpoint: Checkpoint,
+    horizon: Horizon,
+    received: Received,
+    /// How many milliseconds the peer's wall clock is ahead; zero if that is within the tolerance.
+    skew: i64,
+    /// The ID of the last pull. Each process incarnation starts at a different number.
     call: u64,
-    /// The last question that has had its answer. Those behind it ask the same, and an answer to any of them will do.
-    settled: u64,
-    /// Unanswered since.
-    asked: Option<Time>,
-    /// When the first question was asked that the next answer may belong to.
-    since: Time,
-    /// The answer is being joined in.
-    busy: bool,
-    /// Something of it couldn't be, so nothing is learnt from it, and it is asked for again.
-    is_held: bool,
+    /// The ID of the last answered pull. Later ones repeat one request, so a reply to any of them is accepted.
+    answered_call: u64,
+    /// When the open pull was first sent.
+    first_sent: Time,
+    /// When the open pull was last sent; `None` if a pull is due at once.
+    last_sent: Option<Time>,
+    /// How often the open pull was resent since the peer was last heard.
+    resends: u32,
+    /// When the last answered pull was first sent.
+    answered: Option<Time>,
+    /// When the last pull that asked for the peer's ages was first sent.
+    ages_asked: Option<Time>,
+    /// Whether a reply is being applied.
+    is_applying: bool,
+    /// Whether a part of the last reply could not be applied. The checkpoint then stays, and the pull is repeated.
+    is_rejected: bool,
     /// The time up to which all of the peer's changes are durable here.
-    pub(crate) even: Option<Time>,
-    /// How many changes weren't, as last heard; `None` while all records are compared, and before.
+    caught_up: Option<Time>,
+    /// How many changes remained at the last reply; `None` before the first and during a resynchronization.
     behind: Option<u64>,
 }
 
-impl Upstream {
-    pub(crate) fn new(boot: BootId) -> Self {
-        let call = boot.get() >> 1;
-        Self {
-            peer: Peer::default(),
-            horizon: Horizon::default(),
-            received: Received::default(),
-            skew: 0,
-            ages_asked: None,
-            ages: Vec::new(),
-            resends: 0,
-            answered: None,
-            place: None,
-            starting: None,
-            call,
-            settled: call,
-            asked: None,
-            busy: false,
-            is_held: false,
-            since: Time::ZERO,
-            even: None,
-            behind: None,
+impl Puller {
+    pub(crate) fn new(cx: &Ctx, mut checkpoints: BTreeMap<NodeId, Checkpoint>) -> Self {
+        let call = cx.boot.get() >> 1;
+        let link = |node: &NodeId| {
+            let checkpoint = checkpoints.remove(node).unwrap_or_default();
+            (*node, Upstream { checkpoint, call, answered_call: call, ..Upstream::default() })
+        };
+        Self(cx.config.links.keys().map(link).collect())
+    }
+
+    pub(crate) fn lags(&self, now: Time) -> Vec<(NodeId, Lag)> {
+        let time = |link: &Upstream| link.caught_up.map_or(Duration::MAX, |at| now.since(at));
+        self.0.iter().map(|(node, link)| (*node, Lag { time: time(link), changes: link.behind })).collect()
+    }
+
+    pub(crate) fn places(&self) -> impl Iterator<Item = (&NodeId, &Option<Place>)> {
+        self.0.iter().map(|(node, link)| (node, &link.checkpoint.place))
+    }
+
+    /// The writes that the resynchronizations in progress have applied for `key`, if they have passed it.
+    pub(crate) fn resynchronized(&self, key: &Bytes) -> impl Iterator<Item = &VersionVector> {
+        let has_passed = move |place: &Place| place.cursor.as_ref() > Some(key) && place.scope.contains(key);
+        self.0.values().filter_map(move |Upstream { checkpoint: Checkpoint { place, resync }, .. }| {
+            resync.as_ref().filter(|_| place.as_ref().is_some_and(has_passed))
+        })
+    }
+
+    /// The time before which all writes made within `hops` links of any peer have arrived.
+    pub(crate) fn arrived(&self, hops: usize) -> Option<Time> {
+        self.0.values().map(|link| link.horizon.at(hops)).min().flatten()
+    }
+
+    pub(crate) fn skew(&self, peer: NodeId) -> i64 {
+        self.0.get(&peer).map_or(0, |link| link.skew)
+    }
+
+    /// Whether `peer` has answered a pull that was first sent after `time`.
+    pub(crate) fn has_answered(&self, peer: NodeId, time: Time) -> bool {
+        self.0.get(&peer).is_some_and(|link| link.answered > Some(time))
+    }
+
+    /// Whether all that `peer` held at `time` is durable here.
+    pub(crate) fn has_caught_up(&self, peer: NodeId, time: Time) -> bool {
+        self.0.get(&peer).is_some_and(|link| link.caught_up > Some(time))
+    }
+
+    pub(crate) fn set_caught_up(&mut self, peer: NodeId, as_of: Time) {
+        self.0.entry(peer).and_modify(|link| link.caught_up = Some(as_of));
+    }
+
+    /// Whether `change` is a copy of a record that this process incarnation of `peer` sent.
+    pub(crate) fn is_copy(&self, peer: NodeId, boot: u64, change: u64) -> bool {
+        self.0.get(&peer).is_some_and(|link| link.received.contains(boot, change))
+    }
+
+    pub(crate) fn note_copy(&mut self, peer: NodeId, change: u64) {
+        self.0.entry(peer).and_modify(|link| link.received.push(change));
+    }
+
+    pub(crate) fn reset_backoff(&mut self, peer: NodeId) {
+        self.0.entry(peer).and_modify(|link| link.resends = 0);
+    }
+
+    /// The time of the next resend.
+    pub(crate) fn deadline(&self, cx: &Ctx) -> Option<Time> {
+        let waiting = self.0.values().filter(|link| cx.out.deferred() < DEFERRED_MAX && !link.is_applying);
+        waiting.filter_map(|link| link.resend_at(cx)).min()
+    }
+
+    /// Sends the pulls that are due, unless the disk is falling behind.
+    pub(crate) fn pull(&mut self, cx: &mut Ctx) {
+        if cx.out.deferred() >= DEFERRED_MAX {
+            return;
+        }
+        for (node, link) in &mut self.0 {
+            if !link.is_applying && link.resend_at(cx).is_none_or(|at| cx.now >= at) {
+                let payload = Payload::Pull(link.next_pull(cx));
+                cx.send(*node, Envelope { protocol: cx.protocol(*node), payload });
+            }
         }
     }
 
-    /// Decodes a stored checkpoint.
-    pub(crate) fn read(reader: &mut Reader, boot: BootId) -> Result<Self, WireError> {
-        let place = Some(read_place(reader)?);
-        let starting = reader.flag("comparison")?.then(|| read_vector(reader)).transpose()?;
-        Ok(Self { place, starting, ..Self::new(boot) })
+    pub(crate) fn on_changes(
+        &mut self,
+        cx: &mut Ctx,
+        jobs: &mut Jobs,
+        from: NodeId,
+        protocol: &Protocol,
+        changes: Changes,
+    ) {
+        let Changes { call, place, behind, records, known, ages } = changes;
+        if self.0.get_mut(&from).is_some_and(|link| link.accept(cx, from, protocol, call, &place, &records)) {
+            records.into_iter().for_each(|(key, record)| jobs.push(Job::Merge { from, key, record }));
+            jobs.push(Job::Advance { from, progress: Progress { place, behind, known, ages } });
+        }
     }
 
-    /// What is reflected on a key that the resynchronization in progress has passed.
-    pub(crate) fn compared(&self, key: &Bytes) -> Option<&VersionVector> {
-        let has_passed = |place: &Place| place.cursor.as_ref() > Some(key) && place.scope.contains(key);
-        self.starting.as_ref().filter(|_| self.place.as_ref().is_some_and(has_passed))
+    pub(crate) fn on_page(
+        &mut self,
+        cx: &mut Ctx,
+        jobs: &mut Jobs,
+        from: NodeId,
+        protocol: &Protocol,
+        page: Page,
+    ) {
+        let Some(link) = self.0.get_mut(&from) else { return };
+        if !link.accept(cx, from, protocol, page.call, &page.place, &page.records) {
+            return;
+        }
+        cx.evicted.inherit(&page.evicted, &cx.known(&page.place.scope));
+        if page.from.is_empty() {
+            link.checkpoint.resync = None;
+            cx.event(Event::Comparing { with: from });
+        }
+        jobs.push(Job::Page { from, page });
     }
 
-    pub(crate) fn reset_backoff(&mut self) {
-        self.resends = 0;
+    /// Notes that a part of the current reply from `peer` was not applied.
+    pub(crate) fn reject_reply(&mut self, peer: NodeId) {
+        self.0.entry(peer).and_modify(|link| link.is_rejected = true);
     }
 
-    pub(crate) fn lag(&self, now: Time) -> Lag {
-        Lag { time: self.even.map_or(Duration::MAX, |even| now.since(even)), changes: self.behind }
+    /// Repeats the pulls whose replies were rejected, without waiting for their timers.
+    pub(crate) fn retry_rejected(&mut self) {
+        let rejected = self.0.values_mut().filter(|link| link.is_rejected && !link.is_applying);
+        rejected.for_each(|link| link.last_sent = None);
     }
 
-    fn to_bytes(&self) -> Option<Bytes> {
-        let mut out = BytesMut::new();
-        put_place(&mut out, self.place.as_ref()?);
-        out.put_u8(u8::from(self.starting.is_some()));
-        self.starting.iter().for_each(|starting| put_vector(&mut out, starting));
-        Some(out.freeze())
+    /// Drops all checkpoints and open pulls, so that the peers resend what the version vector does not cover.
+    pub(crate) fn restart(&mut self, cx: &mut Ctx) {
+        for (node, link) in &mut self.0 {
+            (link.checkpoint, link.last_sent) = (Checkpoint::default(), None);
+            (link.answered_call, link.is_rejected) = (link.call, link.is_applying);
+            cx.out.remove(LINKS, number_key(node.get()));
+        }
+    }
+
+    /// Finishes a batch of changes. Returns whether the site's version vector has grown.
+    pub(crate) fn advance(&mut self, cx: &mut Ctx, from: NodeId, progress: Progress) -> bool {
+        let Progress { place, behind, known, ages } = progress;
+        let Some(link) = self.finish_reply(cx, from) else { return false };
+        let has_learned = known.as_ref().is_some_and(|known| link.learn(cx, from, &place.scope, known));
+        if known.is_some() {
+            cx.out.defer(Deferred::CaughtUp { with: from, as_of: link.first_sent });
+            link.horizon.advance(link.first_sent, &ages);
+        }
+        link.behind = Some(behind).filter(|_| place.cursor.is_none());
+        link.move_to(cx, from, place);
+        has_learned
+    }
+
+    /// Finishes a page. After the last one, this site holds all that the peer held at the first. Returns whether the
+    /// site's version vector has grown.
+    pub(crate) fn advance_page(
+        &mut self,
+        cx: &mut Ctx,
+        from: NodeId,
+        place: Place,
+        known: VersionVector,
+    ) -> bool {
+        let Some(link) = self.finish_reply(cx, from) else { return false };
+        link.checkpoint.resync.get_or_insert(known);
+        let complete = link.checkpoint.resync.take_if(|_| place.cursor.is_none());
+        let has_learned = complete.is_some_and(|known| link.learn(cx, from, &place.scope, &known));
+        link.behind = None;
+        link.move_to(cx, from, place);
+        has_learned
+    }
+
+    /// Returns the link if its reply was applied in full. Otherwise the pull is repeated after the usual wait.
+    fn finish_reply(&mut self, cx: &Ctx, from: NodeId) -> Option<&mut Upstream> {
+        let link = self.0.get_mut(&from)?;
+        link.is_applying = false;
+        if link.is_rejected {
+            (link.last_sent, link.resends) = (Some(cx.now), 0);
+            return None;
+        }
+        Some(link)
     }
 }
 
-impl Node {
-    /// Asks each other site for what has changed, unless that was done.
-    pub(crate) fn pull(&mut self) {
-        // More than the disk keeps up with would only wait here.
-        if self.stage.promised() >= PROMISES_MAX {
-            return;
-        }
-        let is_due = |link: &Upstream| {
-            link.asked.is_none_or(|at| self.now >= at + self.config.pull_wait(link.resends))
-        };
-        let due = self.upstreams.iter().filter(|(_, upstream)| !upstream.busy && is_due(upstream));
-        for node in due.map(|(node, _)| *node).collect::<Vec<_>>() {
-            let Some(upstream) = self.upstreams.get_mut(&node) else { continue };
-            if upstream.settled == upstream.call {
-                (upstream.since, upstream.resends) = (self.now, 0);
-                let are_old = upstream.ages_asked.is_none_or(|at| self.now >= at + self.config.idle / 2);
-                if are_old && !self.config.conflicts.keeps_siblings() {
-                    upstream.ages_asked = Some(self.now);
-                }
-            } else {
-                upstream.resends = upstream.resends.saturating_add(1);
+impl Upstream {
+    fn resend_at(&self, cx: &Ctx) -> Option<Time> {
+        self.last_sent.map(|at| at + cx.config.pull_wait(self.resends))
+    }
+
+    fn next_pull(&mut self, cx: &Ctx) -> Pull {
+        if self.answered_call == self.call {
+            (self.first_sent, self.resends) = (cx.now, 0);
+            let are_ages_old = self.ages_asked.is_none_or(|at| cx.now >= at + cx.config.idle / 2);
+            if are_ages_old && !cx.config.conflicts.keeps_siblings() {
+                self.ages_asked = Some(cx.now);
             }
-            upstream.call += 1;
-            upstream.asked = Some(self.now);
-            let wants_ages = upstream.ages_asked == Some(upstream.since);
-            let (call, place) = (upstream.call, upstream.place.clone());
-            // The peer chooses the scope.
-            let mut known = match &place {
-                Some(place) => self.known(&place.scope),
-                None => self.known(&Scope::everything()),
-            };
-            // Writes made while the pull waits need not come back either.
-            let _ = known.raise(self.identity.epochs.current, VersionVector::COUNT_MAX);
-            let known = Header { wants_ages, ..self.header(node) }.attach(known);
-            let settles = self.config.conflicts.number();
-            self.send(node, Message::Pull { call, place, known, hold: true, settles }, Urgency::Normal);
+        } else {
+            self.resends = self.resends.saturating_add(1);
         }
-    }
-
-    pub(crate) fn changes(
-        &mut self,
-        from: NodeId,
-        call: u64,
-        (place, behind): (Place, u64),
-        records: Vec<(Bytes, Record)>,
-        mut known: Option<VersionVector>,
-    ) {
-        let header = known.as_mut().and_then(Header::detach);
-        if !self.accept(from, call, header.as_ref(), &place, &records) {
-            return;
-        }
-        let known = known.filter(|_| header.as_ref().is_none_or(|header| !header.is_partial));
-        // Version 0.1.0 reports nothing about the sites behind it.
-        let ages = header.map_or_else(|| vec![0; HOPS_MAX], |header| header.ages);
-        self.upstreams.entry(from).and_modify(|upstream| upstream.ages = ages);
-        let behind = Some(behind).filter(|_| place.cursor.is_none());
-        self.jobs.extend(records.into_iter().map(|(key, record)| Job::Join { from, key, record }));
-        self.jobs.push_back(Job::Advance { from, place, behind, known });
-    }
-
-    pub(crate) fn part(
-        &mut self,
-        from: NodeId,
-        call: u64,
-        place: Place,
-        first: Bytes,
-        records: Vec<(Bytes, Record)>,
-        mut known: VersionVector,
-    ) {
-        let header = Header::detach(&mut known);
-        if !self.accept(from, call, header.as_ref(), &place, &records) {
-            return;
-        }
-        // Version 0.1.0 may have evicted any delete that it knows.
-        let evicted = header.as_ref().map_or(&known, |header| &header.evicted);
-        self.evicted.inherit(evicted, &self.known(&place.scope));
-        if first.is_empty() {
-            self.upstreams.entry(from).and_modify(|upstream| upstream.starting = None);
-            self.event(Event::Comparing { with: from });
-        }
-        self.jobs.push_back(Job::Part { from, first, place, records, known });
+        self.call += 1;
+        self.last_sent = Some(cx.now);
+        let place = self.checkpoint.place.clone();
+        // The peer chooses the scope.
+        let mut known = match &place {
+            Some(place) => cx.known(&place.scope),
+            None => cx.known(&Scope::everything()),
+        };
+        // Writes made while the pull waits need not come back either.
+        let _ = known.raise(cx.identity.epochs.current, VersionVector::COUNT_MAX);
+        let (policy, wants_ages) = (cx.config.conflicts.number(), self.ages_asked == Some(self.first_sent));
+        Pull { call: self.call, place, known, hold: true, policy, wants_ages }
     }
 
     /// Accepts a reply if it answers the open pull and comes from this cluster.
     fn accept(
         &mut self,
+        cx: &mut Ctx,
         from: NodeId,
+        protocol: &Protocol,
         call: u64,
-        header: Option<&Header>,
         place: &Place,
         records: &[(Bytes, Record)],
     ) -> bool {
-        let Some(upstream) = self.upstreams.get(&from) else { return false };
-        let (is_open, since) = (upstream.settled < call && call <= upstream.call, upstream.since);
-        if !is_open || upstream.busy || !self.admit(from, header) {
+        let is_open = self.answered_call < call && call <= self.call;
+        if !is_open || self.is_applying || !cx.admit(from, protocol) {
             return false;
         }
-        if header.is_none() && self.identity.roster.add(place.store, from) {
-            self.write_identity();
+        let header = protocol.header();
+        if header.is_none() && cx.identity.roster.add(place.store, from) {
+            cx.write_identity();
         }
         let mut furthest = None;
         for version in records.iter().flat_map(|(_, record)| &record.versions) {
-            self.heard(version.stamp);
-            let ahead = self.clock.ahead(self.now, time_of(version.stamp));
+            cx.observe(version.stamp);
+            let ahead = cx.clock.ahead(cx.now, time_of(version.stamp));
             furthest = furthest.max(Some((ahead, version.dot.actor())));
         }
-        if let Some((by, store)) = furthest.filter(|(by, _)| *by > self.config.drift_max) {
-            self.event(Event::Ahead { from, store, by });
+        if let Some((by, store)) = furthest.filter(|(by, _)| *by > cx.config.drift_max) {
+            cx.event(Event::Ahead { from, store, by });
         }
-        let skew = header.and_then(|header| self.skew(header.wall, since)).unwrap_or(0);
-        self.upstreams.entry(from).and_modify(|upstream| {
-            (upstream.settled, upstream.asked, upstream.busy) = (upstream.call, None, true);
-            (upstream.is_held, upstream.skew, upstream.answered) = (false, skew, Some(since));
-            upstream.received.begin(header.map(|header| header.boot));
-        });
+        self.skew = header.and_then(|header| skew(cx, header.wall, self.first_sent)).unwrap_or(0);
+        (self.answered_call, self.answered, self.last_sent) = (self.call, Some(self.first_sent), None);
+        (self.is_applying, self.is_rejected) = (true, false);
+        self.received.begin(header.map(|header| header.boot));
         true
     }
 
-    /// Returns how far a peer's clock, read at some time after `since`, is ahead, if that exceeds the tolerance.
-    fn skew(&self, theirs: u64, since: Time) -> Option<i64> {
-        let (wall, tolerance) = (self.wall().filter(|_| theirs > 0)?, tolerance(self.config.drift_max));
-        let earliest = wall.saturating_sub(self.now.since(since).as_millis() as u64);
-        let is_wrong = theirs.saturating_sub(wall).max(earliest.saturating_sub(theirs)) > tolerance;
-        is_wrong.then(|| theirs as i64 - wall as i64)
-    }
-
-    /// What is written here from now on is later, unless the other clock is wrong: that moves no clock but its own.
-    pub(crate) fn heard(&mut self, stamp: HybridStamp) {
-        let _ = self.clock.observe(self.now, time_of(stamp));
-        self.counts.latest = self.counts.latest.max(stamp.as_u64());
-    }
-
-    /// Something that came from there isn't reflected here, and must not be claimed to be.
-    pub(crate) fn hold(&mut self, from: NodeId) {
-        self.upstreams.entry(from).and_modify(|upstream| upstream.is_held = true);
-    }
-
-    /// Drops all checkpoints and open pulls, so that the peers resend what the version vector does not cover.
-    pub(crate) fn restart_links(&mut self) {
-        for (node, link) in &mut self.upstreams {
-            (link.place, link.starting, link.asked) = (None, None, None);
-            (link.settled, link.is_held) = (link.call, link.busy);
-            self.stage.write(Write::Record { key: Key::new(LINKS, number(node.get())), record: None });
-        }
-    }
-
-    /// What was held back can be joined in now.
-    pub(crate) fn let_go(&mut self) {
-        let held = self.upstreams.values_mut().filter(|upstream| upstream.is_held && !upstream.busy);
-        held.for_each(|upstream| upstream.asked = None);
-    }
-
-    /// Whether the answer has to come again. Then the place stays where it is.
-    fn comes_again(&mut self, from: NodeId) -> bool {
-        let Some(upstream) = self.upstreams.get_mut(&from).filter(|upstream| upstream.is_held) else {
-            return false;
-        };
-        (upstream.busy, upstream.asked, upstream.resends) = (false, Some(self.now), 0);
-        true
-    }
-
-    /// The other's changes are here up to this place.
-    pub(crate) fn advance(
-        &mut self,
-        from: NodeId,
-        place: Place,
-        behind: Option<u64>,
-        known: Option<VersionVector>,
-    ) {
-        if self.comes_again(from) {
-            return;
-        }
-        if let Some(known) = &known {
-            self.learn(from, &place.scope, known);
-        }
-        if let Some(upstream) = self.upstreams.get_mut(&from).filter(|_| known.is_some()) {
-            self.stage.promise(Promise::CaughtUp { with: from, as_of: upstream.since });
-            upstream.horizon.advance(upstream.since, &upstream.ages);
-        }
-        self.move_on(from, place, behind);
-    }
-
-    /// A part of the comparison is done. After the last, everything is here that the other had at the first.
-    pub(crate) fn advance_part(&mut self, from: NodeId, place: Place, known: VersionVector) {
-        if self.comes_again(from) {
-            return;
-        }
-        let Some(upstream) = self.upstreams.get_mut(&from) else { return };
-        let starting = upstream.starting.get_or_insert(known);
-        if place.cursor.is_none() {
-            let known = std::mem::take(starting);
-            upstream.starting = None;
-            self.learn(from, &place.scope, &known);
-        }
-        self.move_on(from, place, None);
-    }
-
-    /// Takes over a peer's version vector once all its changes have arrived.
-    fn learn(&mut self, from: NodeId, scope: &Scope, known: &VersionVector) {
-        if self.upstreams.get(&from).is_some_and(|upstream| upstream.even.is_none()) {
-            let missing = known.delta_since(&self.known(scope));
-            if missing.iter().any(|(origin, _)| store_tag(origin) == store_tag(self.store)) {
-                self.event(Event::Rewound { by: from });
+    /// Adopts the peer's version vector once all its changes have arrived. Returns whether it covers new writes.
+    fn learn(&self, cx: &mut Ctx, from: NodeId, scope: &Scope, known: &VersionVector) -> bool {
+        if self.caught_up.is_none() {
+            let missing = known.delta_since(&cx.known(scope));
+            if missing.iter().any(|(origin, _)| store_tag(origin) == store_tag(cx.store)) {
+                cx.event(Event::Rewound { by: from });
             }
         }
-        if self.knowledge.learn(scope, known) {
-            self.write_knowledge();
+        let is_new = cx.knowledge.learn(scope, known);
+        if is_new {
+            cx.out.write(cx.knowledge.write());
         }
+        is_new
     }
 
-    fn move_on(&mut self, from: NodeId, place: Place, behind: Option<u64>) {
-        let Some(upstream) = self.upstreams.get_mut(&from) else { return };
-        (upstream.busy, upstream.behind) = (false, behind);
-        if upstream.place.as_ref() != Some(&place) {
-            upstream.place = Some(place);
-            let link = upstream.to_bytes();
-            link.into_iter().for_each(|link| self.stage.write(protected(LINKS, number(from.get()), &link)));
+    fn move_to(&mut self, cx: &mut Ctx, from: NodeId, place: Place) {
+        if self.checkpoint.place.as_ref() != Some(&place) {
+            self.checkpoint.place = Some(place);
+            cx.out.extend(self.checkpoint.write(from));
         }
-    }
-
-    /// When to ask again.
-    pub(crate) fn pull_deadlines(&self) -> impl Iterator<Item = Time> + '_ {
-        let keeps_up = self.stage.promised() < PROMISES_MAX;
-        let waiting = self.upstreams.values().filter(move |upstream| keeps_up && !upstream.busy);
-        waiting
-            .filter_map(move |upstream| upstream.asked.map(|at| at + self.config.pull_wait(upstream.resends)))
     }
 }
 
-/// How many promises may wait for the disk before no more is asked for.
-const PROMISES_MAX: usize = 4096;
+/// Returns how far a peer's clock, read at some time after `since`, is ahead, if that exceeds the tolerance.
+fn skew(cx: &Ctx, theirs: u64, since: Time) -> Option<i64> {
+    let (wall, tolerance) = (cx.wall().filter(|_| theirs > 0)?, tolerance(cx.config.drift_max));
+    let earliest = wall.saturating_sub(cx.now.since(since).as_millis() as u64);
+    let is_wrong = theirs.saturating_sub(wall).max(earliest.saturating_sub(theirs)) > tolerance;
+    is_wrong.then(|| theirs as i64 - wall as i64)
+}
+
+/// Pulling pauses while this many actions wait for the disk.
+const DEFERRED_MAX: usize = 4096;

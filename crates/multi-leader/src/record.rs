@@ -58,8 +58,8 @@ impl Record {
                 continue;
             }
             if known.contains(version.dot) {
-                // It was removed, by a write that is forgotten with the key. Whoever has the version must hear of this
-                // record, so it says that it knows of more.
+                // The version was deleted and its tombstone evicted. The larger context makes this record differ, so
+                // that the sites that still hold the version receive it.
                 context.merge(known)?;
             } else {
                 new.push(version.clone());
@@ -111,7 +111,7 @@ impl Record {
     }
 }
 
-/// A version vector behind its length.
+/// Reads a length-prefixed version vector.
 pub(crate) fn read_vector(reader: &mut Reader) -> Result<VersionVector, WireError> {
     let length = reader.length()?;
     VersionVector::from_bytes(&reader.bytes(length)?).map_err(|_| WireError::Field("version vector"))

@@ -5,17 +5,18 @@
 //! That restarts the rebuild after a crash.
 
 use bytes::Bytes;
-use quorate_storage::io::Work;
-use quorate_storage::{Key, KeyspaceId, Scanned, Write};
+use quorate_storage::internal::outbox::next_page;
+use quorate_storage::{KeyspaceId, Scanned};
 
-use super::index::{Index, Slot, Stored, after, read_entry, write_entry};
+use super::context::{Ctx, Purpose};
+use super::index::{Index, Slot, Stored, read_entry, write_entry};
 use super::io::{CHANGES, Event, RECORDS, REMOVED};
-use super::node::{Node, Purpose};
+use super::repair::Repairs;
 
 /// Whether the indexes can be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Recovery {
-    /// They are loaded once the current turn has ended.
+    /// They are loaded once the current batch has ended.
     Due,
     Running,
     Done,
@@ -30,118 +31,118 @@ pub(crate) struct Pass {
     unlisted: Vec<Bytes>,
 }
 
-impl Node {
-    /// Abandons the replies in progress, which peers request again, and reloads the indexes.
-    pub(crate) fn index_damaged(&mut self) {
-        if self.recovery == Recovery::Done {
-            self.recovery = Recovery::Due;
-            self.downstreams.clear();
-            self.audit = None;
+impl Recovery {
+    pub(crate) const fn new(cx: &Ctx) -> Self {
+        if cx.counts.keys == 0 { Self::Done } else { Self::Due }
+    }
+
+    pub(crate) fn is_done(self) -> bool {
+        self == Self::Done
+    }
+
+    /// Schedules a reload of the indexes. Returns `false` if one is already due or running.
+    pub(crate) fn schedule(&mut self) -> bool {
+        let is_new = self.is_done();
+        if is_new {
+            *self = Self::Due;
+        }
+        is_new
+    }
+
+    pub(crate) fn start_if_due(&mut self, cx: &mut Ctx) {
+        if *self == Self::Due {
+            (*self, cx.index) = (Self::Running, Index::new(cx.boot.get()));
+            scan(cx, Pass { keyspace: CHANGES, saw_corruption: false, unlisted: Vec::new() }, Bytes::new());
         }
     }
 
-    pub(crate) fn recover(&mut self) {
-        if self.recovery == Recovery::Due && self.turn.is_empty() {
-            (self.recovery, self.index) = (Recovery::Running, Index::new(self.boot.get()));
-            self.scan(Pass { keyspace: CHANGES, saw_corruption: false, unlisted: Vec::new() }, Bytes::new());
-        }
-    }
-
-    pub(crate) fn recovery_scanned(&mut self, mut pass: Pass, scanned: Scanned) {
+    pub(crate) fn on_page(&mut self, cx: &mut Ctx, repairs: &mut Repairs, mut pass: Pass, scanned: &Scanned) {
         for entry in &scanned.records {
             if pass.keyspace == RECORDS {
-                self.reindex(&mut pass, entry);
-            } else if !self.load(pass.keyspace, entry) {
-                self.stage
-                    .write(Write::Record { key: Key::new(pass.keyspace, entry.0.clone()), record: None });
+                reindex(cx, repairs, &mut pass, entry);
+            } else if !load(cx, pass.keyspace, entry) {
+                cx.out.remove(pass.keyspace, entry.0.clone());
                 pass.saw_corruption = true;
             }
         }
-        let next = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| after(key));
-        let is_migrating = self.identity.format_1_from.is_some();
+        let next = next_page(scanned);
+        let is_migrating = cx.identity.format_1_from.is_some();
         if pass.keyspace == RECORDS && is_migrating {
-            let from = self.identity.format_1_from.take();
-            self.identity.format_1_from = next.clone().and(next.clone().max(from));
-            self.write_identity();
+            let from = cx.identity.format_1_from.take();
+            cx.identity.format_1_from = next.clone().and(next.clone().max(from));
+            cx.write_identity();
         }
         match (next, pass.keyspace) {
-            (Some(next), _) => self.scan(pass, next),
-            (None, CHANGES) => self.scan(Pass { keyspace: REMOVED, ..pass }, Bytes::new()),
+            (Some(next), _) => scan(cx, pass, next),
+            (None, CHANGES) => scan(cx, Pass { keyspace: REMOVED, ..pass }, Bytes::new()),
             (None, REMOVED) => {
-                let counted = (self.index.len(), self.index.tombstones());
-                let is_complete = counted == (self.counts.keys, self.counts.removed);
+                let counted = (cx.index.len(), cx.index.tombstones());
+                let is_complete = counted == (cx.counts.keys, cx.counts.tombstones);
                 if !is_migrating && (pass.saw_corruption || !is_complete) {
-                    self.event(Event::MetadataDamaged { what: "the change index" });
+                    cx.event(Event::MetadataDamaged { what: "the change index" });
                 }
                 if is_complete {
-                    self.recovery = Recovery::Done;
+                    *self = Self::Done;
                 } else {
-                    self.scan(Pass { keyspace: RECORDS, ..pass }, Bytes::new());
+                    scan(cx, Pass { keyspace: RECORDS, ..pass }, Bytes::new());
                 }
             }
-            (None, _) => self.rebuilt(pass),
-        }
-    }
-
-    fn scan(&mut self, pass: Pass, from: Bytes) {
-        let keyspace = pass.keyspace;
-        self.read(Purpose::Recover(pass), |id| Work::Scan { id, keyspace, from, bytes_max: PAGE_BYTES });
-    }
-
-    /// Returns whether the index entry is valid.
-    fn load(&mut self, keyspace: KeyspaceId, entry: &(Bytes, Bytes)) -> bool {
-        let Some((change, key)) = read_entry(keyspace, entry) else { return false };
-        let is_removed = keyspace == REMOVED;
-        if is_removed && self.index.get(&key).is_none_or(|slot| slot.change != change) {
-            return false;
-        }
-        let before = self.index.set(&key, Some(Slot { change, is_removed }));
-        if let Some(stale) = before.filter(|_| !is_removed) {
-            self.stage.write(write_entry(CHANGES, stale.change, None));
-        }
-        true
-    }
-
-    fn reindex(&mut self, pass: &mut Pass, (key, bytes): &(Bytes, Bytes)) {
-        let stored = if self.identity.format_1_from.as_ref().is_some_and(|from| key >= from) {
-            let stored = Stored::decode_format_1(bytes.clone());
-            stored.inspect(|stored| self.stage.write(stored.write(key, &mut self.buffer)))
-        } else {
-            Stored::decode(key, bytes)
-        };
-        match (stored, self.index.get(key)) {
-            (Some(Stored { change, record }), slot) if slot.is_none_or(|slot| slot.change == change) => {
-                let is_removed = record.is_removed();
-                if slot.is_none_or(|slot| slot.is_removed != is_removed) {
-                    self.list_key(key, Slot { change, is_removed });
-                }
-            }
-            (_, Some(_)) => self.damaged(key),
-            (_, None) => pass.unlisted.push(key.clone()),
-        }
-    }
-
-    fn rebuilt(&mut self, pass: Pass) {
-        // If no key is missing, these are records that corruption has moved to a key that was never written.
-        if self.index.len() < self.counts.keys {
-            for key in pass.unlisted {
-                self.counts.changes += 1;
-                self.list_key(&key, Slot { change: self.counts.changes, is_removed: false });
-                self.damaged(&key);
+            (None, _) => {
+                finish_rebuild(cx, repairs, pass);
+                *self = Self::Done;
             }
         }
-        (self.counts.keys, self.counts.removed) = (self.index.len(), self.index.tombstones());
-        self.recovery = Recovery::Done;
     }
+}
 
-    /// Adds a key's index entries, and returns where it was listed before.
-    pub(crate) fn list_key(&mut self, key: &Bytes, slot: Slot) -> Option<Slot> {
-        self.stage.write(write_entry(CHANGES, slot.change, Some(key)));
-        if slot.is_removed {
-            self.stage.write(write_entry(REMOVED, slot.change, Some(key)));
-        }
-        self.index.set(key, Some(slot))
+fn scan(cx: &mut Ctx, pass: Pass, from: Bytes) {
+    let keyspace = pass.keyspace;
+    cx.scan(Purpose::Recover(pass), keyspace, from, PAGE_BYTES);
+}
+
+/// Returns whether the index entry is valid.
+fn load(cx: &mut Ctx, keyspace: KeyspaceId, entry: &(Bytes, Bytes)) -> bool {
+    let Some((change, key)) = read_entry(keyspace, entry) else { return false };
+    let is_removed = keyspace == REMOVED;
+    if is_removed && cx.index.get(&key).is_none_or(|slot| slot.change != change) {
+        return false;
     }
+    let before = cx.index.set(&key, Some(Slot { change, is_removed }));
+    if let Some(stale) = before.filter(|_| !is_removed) {
+        cx.out.write(write_entry(CHANGES, stale.change, None));
+    }
+    true
+}
+
+fn reindex(cx: &mut Ctx, repairs: &mut Repairs, pass: &mut Pass, (key, bytes): &(Bytes, Bytes)) {
+    let stored = if cx.identity.format_1_from.as_ref().is_some_and(|from| key >= from) {
+        let stored = Stored::decode_format_1(bytes.clone());
+        stored.inspect(|stored| cx.write_record(key, stored))
+    } else {
+        Stored::decode(key, bytes)
+    };
+    match (stored, cx.index.get(key)) {
+        (Some(Stored { change, record }), slot) if slot.is_none_or(|slot| slot.change == change) => {
+            let is_removed = record.is_removed();
+            if slot.is_none_or(|slot| slot.is_removed != is_removed) {
+                cx.index_key(key, Slot { change, is_removed });
+            }
+        }
+        (_, Some(_)) => repairs.report(cx, key),
+        (_, None) => pass.unlisted.push(key.clone()),
+    }
+}
+
+fn finish_rebuild(cx: &mut Ctx, repairs: &mut Repairs, pass: Pass) {
+    // If no key is missing, these are records that corruption has moved to a key that was never written.
+    if cx.index.len() < cx.counts.keys {
+        for key in pass.unlisted {
+            cx.counts.changes += 1;
+            cx.index_key(&key, Slot { change: cx.counts.changes, is_removed: false });
+            repairs.report(cx, &key);
+        }
+    }
+    (cx.counts.keys, cx.counts.tombstones) = (cx.index.len(), cx.index.tombstones());
 }
 
 const PAGE_BYTES: usize = 1 << 20;

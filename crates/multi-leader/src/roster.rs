@@ -1,6 +1,6 @@
 //! Cluster identity. Sites have no bootstrap step, so a cluster is the set of stores that have met.
 //!
-//! Two sites belong together if their rosters share a store. Without one, they are strangers if each has met another
+//! Two sites belong together if their rosters share a store. Without one, they are of different clusters if each has met another
 //! store under the other's node ID. Otherwise at least one is new to the other, and they merge their rosters.
 
 use std::collections::BTreeMap;
@@ -9,10 +9,8 @@ use quorate_core::{NodeId, StoreId};
 use quorate_storage::internal::restored::Rename;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::envelope::{Header, VALUE_MAX};
 use super::epochs::store_tag;
-use super::header::{Header, VALUE_MAX};
-use super::io::Event;
-use super::node::Node;
 
 /// The stores that this site has met, directly or through other sites.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -22,13 +20,27 @@ pub(crate) struct Roster {
     digest: u64,
 }
 
-/// What is known of the site at the other end of a link.
+/// Decides which linked sites belong to this cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct Peers(BTreeMap<NodeId, Peer>);
+
+/// The result of checking a message's header.
+pub(crate) enum Admission {
+    Admitted {
+        has_new_members: bool,
+    },
+    /// The header has no roster, and its witness is unknown. The peer sends its roster once it sees that the digests
+    /// differ.
+    Undecided,
+    OtherCluster,
+}
+
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Peer {
+struct Peer {
     /// Whether it passed the last check of its cluster and configuration.
-    pub(crate) is_admitted: bool,
+    is_admitted: bool,
     /// Whether the operator allows it to be of another cluster.
-    pub(crate) may_merge: bool,
+    may_merge: bool,
     /// The digest of its roster.
     digest: Option<u64>,
 }
@@ -48,6 +60,10 @@ impl Roster {
         is_new
     }
 
+    pub(crate) const fn digest(&self) -> u64 {
+        self.digest
+    }
+
     pub(crate) fn members(&self) -> impl ExactSizeIterator<Item = (u64, u64)> + '_ {
         self.members.iter().map(|(store, node)| (*store, *node))
     }
@@ -61,59 +77,57 @@ impl Roster {
         }
     }
 
-    fn is_stranger(&self, own: NodeId, peer: NodeId, theirs: &[(u64, u64)]) -> bool {
+    fn is_other_cluster(&self, own: NodeId, peer: NodeId, theirs: &[(u64, u64)]) -> bool {
         !theirs.iter().any(|(store, _)| self.members.contains_key(store))
             && theirs.iter().any(|(_, node)| *node == own.get() & VALUE_MAX)
             && self.members.values().any(|node| *node == peer.get() & VALUE_MAX)
     }
 }
 
-impl Node {
-    /// Returns the fields that each message to `to` carries.
-    pub(crate) fn header(&self, to: NodeId) -> Header {
-        let roster = &self.identity.roster;
-        let is_shared = self.upstreams.get(&to).is_some_and(|link| link.peer.digest == Some(roster.digest));
-        Header {
-            boot: self.boot.get(),
-            wall: self.wall().unwrap_or(0),
-            witness: roster.members().next().map_or(0, |(store, _)| store),
-            digest: roster.digest,
-            roster: if is_shared { Vec::new() } else { roster.members().collect() },
-            ..Header::default()
-        }
+impl Peers {
+    pub(crate) fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
+        Self(nodes.map(|node| (node, Peer::default())).collect())
     }
 
-    /// Whether a message is from this cluster. Version 0.1.0 sends no header and cannot be checked.
-    pub(crate) fn admit(&mut self, from: NodeId, header: Option<&Header>) -> bool {
-        let Some(peer) = self.upstreams.get_mut(&from).map(|link| &mut link.peer) else { return false };
-        peer.digest = header.map(|header| header.digest);
+    pub(crate) fn is_admitted(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_some_and(|peer| peer.is_admitted)
+    }
+
+    /// Whether `node` is known to have this roster.
+    pub(crate) fn shares(&self, node: NodeId, roster: &Roster) -> bool {
+        self.0.get(&node).is_some_and(|peer| peer.digest == Some(roster.digest))
+    }
+
+    /// Returns `None` if `node` is not linked.
+    pub(crate) fn allow_merge(&mut self, node: NodeId) -> Option<()> {
+        self.0.get_mut(&node).map(|peer| peer.may_merge = true)
+    }
+
+    pub(crate) fn expel(&mut self, node: NodeId) {
+        self.0.entry(node).and_modify(|peer| peer.is_admitted = false);
+    }
+
+    /// Checks a sender, and merges its roster if it is admitted. Protocol version 1 has no header to check.
+    pub(crate) fn admit(
+        &mut self,
+        roster: &mut Roster,
+        own: NodeId,
+        from: NodeId,
+        header: Option<&Header>,
+    ) -> Admission {
+        let Some(peer) = self.0.get_mut(&from) else { return Admission::Undecided };
+        (peer.digest, peer.is_admitted) = (header.map(|header| header.digest), false);
+        if header
+            .is_some_and(|header| header.roster.is_empty() && !roster.members.contains_key(&header.witness))
+        {
+            return Admission::Undecided;
+        }
+        let theirs = header.map_or(&[][..], |header| &header.roster);
+        if !std::mem::take(&mut peer.may_merge) && roster.is_other_cluster(own, from, theirs) {
+            return Admission::OtherCluster;
+        }
         peer.is_admitted = true;
-        let Some(header) = header else {
-            peer.may_merge = false;
-            return true;
-        };
-        let roster = &mut self.identity.roster;
-        if header.roster.is_empty() && !roster.members.contains_key(&header.witness) {
-            // The peer sends its roster once it sees that the digests differ.
-            peer.is_admitted = false;
-            return false;
-        }
-        let may_merge = std::mem::take(&mut peer.may_merge);
-        if !may_merge && roster.is_stranger(self.config.node, from, &header.roster) {
-            self.refuse(from, STRANGER);
-            return false;
-        }
-        if header.roster.iter().filter(|(store, node)| roster.insert(*store, *node)).count() > 0 {
-            self.write_identity();
-        }
-        true
-    }
-
-    pub(crate) fn refuse(&mut self, from: NodeId, reason: &'static str) {
-        self.upstreams.entry(from).and_modify(|link| link.peer.is_admitted = false);
-        self.event(Event::Refused { from, reason });
+        let added = theirs.iter().filter(|(store, node)| roster.insert(*store, *node)).count();
+        Admission::Admitted { has_new_members: added > 0 }
     }
 }
-
-const STRANGER: &str = "the sender's storage belongs to another cluster, so nothing is replicated; correct the address \
-                        or the storage, or call `merge_with` to combine both data sets";

@@ -22,7 +22,7 @@ impl Scope {
     pub fn prefixes(prefixes: impl IntoIterator<Item = impl Into<Bytes>>) -> Self {
         let mut prefixes: Vec<Bytes> = prefixes.into_iter().map(Into::into).collect();
         prefixes.sort();
-        // What another one holds anyway says nothing.
+        // A prefix that extends another is redundant.
         prefixes.dedup_by(|next, kept| next.starts_with(kept));
         Self(prefixes)
     }
@@ -64,7 +64,7 @@ impl Scope {
             prefixes.push(reader.bytes(length)?);
         }
         let scope = Self::prefixes(prefixes.iter().cloned());
-        // A scope has one form only.
+        // Only the canonical encoding is accepted.
         if scope.0 == prefixes { Ok(scope) } else { Err(WireError::Field("scope")) }
     }
 

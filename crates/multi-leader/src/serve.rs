@@ -1,392 +1,405 @@
-//! The sending side of a link. Each change moves its key to the end of one list, so a peer at the end has caught up.
+//! The sending side of the links. Each change moves its key to the end of one list, so a peer at the end has caught up.
 //!
 //! Writes that the peer is known to hold are skipped, except deletes. A duplicate changes nothing at the receiver, so
 //! forwarding cannot loop.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{NodeId, Time};
-use quorate_storage::io::Work;
-use quorate_storage::{Key, Scanned};
+use quorate_storage::Scanned;
+use quorate_storage::internal::outbox::{next_page, number_key};
 
+use super::audit::Audit;
+use super::context::{Ctx, Purpose};
+use super::envelope::{Changes, Page, Payload, Protocol, Pull};
 use super::epochs::probe_mark;
-use super::header::Header;
-use super::index::{Stored, after, number};
+use super::horizon::ages;
+use super::index::{IndexCorrupt, Stored};
 use super::io::{CHANGES, RECORDS};
-use super::message::{Message, Place};
-use super::node::{Node, Promise, Purpose};
+use super::message::Place;
+use super::pull::Puller;
 use super::record::Record;
+use super::repair::Repairs;
 use super::resend::{InFlight, Repeat};
 
-/// A site that gets changes from here.
+/// Answers the peers' pulls with changes, or with the pages of a resynchronization.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Server {
+    peers: BTreeMap<NodeId, Downstream>,
+    audit: Option<Audit>,
+}
+
+/// A peer's last pull, and the state of the reply.
 #[derive(Clone, Debug)]
-pub(crate) struct Downstream {
-    call: u64,
-    /// Where it is, if it has begun.
-    place: Option<Place>,
-    /// What it reflects.
-    known: VersionVector,
-    /// It waits for an answer, which may be empty from then on.
-    waiting: Option<Time>,
-    /// Something is being read for it.
-    busy: bool,
-    /// Up to which change it has had everything.
-    pub(crate) position: u64,
-    /// When it asked last.
-    heard: Time,
-    /// Removals behind this change are news to it, on the keys that it has already.
-    lacks: u64,
-    /// While it gets all records: it has just had changes, and the next part is due.
-    is_part_due: bool,
-    /// The header of its pull; `None` from version 0.1.0.
-    header: Option<Header>,
+struct Downstream {
+    pull: Pull,
+    /// The peer's process incarnation; `None` if it speaks protocol version 1.
+    boot: Option<u64>,
+    last_pull: Time,
+    /// When an empty reply is due; `None` once the pull is answered.
+    due: Option<Time>,
+    /// Whether a storage read for the reply is in flight.
+    is_reading: bool,
+    /// The peer lacks the deletes after this change, for the keys that it already has.
+    deletes_after: u64,
+    is_resyncing: bool,
+    /// During a resynchronization, pages alternate with the changes of the keys already sent.
+    is_page_due: bool,
     in_flight: InFlight,
-    is_comparing: bool,
 }
 
 /// A page of a resynchronization, while it is read.
 #[derive(Clone, Debug)]
-pub(crate) struct Page {
-    pub(crate) to: NodeId,
-    pub(crate) call: u64,
-    pub(crate) place: Place,
-    /// What this site reflected when it began to read.
-    known: VersionVector,
-    /// The last change by then.
-    pub(crate) last: u64,
-}
-
-/// An answer in the making.
-#[derive(Clone, Debug)]
-pub(crate) struct Listed {
+pub(crate) struct PageReply {
     to: NodeId,
     call: u64,
     place: Place,
-    /// What this site reflected when it began to read.
+    /// The site's version vector and last change when the read began.
     known: VersionVector,
-    /// The last change by then.
     last: u64,
-    /// The changes behind this one are looked at.
-    began_at: u64,
-    is_complete: bool,
-    /// This site's ages when it began to read, if the peer wants them.
-    ages: Vec<u64>,
 }
 
-impl Node {
-    pub(crate) fn pulled(
-        &mut self,
-        from: NodeId,
-        (call, hold): (u64, bool),
-        place: Option<Place>,
-        mut known: VersionVector,
-        header: Option<Header>,
-    ) {
-        let Some(scope) = self.config.links.get(&from) else { return };
-        if place.as_ref().is_some_and(|place| !place.scope.includes(scope)) {
-            // The filter was widened, and the vector says nothing about the added keys.
-            known = VersionVector::new();
-        }
-        let (epochs, last) = (&self.identity.epochs, self.counts.changes);
-        let place = place.filter(|place| place.scope == *scope && epochs.holds(place, last));
-        let (mut is_part_due, mut in_flight) = (false, InFlight::default());
-        if let Some(there) = self.downstreams.get_mut(&from) {
-            there.heard = self.now;
-            match there.in_flight.repeat(self.now, self.config.resend_after) {
-                _ if there.place != place => {}
-                // On a slow disk, a reply that restarted with each pull would never finish.
-                _ if there.busy => return,
-                Repeat::Ignore => return,
-                Repeat::Probe => return self.probe(from, call, place, header.is_some()),
-                Repeat::Answer => {}
-            }
-            if progress(&there.place) == progress(&place) {
-                in_flight = there.in_flight.lost();
-            }
-            is_part_due = there.is_part_due;
-        }
-        let (lacks, cursor) = progress(&place);
-        let there = Downstream {
-            call,
-            known,
-            waiting: Some(if hold { self.now + self.config.idle } else { self.now }),
-            busy: false,
-            position: if cursor.is_none() { lacks } else { 0 },
-            heard: self.now,
-            lacks,
-            is_part_due,
-            header,
-            in_flight,
-            is_comparing: cursor.is_some(),
-            place,
-        };
-        self.downstreams.insert(from, there);
+/// A batch of changes, while it is read.
+#[derive(Clone, Debug)]
+pub(crate) struct ChangesReply {
+    to: NodeId,
+    call: u64,
+    place: Place,
+    /// The site's version vector, last change and ages when the first read began.
+    known: VersionVector,
+    last: u64,
+    ages: Vec<u64>,
+    /// The batch covers the changes after this one.
+    after: u64,
+    is_complete: bool,
+}
+
+impl Server {
+    /// The time at which the oldest waiting pull gets an empty reply.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.peers.values().filter(|peer| !peer.is_reading).filter_map(|peer| peer.due).min()
     }
 
-    fn probe(&mut self, to: NodeId, call: u64, place: Option<Place>, has_header: bool) {
-        let Some(mut place) = place.or_else(|| self.first_place(to)) else { return };
-        place.store = probe_mark(place.store);
-        let header = has_header.then(|| Header { is_partial: true, ..self.header(to) });
-        let known = header.map(|header| header.attach(VersionVector::new()));
-        let behind = self.counts.changes.saturating_sub(place.position);
-        let message = Box::new(Message::Changes { call, place, behind, records: Vec::new(), known });
-        self.stage.promise(Promise::Send { to, message });
+    /// Whether the last pull of `peer` shows that it has received `change`.
+    pub(crate) fn has_received(&self, peer: NodeId, change: u64) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| match progress(&peer.pull.place) {
+            (position, None) => change <= position,
+            (_, Some(_)) => change == 0,
+        })
     }
 
-    fn first_place(&self, to: NodeId) -> Option<Place> {
-        let scope = self.config.links.get(&to)?.clone();
-        Some(Place { store: self.identity.epochs.mark(0), scope, position: 0, cursor: None })
-    }
-
-    /// Answers whoever waits, if there is something to say.
-    pub(crate) fn serve(&mut self) {
-        let waits = |there: &Downstream| there.waiting.is_some() && !there.busy;
-        let waiting = self.downstreams.iter().filter(|(_, there)| waits(there)).map(|(node, _)| *node);
-        for node in waiting.collect::<Vec<_>>() {
-            self.answer(node);
-        }
-        let is_active = |there: &Downstream| there.busy || self.now <= there.heard + self.patience();
-        if self.audit.is_some()
-            && !self.downstreams.values().any(|there| there.is_comparing && is_active(there))
-        {
-            self.audit = None;
-        }
-    }
-
-    fn answer(&mut self, to: NodeId) {
-        let Some(there) = self.downstreams.get(&to) else { return };
-        let Some(mut place) = there.place.clone().or_else(|| self.first_place(to)) else { return };
-        let (call, last, forgotten) = (there.call, self.counts.changes, self.counts.forgotten);
-        let known = self.known(&place.scope);
-        let lacks_unlisted = || !there.known.descends(&self.evicted.unlisted.meet(&known));
-        if place.cursor.is_none() && (place.position < forgotten || lacks_unlisted()) {
-            // It may have keys whose removal is forgotten here.
-            (place.position, place.cursor) = (last, Some(Bytes::new()));
-        }
-        let began_at = place.position;
-        if place.cursor.is_none() && began_at >= last && there.waiting.is_some_and(|until| self.now < until) {
-            return;
-        }
-        let wants_ages = there.header.as_ref().is_some_and(|header| header.wants_ages);
-        // Between two parts come the changes of the keys that it has already, so that it is never far behind with
-        // removals.
-        let is_part_due = there.is_part_due || !(forgotten..last).contains(&began_at);
-        self.downstreams.entry(to).and_modify(|there| {
-            (there.lacks, there.busy, there.is_comparing) = (began_at, true, place.cursor.is_some());
-        });
-        if place.cursor.as_ref().is_some_and(|from| from.is_empty() || is_part_due) {
-            return self.read_part(to, call, place);
-        }
-        let ages = if wants_ages { self.ages() } else { Vec::new() };
-        let listed = Listed { to, call, place, known, last, began_at, is_complete: true, ages };
-        if began_at >= last { self.tell(listed, Vec::new()) } else { self.list(listed) }
-    }
-
-    pub(crate) fn read_part(&mut self, to: NodeId, call: u64, place: Place) {
-        let page = Page { to, call, known: self.known(&place.scope), place, last: self.counts.changes };
-        let Some(page) = self.load_audit(page) else { return };
-        let (from, bytes_max) = (page.place.cursor.clone().unwrap_or_default(), self.config.batch_bytes_max);
-        self.read(Purpose::Part(page), |id| Work::Scan { id, keyspace: RECORDS, from, bytes_max });
-    }
-
-    /// Returns how long after its last pull a peer counts as active.
-    fn patience(&self) -> Duration {
-        self.config.pull_wait(u32::MAX) + self.config.resend_after / 2
-    }
-
-    /// Behind which change removed keys may not be forgotten yet: a site that keeps asking is to hear of them as of any
-    /// other change, and not to compare all records for their sake.
-    pub(crate) fn awaited(&self) -> u64 {
-        if self.counts.removed > self.config.removed_max.saturating_add(AWAITED_MAX) {
+    /// The change after which active peers still need the tombstones. Evicting those would force a resynchronization.
+    pub(crate) fn tombstones_needed_after(&self, cx: &Ctx) -> u64 {
+        if cx.counts.tombstones > cx.config.removed_max.saturating_add(NEEDED_TOMBSTONES_MAX) {
             return u64::MAX;
         }
-        let patience = self.patience();
-        let asks =
-            |there: &&Downstream| there.lacks >= self.counts.forgotten && self.now <= there.heard + patience;
-        self.downstreams.values().filter(asks).map(|there| there.lacks).min().unwrap_or(u64::MAX)
+        let is_served =
+            |peer: &&Downstream| peer.deletes_after >= cx.counts.last_evicted && peer.is_active(cx);
+        self.peers.values().filter(is_served).map(|peer| peer.deletes_after).min().unwrap_or(u64::MAX)
     }
 
-    /// Reads which keys have changed behind the place.
-    fn list(&mut self, listed: Listed) {
-        if self.counts.forgotten > listed.began_at {
-            return self.begin_again(listed.to);
+    /// Notes a key's latest change; zero if it was evicted.
+    pub(crate) fn note_change(&mut self, key: &Bytes, change: u64) {
+        self.audit.iter_mut().for_each(|audit| audit.set(key, change));
+    }
+
+    pub(crate) fn on_pull(&mut self, cx: &mut Ctx, from: NodeId, protocol: &Protocol, mut pull: Pull) {
+        let Some(scope) = cx.config.links.get(&from) else { return };
+        if pull.place.as_ref().is_some_and(|place| !place.scope.includes(scope)) {
+            // The filter was widened, and the vector says nothing about the added keys.
+            pull.known = VersionVector::new();
         }
-        let from = number(listed.place.position + 1);
-        // No record is shorter than its line in the list, so these are enough for a full message.
-        let bytes_max = self.config.batch_bytes_max.max(LIST_BYTES);
-        self.read(Purpose::List(listed), |id| Work::Scan { id, keyspace: CHANGES, from, bytes_max });
+        pull.place
+            .take_if(|place| place.scope != *scope || !cx.identity.epochs.holds(place, cx.counts.changes));
+        let boot = protocol.header().map(|header| header.boot);
+        let (mut is_page_due, mut in_flight) = (false, InFlight::default());
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.last_pull = cx.now;
+            match peer.in_flight.repeat(cx.now, cx.config.resend_after) {
+                _ if peer.pull.place != pull.place => {}
+                // On a slow disk, a reply that restarted with each pull would never finish.
+                _ if peer.is_reading => return,
+                Repeat::Ignore => return,
+                Repeat::Probe => return probe(cx, from, boot, pull),
+                Repeat::Answer => {}
+            }
+            if progress(&peer.pull.place) == progress(&pull.place) {
+                in_flight = peer.in_flight.lost();
+            }
+            is_page_due = peer.is_page_due;
+        }
+        let (position, cursor) = progress(&pull.place);
+        let peer = Downstream {
+            boot,
+            last_pull: cx.now,
+            due: Some(if pull.hold { cx.now + cx.config.idle } else { cx.now }),
+            is_reading: false,
+            deletes_after: position,
+            is_resyncing: cursor.is_some(),
+            is_page_due,
+            in_flight,
+            pull,
+        };
+        self.peers.insert(from, peer);
     }
 
-    pub(crate) fn changes_listed(&mut self, mut listed: Listed, scanned: Scanned) {
-        if !self.is_wanted(listed.to, listed.call) {
+    /// Starts the replies that have changes to carry or are due.
+    pub(crate) fn serve(&mut self, cx: &mut Ctx, puller: &Puller) {
+        let waiting = self.peers.iter().filter(|(_, peer)| peer.due.is_some() && !peer.is_reading);
+        for node in waiting.map(|(node, _)| *node).collect::<Vec<_>>() {
+            self.start_reply(cx, puller, node);
+        }
+        let needs_audit = |peer: &Downstream| peer.is_resyncing && (peer.is_reading || peer.is_active(cx));
+        self.audit.take_if(|_| !self.peers.values().any(needs_audit));
+    }
+
+    fn start_reply(&mut self, cx: &mut Ctx, puller: &Puller, to: NodeId) {
+        let Some(peer) = self.peers.get_mut(&to) else { return };
+        let Some(mut place) = peer.pull.place.clone().or_else(|| first_place(cx, to)) else { return };
+        let (call, last, last_evicted) = (peer.pull.call, cx.counts.changes, cx.counts.last_evicted);
+        let known = cx.known(&place.scope);
+        let lacks_unlisted = || !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
+        if place.cursor.is_none() && (place.position < last_evicted || lacks_unlisted()) {
+            // The peer may hold keys whose tombstones are evicted here, so it must resynchronize.
+            (place.position, place.cursor) = (last, Some(Bytes::new()));
+        }
+        let after = place.position;
+        if place.cursor.is_none() && after >= last && peer.due.is_some_and(|due| cx.now < due) {
             return;
         }
-        let Some(changes) = self.index.verify(&scanned, listed.place.position + 1, listed.last) else {
-            return self.index_damaged();
-        };
-        listed.is_complete = scanned.ended;
-        // The numbers behind the last one that is there have been moved further on, if there are any.
-        listed.place.position = match changes.last() {
-            Some((last, _)) if !scanned.ended => *last,
-            _ => listed.last,
-        };
-        let Place { scope, cursor, .. } = &listed.place;
-        let is_wanted =
-            |key: &Bytes| scope.contains(key) && cursor.as_ref().is_none_or(|cursor| key < cursor);
-        let changes: Vec<(u64, Bytes)> = changes.into_iter().filter(|(_, key)| is_wanted(key)).collect();
-        if !changes.is_empty() {
-            let keys = changes.iter().map(|(_, key)| Key::new(RECORDS, key.clone())).collect();
-            let bytes_max = self.config.batch_bytes_max;
-            return self.read(Purpose::Changed(listed, changes), |id| Work::Read { id, keys, bytes_max });
+        // Changes go between two pages, so that the peer does not fall behind the evictions again.
+        let is_page_due = peer.is_page_due || !(last_evicted..last).contains(&after);
+        (peer.deletes_after, peer.is_reading, peer.is_resyncing) = (after, true, place.cursor.is_some());
+        if place.cursor.as_ref().is_some_and(|from| from.is_empty() || is_page_due) {
+            return self.read_page(cx, to, call, place);
         }
-        if listed.is_complete { self.tell(listed, Vec::new()) } else { self.list(listed) }
+        let ages = if peer.pull.wants_ages { ages(cx.now, puller) } else { Vec::new() };
+        let reply = ChangesReply { to, call, place, known, last, ages, after, is_complete: true };
+        if after >= last { self.send_changes(cx, reply, Vec::new()) } else { self.list(cx, reply) }
     }
 
-    pub(crate) fn changes_read(
+    /// Reads the change index from the reply's position on.
+    fn list(&mut self, cx: &mut Ctx, reply: ChangesReply) {
+        if cx.counts.last_evicted > reply.after {
+            return self.restart_reply(reply.to);
+        }
+        let from = number_key(reply.place.position + 1);
+        // No record is shorter than its index entry, so this is enough for a full message.
+        cx.scan(Purpose::List(reply), CHANGES, from, cx.config.batch_bytes_max.max(LIST_BYTES_MIN));
+    }
+
+    pub(crate) fn on_listed(
         &mut self,
-        mut listed: Listed,
+        cx: &mut Ctx,
+        mut reply: ChangesReply,
+        scanned: &Scanned,
+    ) -> Result<(), IndexCorrupt> {
+        if self.awaiting(reply.to, reply.call).is_none() {
+            return Ok(());
+        }
+        let mut changes =
+            cx.index.verify(scanned, reply.place.position + 1, reply.last).ok_or(IndexCorrupt)?;
+        reply.is_complete = scanned.ended;
+        // A number without an entry belongs to a key that has changed again since.
+        reply.place.position =
+            changes.last().filter(|_| !scanned.ended).map_or(reply.last, |(last, _)| *last);
+        let Place { scope, cursor, .. } = &reply.place;
+        changes.retain(|(_, key)| scope.contains(key) && cursor.as_ref().is_none_or(|cursor| key < cursor));
+        if !changes.is_empty() {
+            let keys = changes.iter().map(|(_, key)| key.clone()).collect();
+            cx.read(Purpose::Changed(reply, changes), keys, cx.config.batch_bytes_max);
+        } else if reply.is_complete {
+            self.send_changes(cx, reply, Vec::new());
+        } else {
+            self.list(cx, reply);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_records(
+        &mut self,
+        cx: &mut Ctx,
+        puller: &Puller,
+        repairs: &mut Repairs,
+        mut reply: ChangesReply,
         changes: Vec<(u64, Bytes)>,
         records: Vec<Option<Bytes>>,
     ) {
-        if !self.is_wanted(listed.to, listed.call) {
-            return;
+        let to = reply.to;
+        let Some(peer) = self.awaiting(to, reply.call) else { return };
+        // A key may have been deleted, evicted and written again during the read. Its record would omit the delete.
+        if cx.counts.last_evicted > reply.after {
+            return self.restart_reply(to);
         }
-        // A key may have been removed and forgotten meanwhile, and be there anew: the other can't hear of it in this
-        // way.
-        if self.counts.forgotten > listed.began_at {
-            return self.begin_again(listed.to);
+        if let Some((left_out, _)) = changes.get(records.len()) {
+            (reply.place.position, reply.is_complete) = (left_out - 1, false);
         }
-        let Some(there) = self.downstreams.get(&listed.to) else { return };
-        let began_at = there.place.as_ref().map_or(0, |place| place.position);
-        if let Some((last, _)) = changes.get(records.len()) {
-            // The rest is for the next answer.
-            (listed.place.position, listed.is_complete) = (last - 1, false);
-        }
-        let link = there.header.as_ref().zip(self.upstreams.get(&listed.to));
-        let is_echo = |change| link.is_some_and(|(header, link)| link.received.contains(header.boot, change));
-        let (mut news, mut damaged) = (Vec::new(), None);
+        let is_copy = |change| peer.boot.is_some_and(|boot| puller.is_copy(to, boot, change));
+        let (mut needed, mut corrupt) = (Vec::new(), None);
         for ((change, key), stored) in changes.into_iter().zip(records) {
             let Some(Stored { change: current, record }) =
                 stored.and_then(|stored| Stored::decode(&key, &stored))
             else {
-                (listed.place.position, listed.is_complete) = (change - 1, false);
-                damaged = Some(key);
+                (reply.place.position, reply.is_complete) = (change - 1, false);
+                corrupt = Some(key);
                 break;
             };
-            // Where a removal was forgotten, it can't win against an earlier write that comes afterwards. So whoever reflects
-            // both may still have the value.
-            if record.is_removed() || !(there.known.descends(&record.context) || is_echo(current)) {
-                news.push((key, record));
+            // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both may
+            // still hold the value, and always gets the tombstone.
+            if record.is_removed() || !(peer.pull.known.descends(&record.context) || is_copy(current)) {
+                needed.push((key, record));
             }
         }
-        if let Some(key) = damaged {
-            self.damaged(&key);
-            if listed.place.position <= began_at {
-                return self.give_up(listed.to);
+        if let Some(key) = corrupt {
+            repairs.report(cx, &key);
+            if reply.place.position <= progress(&peer.pull.place).0 {
+                return self.drop_pull(to);
             }
-        } else if news.is_empty() && !listed.is_complete {
-            return self.list(listed);
+        } else if needed.is_empty() && !reply.is_complete {
+            return self.list(cx, reply);
         }
-        self.tell(listed, news);
+        self.send_changes(cx, reply, needed);
     }
 
-    /// Answers with changes: with the last of them, the other reflects all that this site did when it began to read.
-    fn tell(&mut self, listed: Listed, records: Vec<(Bytes, Record)>) {
-        let Listed { to, call, mut place, known, last, is_complete, ages, .. } = listed;
-        let is_comparing = place.cursor.is_some();
-        if is_comparing && is_complete && records.is_empty() {
-            return self.read_part(to, call, place);
+    fn send_changes(&mut self, cx: &mut Ctx, reply: ChangesReply, records: Vec<(Bytes, Record)>) {
+        let ChangesReply { to, call, mut place, known, last, is_complete, ages, .. } = reply;
+        let is_resyncing = place.cursor.is_some();
+        if is_resyncing && is_complete && records.is_empty() {
+            return self.read_page(cx, to, call, place);
         }
-        let header = self.finish(to, &mut place, &records, is_comparing);
-        let known = (is_complete && !is_comparing).then_some(known);
-        let known = match header {
-            Some(header) => {
-                Some(Header { is_partial: known.is_none(), ages, ..header }.attach(known.unwrap_or_default()))
-            }
-            None => known,
-        };
-        let behind = last.saturating_sub(place.position);
-        self.promise(to, Message::Changes { call, place, behind, records, known });
+        let protocol = self.finish_reply(cx, to, &mut place, &records, is_resyncing);
+        let (known, behind) =
+            ((is_complete && !is_resyncing).then_some(known), last.saturating_sub(place.position));
+        cx.send_after_sync(
+            to,
+            protocol,
+            Payload::Changes(Changes { call, place, behind, records, known, ages }),
+        );
     }
 
-    pub(crate) fn part_scanned(&mut self, page: Page, scanned: Scanned) {
-        if !self.is_wanted(page.to, page.call) {
+    /// Reads the next page, or first more of the keys that it is checked against.
+    fn read_page(&mut self, cx: &mut Ctx, to: NodeId, call: u64, place: Place) {
+        let from = place.cursor.clone().unwrap_or_default();
+        let reply = PageReply { to, call, known: cx.known(&place.scope), place, last: cx.counts.changes };
+        match self.audit.get_or_insert_with(|| Audit::new(cx.counts.changes)).first_unloaded() {
+            Some(first) => cx.scan(Purpose::Audit(reply, first), CHANGES, number_key(first), AUDIT_BYTES),
+            None => cx.scan(Purpose::Page(reply), RECORDS, from, cx.config.batch_bytes_max),
+        }
+    }
+
+    pub(crate) fn on_audit(
+        &mut self,
+        cx: &mut Ctx,
+        reply: PageReply,
+        first: u64,
+        scanned: &Scanned,
+    ) -> Result<(), IndexCorrupt> {
+        let is_awaited = self.awaiting(reply.to, reply.call).is_some();
+        if let Some(audit) = self.audit.as_mut().filter(|_| is_awaited) {
+            audit.load(&cx.index, first, scanned)?;
+            self.read_page(cx, reply.to, reply.call, reply.place);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn on_page(
+        &mut self,
+        cx: &mut Ctx,
+        repairs: &mut Repairs,
+        reply: PageReply,
+        scanned: Scanned,
+    ) {
+        let PageReply { to, call, mut place, known, last } = reply;
+        if self.awaiting(to, call).is_none() {
             return;
         }
-        if !self.audit.as_ref().is_some_and(|audit| audit.is_loaded()) {
-            return self.read_part(page.to, page.call, page.place);
-        }
-        let mut damaged = self.first_missing(&page, &scanned);
-        let Page { to, call, mut place, mut known, .. } = page;
-        let from = place.cursor.take().unwrap_or_default();
-        place.cursor = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| after(key));
+        let Some(audit) = self.audit.as_ref().filter(|audit| audit.first_unloaded().is_none()) else {
+            return self.read_page(cx, to, call, place);
+        };
+        let mut corrupt = audit.first_missing(&place, last, &scanned);
+        let from = std::mem::replace(&mut place.cursor, next_page(&scanned)).unwrap_or_default();
         let mut records = Vec::new();
         for (key, stored) in scanned.records.into_iter().filter(|(key, _)| place.scope.contains(key)) {
-            if damaged.as_ref().is_some_and(|damaged| *damaged < key) {
+            if corrupt.as_ref().is_some_and(|corrupt| *corrupt < key) {
                 break;
             }
             match Stored::decode(&key, &stored) {
                 Some(Stored { record, .. }) => records.push((key, record)),
-                None if self.index.get(&key).is_none() => self.remove_stray(&key),
-                None => damaged = Some(key),
+                None if cx.index.get(&key).is_none() => cx.remove_stray(&key),
+                None => corrupt = Some(key),
             }
         }
-        if let Some(key) = damaged {
-            self.damaged(&key);
+        if let Some(key) = corrupt {
+            repairs.report(cx, &key);
             if key == from {
-                return self.give_up(to);
+                return self.drop_pull(to);
             }
             place.cursor = Some(key);
         }
-        if let Some(header) = self.finish(to, &mut place, &records, false) {
-            // On each page, because a tombstone ahead of the cursor may have been evicted since the first.
-            known = Header { evicted: self.evicted.all.clone(), ..header }.attach(known);
-        }
-        self.promise(to, Message::Part { call, place, from, records, known });
+        let protocol = self.finish_reply(cx, to, &mut place, &records, false);
+        // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the first.
+        let evicted = cx.evicted.all.clone();
+        cx.send_after_sync(to, protocol, Payload::Page(Page { call, place, from, records, known, evicted }));
     }
 
-    /// Records that a reply is ready and marks its checkpoint. Returns its header, if the peer reads headers.
-    fn finish(
+    /// Records that a reply is ready and marks its checkpoint. Returns the protocol version to send it in.
+    fn finish_reply(
         &mut self,
+        cx: &Ctx,
         to: NodeId,
         place: &mut Place,
         records: &[(Bytes, Record)],
-        is_part_due: bool,
-    ) -> Option<Header> {
-        place.store = self.identity.epochs.mark(self.counts.changes);
-        let there = self.downstreams.get_mut(&to)?;
-        (there.waiting, there.busy, there.is_part_due) = (None, false, is_part_due);
-        there.in_flight.sent(self.now, records);
-        there.header.is_some().then(|| self.header(to))
+        is_page_due: bool,
+    ) -> Protocol {
+        place.store = cx.identity.epochs.mark(cx.counts.changes);
+        let Some(peer) = self.peers.get_mut(&to) else { return Protocol::V1 };
+        (peer.due, peer.is_reading, peer.is_page_due) = (None, false, is_page_due);
+        peer.in_flight.sent(cx.now, records);
+        reply_protocol(cx, to, peer.boot)
     }
 
-    /// Whether an answer is still waited for. If the other has asked anew from another place, what is read for the earlier
-    /// question must not pass for the work on this one.
-    pub(crate) fn is_wanted(&self, to: NodeId, call: u64) -> bool {
-        self.downstreams.get(&to).is_some_and(|there| there.call == call && there.busy)
+    /// Returns the peer if it still waits for this read. A pull from another checkpoint makes earlier reads obsolete.
+    fn awaiting(&self, to: NodeId, call: u64) -> Option<&Downstream> {
+        self.peers.get(&to).filter(|peer| peer.pull.call == call && peer.is_reading)
     }
 
-    /// Sends an answer once all that it says is durable: nobody has a write of this site that it could forget.
-    fn promise(&mut self, to: NodeId, message: Message) {
-        self.stage.promise(Promise::Send { to, message: Box::new(message) });
+    /// Leaves the pull unanswered. The peer repeats it.
+    fn drop_pull(&mut self, to: NodeId) {
+        self.peers.entry(to).and_modify(|peer| (peer.due, peer.is_reading) = (None, false));
     }
 
-    /// Has nothing to say until the other asks again.
-    fn give_up(&mut self, to: NodeId) {
-        self.downstreams.entry(to).and_modify(|there| (there.waiting, there.busy) = (None, false));
+    /// Discards the reply in progress, so that [`serve`](Self::serve) starts it again.
+    fn restart_reply(&mut self, to: NodeId) {
+        self.peers.entry(to).and_modify(|peer| peer.is_reading = false);
     }
+}
 
-    /// Looks again at what the other needs.
-    fn begin_again(&mut self, to: NodeId) {
-        self.downstreams.entry(to).and_modify(|there| there.busy = false);
+impl Downstream {
+    fn is_active(&self, cx: &Ctx) -> bool {
+        let timeout = cx.config.pull_wait(u32::MAX) + cx.config.resend_after / 2;
+        cx.now <= self.last_pull + timeout
     }
+}
 
-    /// When somebody has waited long enough for news.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = Time> + '_ {
-        self.downstreams.values().filter(|there| !there.busy).filter_map(|there| there.waiting)
-    }
+/// Answers a repeated pull without data. See [`resend`](super::resend).
+fn probe(cx: &mut Ctx, to: NodeId, boot: Option<u64>, Pull { call, place, .. }: Pull) {
+    let Some(mut place) = place.or_else(|| first_place(cx, to)) else { return };
+    place.store = probe_mark(place.store);
+    let behind = cx.counts.changes.saturating_sub(place.position);
+    let changes = Changes { call, place, behind, records: Vec::new(), known: None, ages: Vec::new() };
+    cx.send_after_sync(to, reply_protocol(cx, to, boot), Payload::Changes(changes));
+}
+
+/// A reply uses the version of its pull. Only version 1 has no `boot`.
+fn reply_protocol(cx: &Ctx, to: NodeId, boot: Option<u64>) -> Protocol {
+    if boot.is_some() { cx.protocol(to) } else { Protocol::V1 }
+}
+
+fn first_place(cx: &Ctx, to: NodeId) -> Option<Place> {
+    let scope = cx.config.links.get(&to)?.clone();
+    Some(Place { store: cx.identity.epochs.mark(0), scope, position: 0, cursor: None })
 }
 
 /// Returns a checkpoint's position and cursor.
@@ -394,7 +407,7 @@ fn progress(place: &Option<Place>) -> (u64, Option<&Bytes>) {
     place.as_ref().map_or((0, None), |place| (place.position, place.cursor.as_ref()))
 }
 
-/// How many removed keys are remembered, beyond those that always are, for sites that keep asking.
-const AWAITED_MAX: u64 = 1 << 20;
-/// How many bytes of changed keys are looked at together, at least.
-const LIST_BYTES: usize = 16 << 10;
+/// How many tombstones beyond `removed_max` are kept for active peers.
+const NEEDED_TOMBSTONES_MAX: u64 = 1 << 20;
+const LIST_BYTES_MIN: usize = 16 << 10;
+const AUDIT_BYTES: usize = 1 << 20;

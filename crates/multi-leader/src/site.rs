@@ -15,11 +15,12 @@ use quorate_storage::error::{StartError, StopReason};
 use quorate_storage::internal::driver::host::{Running, open};
 use quorate_transport::{ProtocolId, Transport};
 
-use self::driven::Call;
+pub(crate) use self::driven::Call;
 use super::config::Config;
 use super::error::Error;
 use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
-use super::node::{Node, Status};
+use super::node::Node;
+use super::status::Status;
 
 /// The default transport protocol ID of a [`Site`].
 pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);

@@ -130,7 +130,7 @@ fn put_records(out: &mut BytesMut, records: &[(Bytes, Record)]) {
 }
 
 fn read_records(reader: &mut Reader) -> Result<Vec<(Bytes, Record)>, WireError> {
-    // A key's length, a vector's and a number of versions.
+    // The smallest record: the lengths of its key and context, and its number of versions.
     let count = reader.count(10)?;
     let mut records = Vec::with_capacity(count);
     for _ in 0..count {

@@ -15,8 +15,6 @@ pub mod retired;
 mod serde_config;
 #[cfg(feature = "driver")]
 pub mod shared;
-#[cfg(feature = "leaders")]
-pub mod stage;
 pub mod wire;
 
 #[cfg(feature = "backup")]

@@ -1,7 +1,7 @@
 //! Adapts a [`Node`] to the Tokio driver.
 
 use bytes::Bytes;
-use quorate_core::{Core, NodeId, Time};
+use quorate_core::{NodeId, Time};
 use quorate_driver::Error as DriverError;
 use quorate_driver::handle::Unhealthy;
 use quorate_storage::error::WireError;
@@ -45,19 +45,7 @@ impl Hosted for Node {
     }
 
     fn request(&mut self, now: Time, id: u64, call: Call, deadline: Time) {
-        let id = RequestId(id);
-        match call {
-            Call::Client(request) => self.handle(now, Input::Request { id, request }),
-            Call::CatchUp(peer) => {
-                // Advances the node's clock to the time of the call.
-                self.handle(now, Input::Deadline);
-                self.catch_up_with(id, peer, deadline);
-            }
-            Call::Merge(peer) => {
-                let result = self.merge_with(peer).map(|()| Reply::Written);
-                self.out.push_back(Output::Reply { id, result });
-            }
-        }
+        self.call(now, RequestId(id), call, deadline);
     }
 
     fn effect(output: Output) -> Effect<Self> {
