@@ -17,7 +17,7 @@ pub use quorate_core::{Core, Fingerprint};
 ///
 /// The required methods mirror [`quorate_core::Core`]. A [`World`](crate::World) passes an event to `handle` and then
 /// executes the actions from `poll`. Model I/O with [`Action::After`], so that a crash can fall between a write and its
-/// completion. See [`World`] for an example, or [`Wiring`](crate::Wiring) to adapt an existing core.
+/// completion. See [`World`](crate::World) for an example, or [`Wiring`] to adapt an existing core.
 ///
 /// A node must be deterministic: no system clock, threads or hash-order iteration, and no randomness except
 /// [`Start::rng`].
