@@ -2,7 +2,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_raft::{Config, Log, Node, RestoreError, StateMachine, Typed};
+use quorate_raft::state_machine::{RestoreError, Typed};
+use quorate_raft::{Config, Log, Node, StateMachine};
 use quorate_transport::MemoryNetwork;
 
 struct Counter(u64);

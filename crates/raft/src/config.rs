@@ -12,6 +12,9 @@ pub use quorate_core::{CheckConfig, InvalidConfig};
 
 use crate::entry::Membership;
 use crate::error::{ConfigError, SettingError, UnusableAddress};
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use crate::node::Draws;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
 ///
@@ -23,7 +26,7 @@ use crate::error::{ConfigError, SettingError, UnusableAddress};
 /// config.election_timeout_min = Duration::from_secs(1);
 /// config.election_timeout_max = Duration::from_secs(2);
 /// config.check()?;
-/// # Ok::<(), quorate_raft::SettingError>(())
+/// # Ok::<(), quorate_raft::error::SettingError>(())
 /// ```
 ///
 /// # Loading
@@ -269,7 +272,7 @@ impl Config {
     ///
     /// let config = Config::new(2).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
     /// config.check()?;
-    /// # Ok::<(), quorate_raft::SettingError>(())
+    /// # Ok::<(), quorate_raft::error::SettingError>(())
     /// ```
     #[doc(alias("initial cluster", "peers", "join"))]
     pub fn members<N: Into<NodeId>, A: ToString>(

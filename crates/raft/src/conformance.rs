@@ -6,7 +6,7 @@
 //!
 //! ```
 //! use quorate_raft::conformance::{self, Subject};
-//! use quorate_raft::{Memory, StorageError};
+//! use quorate_raft::storage::{Memory, StorageError};
 //!
 //! struct InMemory(Memory);
 //!

@@ -162,7 +162,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 
     fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
-        // Before the state machine can answer anyone from what this output hands it.
+        // The token must cover this output before the state machine responds to a caller.
         self.observer.token(cx.core().read_token());
         match output {
             EngineOutput::Raft(output) => self.raft_output(output, cx),

@@ -30,13 +30,15 @@ mod versions;
 
 use std::hash::{Hash, Hasher};
 
-use quorate_core::{BootId, Core, Fingerprint, Time};
+use quorate_core::Fingerprint;
+#[doc(no_inline)]
+pub use quorate_core::{BootId, Core, Time};
 
 pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
 pub use self::command::EncodedCommand;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
-pub(crate) use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
+pub use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
 pub use self::stamped::Proposal;
 pub(crate) use self::status::Status;
 pub use self::tasks::{SnapshotDone, SnapshotTask};
@@ -95,8 +97,10 @@ use crate::storage::{Recovered, Storage};
 /// driver carries out each output.
 ///
 /// ```
-/// use quorate_raft::engine::{Engine, EngineOutput};
-/// use quorate_raft::{BootId, Config, Core, Input, Memory, Output, RoleKind, Storage, Time};
+/// use quorate_raft::engine::{BootId, Core, Engine, EngineOutput, Input, Output, Time};
+/// use quorate_raft::status::RoleKind;
+/// use quorate_raft::storage::{Memory, Storage};
+/// use quorate_raft::Config;
 ///
 /// let (config, mut storage) = (Config::new(1).bootstrap([1]), Memory::new(1));
 /// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;

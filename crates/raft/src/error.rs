@@ -1,6 +1,10 @@
+//! The errors of starting a node and of its calls.
+
 mod admin;
 mod misconfiguration;
 
+#[doc(no_inline)]
+pub use quorate_core::HasOutcome;
 use quorate_core::Outcome;
 
 pub use self::admin::{AdminError, UnusableAddress};

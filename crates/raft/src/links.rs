@@ -1,4 +1,4 @@
-//! The network interface of a node.
+//! How messages travel between nodes: over a shared transport, in memory, or through your own links.
 
 pub(crate) mod addresses;
 mod heartbeats;
@@ -35,7 +35,8 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 /// overtakes the reply to its forward, so keep those in order.
 ///
 /// ```
-/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # use quorate_raft::state_machine::RestoreError;
+/// # use quorate_raft::{Bytes, StateMachine};
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {
@@ -50,8 +51,14 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
-/// use quorate_raft::{Inbox, Links, MemoryLinks, Message, NodeId, StartError};
-/// # use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
+/// use quorate_raft::error::StartError;
+/// use quorate_raft::links::{Inbox, Links, MemoryLinks};
+/// use quorate_raft::wire::Message;
+/// use quorate_raft::NodeId;
+/// # use quorate_raft::config::Draws;
+/// # use quorate_raft::links::MemoryHub;
+/// # use quorate_raft::storage::Memory;
+/// # use quorate_raft::{Config, Node};
 ///
 /// /// Drops messages to node 3.
 /// struct Filter(MemoryLinks);

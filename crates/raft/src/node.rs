@@ -35,44 +35,40 @@ use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 /// [`Config::apply_on_thread`].
 /// [`shutdown`](Node::shutdown), or dropping the last handle, stops the node and releases its storage.
 ///
-/// Three nodes in one process, with the `Register` from [`StateMachine`]'s example:
+/// One node of a durable three-node counter. Run it on each host with that host's ID:
 ///
-/// ```
+#[cfg_attr(all(feature = "typed", feature = "wal"), doc = "```no_run")]
+#[cfg_attr(not(all(feature = "typed", feature = "wal")), doc = "```ignore")]
 /// use std::sync::Arc;
-/// use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
-/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
-/// # struct Register(Bytes);
-/// # impl StateMachine for Register {
-/// #     type Command = Bytes;
-/// #     type Response = Bytes;
-/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
-/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
-/// #     }
-/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
-/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
-/// # }
-/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use quorate_net::Endpoint;
+/// use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
 ///
-/// let hub = MemoryHub::new();
-/// let mut nodes = Vec::new();
-/// for id in 1..=3u64 {
-///     let config = Config::new(id).bootstrap([1, 2, 3]);
-///     let (storage, links) = (Memory::new(u128::from(id)), Arc::new(hub.links(id)));
-///     let draws = Draws { boot: quorate_raft::BootId::new(id), seed: id };
-///     nodes.push(Node::start_with(config, storage, Register("old".into()), links, draws).await?);
+/// #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// struct Counter(u64);
+///
+/// impl SerdeStateMachine for Counter {
+///     type Command = u32;
+///     type Response = u64;
+///     fn apply(&mut self, amount: u32, _: &ApplyContext) -> u64 {
+///         self.0 = self.0.saturating_add(amount.into());
+///         self.0
+///     }
 /// }
 ///
-/// assert_eq!(nodes[0].propose("new").await?, "old");
-/// assert_eq!(nodes[2].read(|register| register.0.clone()).await?, "new");
+/// async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
+///     let config = Config::new(id).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
+///     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(&format!("db{id}:7000")).await?);
+///     let node = Node::start(config, Log::open("data")?, Counter::default(), transport).await?;
+///     node.wait(|status| status.leader.is_some()).await?;
 ///
-/// // Without a quorum, only local reads succeed.
-/// hub.isolate(3);
-/// assert!(nodes[2].read(|_| ()).await.is_err());
-/// assert_eq!(nodes[2].local(|register| register.0.clone()).await?, "new");
-/// # Ok(())
-/// # }
+///     let total = node.propose(5u32).await?;
+///     assert!(node.read(|counter| counter.0).await? >= total);
+///     Err(node.stopped().await.into()) // Serve the other nodes until a failure.
+/// }
 /// ```
+///
+/// [`Handle::health`](crate::Handle::health) is its readiness check. The manual covers
+/// [operations](crate::manual::operations), and [testing](crate::manual::testing) without sockets or files.
 #[doc(alias("consensus", "leader election", "replicated log"))]
 pub struct Node<S: StateMachine>(Arc<Shared<S>>);
 
@@ -116,7 +112,7 @@ impl Draws {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Starts a node whose group is the only Raft group on `transport`. See the [example](crate).
+    /// Starts a node whose group is the only Raft group on `transport`. See the [example](Node).
     ///
     /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
     /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
@@ -143,7 +139,7 @@ impl<S: StateMachine> Node<S> {
         Self::start_with(config, storage, machine, Arc::new(links), Draws::random()?).await
     }
 
-    /// Starts a node with explicit [`Links`] and random values. See the [example](Node).
+    /// Starts a node with explicit [`Links`] and random values. See the [example](TransportGroups).
     ///
     /// Use it for several groups on one transport ([`TransportGroups`]), for custom links, and in tests.
     /// `draws.boot` must be new for this node and group.

@@ -16,7 +16,7 @@ use crate::identity::Instance;
 /// out, and affects nothing else.
 ///
 /// ```
-/// use quorate_raft::ReadToken;
+/// use quorate_raft::session::ReadToken;
 ///
 /// let cookie = ReadToken::default().to_string();
 /// assert_eq!(cookie.parse(), Ok(ReadToken::default()));

@@ -1,4 +1,7 @@
-//! Disaster recovery. Both ways start a new cluster instance with one voter, which fences off the old one.
+//! Backups and disaster recovery.
+//!
+//! A restore or a forced recovery starts a new cluster instance with one voter, which fences off the old one. See the
+//! [procedures](crate::manual::operations#back-up-and-restore).
 
 mod backup;
 mod file;
@@ -28,8 +31,8 @@ use crate::storage::{HardState, Storage, StorageError, Write};
 ///
 /// ```no_run
 /// # #[cfg(feature = "wal")]
-/// quorate_raft::force_recover(quorate_raft::Log::open("data")?, 3)?;
-/// # Ok::<(), quorate_raft::RecoveryError>(())
+/// quorate_raft::recovery::force_recover(quorate_raft::Log::open("data")?, 3)?;
+/// # Ok::<(), quorate_raft::recovery::RecoveryError>(())
 /// ```
 ///
 /// # Errors

@@ -1,10 +1,15 @@
-//! Client sessions (Ongaro's thesis, section 6.3).
+//! Client sessions: exactly-once commands, and tokens for sequential reads.
 
 use std::fmt;
 
 use quorate_core::text::pad;
 
-/// Identifies a replicated client session. It is valid on any node of the cluster.
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use crate::node::Session;
+pub use crate::read_token::{ParseTokenError, ReadToken};
+
+/// Identifies a replicated client session (Ongaro's thesis, section 6.3). It is valid on any node of the cluster.
 ///
 /// It converts to and from `u128` and text, so that a remote client can keep it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -1,3 +1,5 @@
+//! The traits for your replicated state, in memory or in a database, and its commands.
+
 mod codec;
 mod context;
 mod on_disk;
@@ -15,9 +17,15 @@ pub use self::context::ApplyContext;
 pub(crate) use self::context::{nanos, unix_nanos};
 pub use self::on_disk::{DiskStateMachine, OnDisk};
 #[cfg(feature = "typed")]
+#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
 pub use self::simple::SerdeStateMachine;
 pub use self::writer::SnapshotWriter;
 pub(crate) use self::writer::Unencodable;
+#[doc(no_inline)]
+pub use crate::engine::Checkpoint;
+#[cfg(feature = "typed")]
+#[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
+pub use crate::typed::Typed;
 
 /// The replicated state machine: application state that changes only through committed commands.
 ///
@@ -28,7 +36,8 @@ pub(crate) use self::writer::Unencodable;
 /// [`DiskStateMachine`].
 ///
 /// ```
-/// use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// use quorate_raft::state_machine::RestoreError;
+/// use quorate_raft::{Bytes, StateMachine};
 ///
 /// struct Register(Bytes);
 ///
@@ -115,7 +124,7 @@ pub trait StateMachine: Send + Sync + 'static {
     /// The version of this program's commands and state. The cluster commits the lowest of its members' versions, which
     /// `apply` reads as [`ApplyContext::application_version`]. The default is 0. Called once.
     ///
-    /// `docs/changing-the-state-machine.md` explains how to use it.
+    /// See [changing the state machine](crate::manual::changing_the_state_machine) for how to use it.
     fn application_version(&self) -> u32 {
         0
     }

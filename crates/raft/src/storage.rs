@@ -1,4 +1,4 @@
-//! The storage trait and its data types.
+//! The storage trait, its implementations, and the log entries and snapshots that it holds.
 
 mod claim;
 mod health;
@@ -22,9 +22,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_core::{BootId, NodeId, Outcome, StoreId};
+#[doc(no_inline)]
+pub use quorate_core::StoreId;
+use quorate_core::{BootId, NodeId, Outcome};
 
-use crate::entry::{Entry, EntryId, Index, Membership, Term};
+pub use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
 
 /// Durable storage for a node's log, hard state and snapshot.
 ///
@@ -45,7 +47,7 @@ use crate::entry::{Entry, EntryId, Index, Membership, Term};
 /// configuration and the node's identity in binary form.
 ///
 /// ```
-/// use quorate_raft::{Entry, EntryId, EntryPayload, Memory, Storage, Write};
+/// use quorate_raft::storage::{Entry, EntryId, EntryPayload, Memory, Storage, Write};
 ///
 /// let mut storage = Memory::new(1);
 /// assert_eq!(storage.recover()?.last, 0);
@@ -56,7 +58,7 @@ use crate::entry::{Entry, EntryId, Index, Membership, Term};
 ///
 /// storage.sync()?;
 /// assert_eq!(storage.crash().recover()?.last, 1); // Rule 2: durable after it.
-/// # Ok::<(), quorate_raft::StorageError>(())
+/// # Ok::<(), quorate_raft::storage::StorageError>(())
 /// ```
 #[doc(alias("log store", "RaftLogStorage"))]
 pub trait Storage: Send + 'static {
@@ -239,7 +241,8 @@ pub struct TermRun {
 #[non_exhaustive]
 pub enum StorageError {
     /// The stored data is corrupt, inconsistent or from a newer release. Nothing was changed. After corruption, start
-    /// the node with an empty directory, not with an old copy; see `docs/operations.md`.
+    /// the node with an empty directory, not with an old copy; see
+    /// [replacing a disk](crate::manual::operations#replace-a-disk).
     #[doc(alias = "corruption")]
     #[error(
         "Raft storage is damaged or unreadable by this release: {0} (if it is corrupt and a majority works, start this \

@@ -8,15 +8,15 @@ use crate::state_machine::{Command, CommandError, ResponseCodec};
 /// A [`Command`] for a serde type.
 ///
 /// A node stores it with the names of its fields and variants, so the type may gain both later; see
-/// `docs/changing-the-state-machine.md`. `Node::propose` refuses a value that does not decode from its own encoding,
-/// or that is nested more than 512 levels deep.
+/// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value that
+/// does not decode from its own encoding, or that is nested more than 512 levels deep.
 ///
 /// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is bincode. That
 /// has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`.
 /// [`decode`](Command::decode) reads both encodings.
 ///
 /// ```
-/// use quorate_raft::{Command, Typed};
+/// use quorate_raft::state_machine::{Command, Typed};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -24,7 +24,7 @@ use crate::state_machine::{Command, CommandError, ResponseCodec};
 ///
 /// let bytes = Typed(Add(3)).encode()?;
 /// assert_eq!(Typed::<Add>::decode(bytes)?.0, Add(3));
-/// # Ok::<(), quorate_raft::CommandError>(())
+/// # Ok::<(), quorate_raft::state_machine::CommandError>(())
 /// ```
 #[doc(alias("serde", "bincode"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]

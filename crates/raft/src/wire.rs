@@ -1,4 +1,6 @@
-//! The wire format of Raft messages. Integers are little-endian.
+//! Raft messages and their wire format.
+//!
+//! Integers are little-endian.
 //!
 //! [`encode_envelope`] and [`decode_envelope`] handle formats 1 and 2. [`encode`] and [`decode`] handle only
 //! the format 1 message below, which format 2 wraps.
@@ -29,7 +31,7 @@ use quorate_core::{BootId, Outcome, StoreId};
 pub use self::envelope::{decode_envelope, encode_envelope};
 use self::reader::{Reader, ReaderExt};
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};
-use crate::message::{Message, Payload, SnapshotProgress};
+pub use crate::message::{Message, Payload, SnapshotProgress};
 use crate::storage::{SnapshotMeta, Standing};
 
 /// A message failed to decode. Treat it as lost.

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quorate_raft::storage::HealthCheck;
 use quorate_raft::{
-    BootId, Config, Draws, HealthCheck, Log, Memory, MemoryHub, Node, RecoveryError, StartError,
-    StateMachine, StopReason, Storage, StorageError, force_recover,
+    BootId, Config, Draws, Log, Memory, MemoryHub, Node, RecoveryError, StartError, StateMachine, StopReason,
+    Storage, StorageError, force_recover,
 };
 
 use crate::driver::cluster::{Journal, command, soon};

@@ -7,7 +7,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use quorate_net::Endpoint;
-use quorate_raft::{Config, Log, Node, OnDisk};
+use quorate_raft::state_machine::OnDisk;
+use quorate_raft::{Config, Log, Node};
 use tokio::task::block_in_place;
 
 use self::store::Store;

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use quorate_raft::{ApplyContext, Checkpoint, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed};
+use quorate_raft::ApplyContext;
+use quorate_raft::state_machine::{Checkpoint, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed};
 use redb::backends::FileBackend;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 

@@ -1,4 +1,4 @@
-//! The metrics listed in `docs/operations.md`.
+//! The metrics listed under [operations](crate::manual::operations#monitor).
 
 use std::collections::BTreeMap;
 

@@ -16,7 +16,8 @@ use crate::message::Message;
 /// `Register` is from the example on [`StateMachine`](crate::StateMachine).
 ///
 /// ```
-/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # use quorate_raft::state_machine::RestoreError;
+/// # use quorate_raft::{Bytes, StateMachine};
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {
@@ -31,7 +32,10 @@ use crate::message::Message;
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
-/// use quorate_raft::{Config, Draws, Memory, MemoryHub, Node};
+/// use quorate_raft::config::Draws;
+/// use quorate_raft::links::MemoryHub;
+/// use quorate_raft::storage::Memory;
+/// use quorate_raft::{Config, Node};
 ///
 /// let hub = MemoryHub::new();
 /// let start = async |id: u64| {

@@ -33,7 +33,8 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 /// `Register` is from the example on [`StateMachine`](crate::StateMachine).
 ///
 /// ```
-/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # use quorate_raft::state_machine::RestoreError;
+/// # use quorate_raft::{Bytes, StateMachine};
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {
@@ -48,7 +49,10 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
-/// use quorate_raft::{Config, Draws, Memory, Node, NodeId, TransportGroups};
+/// use quorate_raft::config::Draws;
+/// use quorate_raft::links::TransportGroups;
+/// use quorate_raft::storage::Memory;
+/// use quorate_raft::{Config, Node, NodeId};
 /// use quorate_transport::{ClusterId, MemoryNetwork};
 ///
 /// let network = MemoryNetwork::new(ClusterId::new(1));

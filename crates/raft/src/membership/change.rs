@@ -11,7 +11,7 @@ use crate::error::{AdminError, UnusableAddress};
 /// effect together, through joint consensus. To replace a node, add and remove in the same change:
 ///
 /// ```
-/// use quorate_raft::Change;
+/// use quorate_raft::members::Change;
 ///
 /// let replace = Change::new().add_voter(4, "db4.example.com:7000").remove(2);
 /// ```

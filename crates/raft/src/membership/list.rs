@@ -8,7 +8,8 @@ use super::{Configuration, Goal};
 /// The member list, with each member's role and replication lag. `Display` prints one line per member.
 ///
 /// ```
-/// # use quorate_raft::{Bytes, RestoreError, StateMachine};
+/// # use quorate_raft::state_machine::RestoreError;
+/// # use quorate_raft::{Bytes, StateMachine};
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {
@@ -25,8 +26,12 @@ use super::{Configuration, Goal};
 /// # #[cfg(feature = "driver")]
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// use quorate_raft::{Config, MemberRole, NodeId};
-/// # use quorate_raft::{Draws, Memory, MemoryHub, Node};
+/// use quorate_raft::members::MemberRole;
+/// use quorate_raft::{Config, NodeId};
+/// # use quorate_raft::config::Draws;
+/// # use quorate_raft::links::MemoryHub;
+/// # use quorate_raft::storage::Memory;
+/// # use quorate_raft::Node;
 ///
 /// let config = Config::new(1).members([(1, "db1:7000")]);
 /// # let links = std::sync::Arc::new(MemoryHub::new().links(1));

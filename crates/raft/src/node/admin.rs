@@ -17,7 +17,9 @@ impl<S: StateMachine> Node<S> {
     /// committed. Call it on any member. Writes continue meanwhile.
     ///
     /// ```
-    /// use quorate_raft::{AdminError, Change, Node, StateMachine};
+    /// use quorate_raft::error::AdminError;
+    /// use quorate_raft::members::Change;
+    /// use quorate_raft::{Node, StateMachine};
     ///
     /// async fn replace_node_2(node: &Node<impl StateMachine>) -> Result<(), AdminError> {
     ///     let version = node.members().await?.version;

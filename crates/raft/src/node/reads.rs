@@ -62,7 +62,8 @@ impl<S: StateMachine> Node<S> {
     /// miss other clients' writes.
     ///
     /// ```
-    /// use quorate_raft::{Node, ReadToken, StateMachine};
+    /// use quorate_raft::session::ReadToken;
+    /// use quorate_raft::{Node, StateMachine};
     ///
     /// async fn write_here_read_there<S: StateMachine>(
     ///     [here, there]: [Node<S>; 2],

@@ -144,7 +144,8 @@ pub(super) struct Sessions {
 /// A client session: it retries a command until it has an answer, and the cluster applies the command once.
 ///
 /// It has one command in flight, so open one for each concurrent client. After half of `session_timeout` without
-/// a command, the next one first replaces the session. Dropping it closes it. `docs/sessions.md` has an example.
+/// a command, the next one first replaces the session. Dropping it closes it.
+/// The [manual](crate::manual::sessions) has an example.
 #[doc(alias("exactly once", "client session"))]
 pub struct Session<S: StateMachine> {
     node: Node<S>,

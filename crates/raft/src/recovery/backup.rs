@@ -22,8 +22,8 @@ use crate::wire::reader::{Reader, ReaderExt};
 ///
 /// ```no_run
 /// # #[cfg(feature = "wal")]
-/// quorate_raft::Backup::load("monday.backup")?.restore(quorate_raft::Log::open("new-data")?, 1)?;
-/// # Ok::<(), quorate_raft::RecoveryError>(())
+/// quorate_raft::recovery::Backup::load("monday.backup")?.restore(quorate_raft::Log::open("new-data")?, 1)?;
+/// # Ok::<(), quorate_raft::recovery::RecoveryError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Backup {

@@ -13,8 +13,9 @@ use crate::typed::{self, Typed};
 /// checks.
 ///
 /// The state, commands and responses are stored with the names of their fields and variants, so the types may gain
-/// fields and variants later; see `docs/changing-the-state-machine.md`. Applies wait while the state is encoded, so
-/// this suits states of up to some tens of megabytes. If the state does not decode from its own snapshot, the node
+/// fields and variants later; see [changing the state machine](crate::manual::changing_the_state_machine).
+/// Applies wait while the state is encoded, so this suits states of up to some tens of megabytes.
+/// If the state does not decode from its own snapshot, the node
 /// keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
 ///
 /// ```

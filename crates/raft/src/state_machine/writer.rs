@@ -6,7 +6,7 @@ use bytes::Bytes;
 ///
 /// ```
 /// use std::sync::Arc;
-/// use quorate_raft::SnapshotWriter;
+/// use quorate_raft::state_machine::SnapshotWriter;
 ///
 /// let pages: Vec<Arc<[u8]>> = vec![Arc::from(&b"first"[..]), Arc::from(&b"second"[..])];
 /// let view = pages.clone(); // copies no page

@@ -32,7 +32,8 @@ use crate::entry::{Entry, EntryId, Index};
 /// stops within a few seconds. On Unix, only the owner can read a new log.
 ///
 /// ```
-/// use quorate_raft::{Log, StorageError};
+/// use quorate_raft::storage::StorageError;
+/// use quorate_raft::Log;
 ///
 /// let directory = tempfile::tempdir()?;
 /// let log = Log::open(directory.path())?; // pass this to `Node::start`

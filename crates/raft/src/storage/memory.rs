@@ -15,14 +15,14 @@ use crate::entry::{Entry, EntryId, Index};
 /// failure. Calls do no I/O, so the driver makes them inline.
 ///
 /// ```
-/// use quorate_raft::{Memory, Storage, Write};
+/// use quorate_raft::storage::{Memory, Storage, Write};
 /// let mut storage = Memory::new(7);
 /// storage.write(&Write { entries: vec![], ..Write::default() })?;
 /// storage.sync()?;
 /// let mut survivor = storage.crash();
 /// assert_eq!(survivor.recover()?.last, 0);
 /// assert!(storage.sync().is_err());
-/// # Ok::<(), quorate_raft::StorageError>(())
+/// # Ok::<(), quorate_raft::storage::StorageError>(())
 /// ```
 #[doc(alias = "MemStorage")]
 #[derive(Clone)]

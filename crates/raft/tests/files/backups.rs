@@ -3,9 +3,10 @@ use std::sync::{Mutex, mpsc};
 use std::{fs, io};
 
 use proptest::prelude::*;
+use quorate_raft::recovery::BackupError;
 use quorate_raft::{
-    Backup, BackupError, Bytes, Log, Memory, Node, ReadError, RecoveryError, RestoreError, SnapshotWriter,
-    StateMachine, Storage,
+    Backup, Bytes, Log, Memory, Node, ReadError, RecoveryError, RestoreError, SnapshotWriter, StateMachine,
+    Storage,
 };
 use quorate_wal::{CrashFates, SimulatedDisk};
 

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_raft::{
-    AdminError, Change, Config, Draws, Memory, Node, StartError, TransportGroups, UnusableAddress,
-};
+use quorate_raft::error::UnusableAddress;
+use quorate_raft::{AdminError, Change, Config, Draws, Memory, Node, StartError, TransportGroups};
 use quorate_transport::{MemoryNetwork, Transport};
 
 use super::tcp::{Slow, bind, quick, start};

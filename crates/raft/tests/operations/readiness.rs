@@ -136,7 +136,7 @@ async fn calls_wait_for_a_node_that_catches_up_soon() {
 }
 
 async fn until(fleet: &Fleet, id: u64, availability: Availability) {
-    soon(fleet[id].wait(|status| status.availability == availability)).await.unwrap();
+    soon(fleet[id].wait(|status| status.availability == availability)).await.expect("the node runs");
     let is_stopped = fleet[id].health().map_err(|why| why.is_stopped());
     assert_eq!(is_stopped, if availability == Availability::Ready { Ok(()) } else { Err(false) });
 }

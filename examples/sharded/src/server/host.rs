@@ -3,10 +3,8 @@
 use std::sync::Arc;
 
 use quorate_core::StoreId;
-use quorate_raft::{
-    Entry, HealthCheck, Index, Log, Recovered, Snapshot, SnapshotFiles, Storage, StorageClaim, StorageError,
-    Write,
-};
+use quorate_raft::storage::{HealthCheck, StorageClaim};
+use quorate_raft::{Entry, Index, Log, Recovered, Snapshot, SnapshotFiles, Storage, StorageError, Write};
 use quorate_wal::Disk;
 
 use crate::metadata::Metadata;

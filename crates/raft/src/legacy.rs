@@ -1,4 +1,4 @@
-//! The fixed-membership interface to the [`Engine`].
+//! Superseded items, which keep working. Each says what replaces it.
 
 use quorate_core::{BootId, Core, Time};
 
@@ -9,9 +9,10 @@ use crate::error::ConfigError;
 use crate::identity::Identity;
 use crate::storage::Recovered;
 
-/// A sans-IO Raft node with fixed membership, using format 1 on disk and on the wire.
+/// A sans-IO Raft node with fixed membership, using format 1 on disk and on the wire. [`Engine`] replaces it, and
+/// [`Node`](crate::Node) runs that on Tokio.
 ///
-/// Prefer [`Engine`] in new code, and see it for the driver's duties. [`Input`] and [`Output`] cannot carry
+/// [`Engine`] lists the driver's duties. [`Input`] and [`Output`] cannot carry
 /// membership changes, leadership transfer or cluster identity. With this type, set
 /// [`Config::bootstrap`] on a node's first start only: a wiped node that bootstraps again can vote.
 #[derive(Clone, Debug)]

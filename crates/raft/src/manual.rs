@@ -1,0 +1,43 @@
+//! Guides to reads, sessions, locks, large state and operations, and the design.
+
+/// [upgrade from an earlier release]: crate::manual::operations#upgrade-from-an-earlier-release
+/// [replace a disk]: crate::manual::operations#replace-a-disk
+///
+#[doc = include_str!("../docs/changing-the-state-machine.md")]
+pub mod changing_the_state_machine {}
+
+#[doc = include_str!("../docs/design.md")]
+pub mod design {}
+
+#[doc = include_str!("../docs/groups.md")]
+pub mod groups {}
+
+/// [replace a disk]: crate::manual::operations#replace-a-disk
+/// [back up and restore]: crate::manual::operations#back-up-and-restore
+///
+#[doc = include_str!("../docs/large-state.md")]
+pub mod large_state {}
+
+/// [operations]: crate::manual::operations
+///
+#[doc = include_str!("../docs/locks.md")]
+pub mod locks {}
+
+/// [large state]: crate::manual::large_state
+/// [changing the state machine]: crate::manual::changing_the_state_machine
+///
+#[doc = include_str!("../docs/operations.md")]
+pub mod operations {}
+
+/// [groups]: crate::manual::groups
+///
+#[doc = include_str!("../docs/reads.md")]
+pub mod reads {}
+
+/// [correct a wrong clock]: crate::manual::operations#correct-a-wrong-clock
+///
+#[doc = include_str!("../docs/sessions.md")]
+pub mod sessions {}
+
+#[doc = include_str!("../docs/testing.md")]
+pub mod testing {}
