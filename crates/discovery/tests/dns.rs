@@ -16,7 +16,9 @@ const SRV: u8 = 33;
 
 /// The delay in seconds and the data of each record type. Other types are absent.
 #[derive(Clone, Default)]
-struct Zone(Arc<Mutex<BTreeMap<u8, (u64, Vec<u8>)>>>);
+struct Zone(Arc<Mutex<Records>>);
+
+type Records = BTreeMap<u8, (u64, Vec<u8>)>;
 
 impl Zone {
     fn set(&self, kind: u8, delay: u64, data: &[u8]) {
