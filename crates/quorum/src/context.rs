@@ -15,14 +15,14 @@ use quorate_storage::{Key, KeyspaceId};
 use self::losses::Losses;
 use self::metadata::{Leftovers, Standing};
 pub(super) use self::outbox::{Deferred, Outbox};
+use super::envelope::{Envelope, Payload, compat};
 use super::layout::Layout;
 use super::membership::message::Control;
-use super::peers::message::Extension;
 use super::version::Ordinals;
 use super::view::{Plan, PlannedView};
 use crate::{
-    Answer, Ask, Body, CallId, Config, Epoch, Event, Manner, Message, Output, Owners, Progress, Refusal,
-    Roster, View, Zone,
+    Answer, Ask, Body, CallId, Config, Epoch, Event, Manner, Output, Owners, Progress, Refusal, Roster, View,
+    Zone,
 };
 
 /// The context that the node passes to a component with each call. It holds no component.
@@ -129,13 +129,18 @@ impl Ctx {
         self.call(number, 0)
     }
 
-    pub(super) fn send(&mut self, to: NodeId, body: Body, urgency: Urgency) {
-        let message = Message { store: self.store, epoch: self.epoch, body };
+    pub(super) fn send(&mut self, to: NodeId, payload: impl Into<Payload>, urgency: Urgency) {
+        let envelope = Envelope { store: self.store, epoch: self.epoch, payload: payload.into() };
         if to == self.config.node {
-            self.outbox.loopback.push_back(message);
+            self.outbox.loopback.push_back(envelope);
         } else {
-            self.outbox.push(Output::Send { to, message, urgency });
+            self.outbox.push(Output::Send { to, message: compat::encode(envelope), urgency });
         }
+    }
+
+    /// Sends to a peer ahead of the queued messages, without causing a handshake or ping.
+    pub(super) fn send_now(&mut self, to: NodeId, payload: Payload, urgency: Urgency) {
+        self.outbox.release(to, Envelope { store: self.store, epoch: self.epoch, payload }, urgency);
     }
 
     pub(super) fn send_bulk_request(
@@ -154,12 +159,12 @@ impl Ctx {
     }
 
     /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes first.
-    pub(super) fn send_when_durable(&mut self, sequence: u64, to: NodeId, body: Body) {
-        let sequence = sequence.max(self.outbox.fence);
+    pub(super) fn send_when_durable(&mut self, sequence: u64, to: NodeId, payload: impl Into<Payload>) {
+        let (sequence, payload) = (sequence.max(self.outbox.fence), payload.into());
         if self.outbox.is_durable(sequence) {
-            self.send(to, body, Urgency::Bulk);
+            self.send(to, payload, Urgency::Bulk);
         } else {
-            self.outbox.defer(sequence, Deferred::Send { to, epoch: self.epoch, body: Box::new(body) });
+            self.outbox.defer(sequence, Deferred::Send { to, epoch: self.epoch, payload: Box::new(payload) });
         }
     }
 
@@ -172,7 +177,7 @@ impl Ctx {
     }
 
     pub(super) fn send_control(&mut self, to: NodeId, control: Control) {
-        self.send(to, Extension::Control(Box::new(control)).encode(), Urgency::Normal);
+        self.send(to, control, Urgency::Normal);
     }
 
     /// Sends the roster once it is durable, because an initial member that finds itself in it relies on that.

@@ -47,6 +47,7 @@ mod node;
 mod store;
 
 // Types and formats.
+mod envelope;
 mod io;
 mod layout;
 mod message;

@@ -12,6 +12,7 @@ use quorate_core::{Core, Fingerprint, NodeId, StoreId, Time};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
 use super::coordinator::Coordinator;
+use super::envelope::compat;
 use super::hinted_handoff::HintedHandoff;
 use super::membership::Membership;
 use super::peers::Peers;
@@ -242,7 +243,7 @@ impl Core for Node {
             Input::Message { from, .. } if from == cx.config.node => {
                 cx.refuse(from, "a message from this node to itself");
             }
-            Input::Message { from, message } => self.receive(from, message),
+            Input::Message { from, message } => self.receive(from, compat::decode(message)),
             Input::Deadline => {}
             Input::Wall(wall) => {
                 cx.clock.tell(cx.now, wall);

@@ -9,7 +9,6 @@ mod encoding;
 mod flight;
 mod forsaken;
 mod marks;
-pub(crate) mod message;
 pub(super) mod origin;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,23 +19,23 @@ use quorate_storage::io::Urgency;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::addresses::Addresses;
-use self::encoding::{Encoding, Support};
+use self::encoding::Encoding;
+pub(crate) use self::encoding::Support;
 use self::flight::{Flight, Transfer};
-use self::marks::Mark;
-pub(super) use self::marks::Marks;
-use self::message::{Extension, Hello, Provenance};
+pub(crate) use self::marks::{Mark, Marks};
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
+use super::envelope::{Envelope, Hello, Payload, Provenance, Version};
 use super::view::PlannedView;
 use super::wire::put_view;
-use crate::{Body, Event, Message, Output, View};
+use crate::{Body, Event, View};
 
 /// What this process incarnation knows about other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     links: BTreeMap<NodeId, Link>,
     /// Messages that wait for a handshake, with their arrival times.
-    held: VecDeque<(Time, NodeId, Message)>,
+    held: VecDeque<(Time, NodeId, Envelope)>,
     /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
     starting: Option<(Time, Time)>,
     marks: Marks,
@@ -62,8 +61,8 @@ struct Link {
     support: Option<Support>,
     /// The view epoch of the peer's latest hello.
     epoch: u64,
-    /// From that hello. Releases up to 0.1.1 send none.
-    provenance: Option<Provenance>,
+    /// The version of that hello.
+    version: Version,
     /// Whether that hello showed this node's cluster, or any cluster to new storage.
     is_related: bool,
     /// Whether the peer caught up without this node's records.
@@ -131,7 +130,9 @@ impl Peers {
 
     /// Whether a peer is known to run a release up to 0.1.1, which takes no part in procedures.
     pub(crate) fn is_older(&self, peer: NodeId) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.state != State::Unknown && link.provenance.is_none())
+        self.links
+            .get(&peer)
+            .is_some_and(|link| link.state != State::Unknown && link.version.provenance().is_none())
     }
 
     pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
@@ -140,13 +141,14 @@ impl Peers {
 
     /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this one.
     pub(crate) fn is_ahead(&self, cx: &Ctx, peer: NodeId) -> bool {
-        let is_ahead =
-            |link: &Link| link.epoch > cx.view.epoch && link.provenance.is_some_and(|it| it.is_configured);
+        let is_ahead = |link: &Link| {
+            link.epoch > cx.view.epoch && link.version.provenance().is_some_and(|it| it.is_configured)
+        };
         self.links.get(&peer).is_some_and(is_ahead)
     }
 
     pub(crate) fn witness(&self, peer: NodeId, value: &PlannedView) -> Witness {
-        match self.links.get(&peer).and_then(|link| Some((link.provenance?, link.is_related))) {
+        match self.links.get(&peer).and_then(|link| Some((link.version.provenance()?, link.is_related))) {
             None => Witness::Older,
             Some((provenance, _)) if provenance.is_configured && value.plan.is_none() => Witness::Configured,
             Some((_, true)) => Witness::Known,
@@ -190,7 +192,7 @@ impl Peers {
         cx.peer_clocks.remove(&peer);
     }
 
-    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Message) -> bool {
+    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Envelope) -> bool {
         let Some(link) = self.links.get(&from).filter(|_| !self.is_starting()) else {
             return false;
         };
@@ -199,9 +201,9 @@ impl Peers {
         link.state == State::Legacy || (link.state == State::Verified(message.store) && is_agreed)
     }
 
-    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Message) {
+    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Envelope) {
         let link = self.links.entry(from).or_default();
-        if let Body::Roster(roster) = &message.body {
+        if let Payload::Base(Body::Roster(roster)) = &message.payload {
             link.alias = roster.known(cx.config.node).map(|(_, store)| store);
         }
         if link.state != State::Rejected {
@@ -231,7 +233,7 @@ impl Peers {
     }
 
     /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is too old.
-    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Message)> {
+    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Envelope)> {
         let patience = 2 * cx.config.handshake_wait();
         let (arrived, from, message) =
             self.held.pop_front().filter(|(at, ..)| cx.now.since(*at) <= patience)?;
@@ -273,9 +275,8 @@ impl Peers {
             link.greet_at = cx.now + cx.config.handshake_wait() / 5;
             let store = link.alias.unwrap_or(cx.store);
             let hello = Hello { asks: true, ..self.hello(cx, peer) };
-            let body = Extension::Hello(Box::new(hello)).encode();
-            let message = Message { store, epoch: cx.epoch, body };
-            cx.outbox.release(Output::Send { to: peer, message, urgency: Urgency::Normal });
+            let envelope = Envelope { store, epoch: cx.epoch, payload: Payload::Hello(Box::new(hello)) };
+            cx.outbox.release(peer, envelope, Urgency::Normal);
         }
     }
 
@@ -300,7 +301,7 @@ impl Peers {
             stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
-            provenance: Some(Provenance {
+            version: Version::V3(Provenance {
                 has_plan: cx.plan.is_some(),
                 is_configured: is_new && cx.plan.is_none(),
             }),
@@ -328,7 +329,7 @@ impl Peers {
             Some(wall) => cx.peer_clocks.insert(from, (cx.now, wall)),
             None => cx.peer_clocks.remove(&from),
         };
-        (link.epoch, link.provenance, link.has_forsaken) = (epoch, theirs.provenance, theirs.has_forsaken);
+        (link.epoch, link.version, link.has_forsaken) = (epoch, theirs.version, theirs.has_forsaken);
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
@@ -342,7 +343,7 @@ impl Peers {
         }
         if theirs.asks {
             let answer = Hello { asks, answers: Some(theirs.boot), support: self.support(cx), ..ours };
-            Extension::Hello(Box::new(answer)).send(cx, from, Urgency::Normal);
+            cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
         }
         // New storage adopts the first cluster that it meets. A delayed hello may come from a process that has long gone.
         // Other new storage with a view from its configuration is no witness: it may have been misconfigured.

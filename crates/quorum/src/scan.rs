@@ -15,7 +15,7 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, Scanned};
 
 use crate::context::Ctx;
-use crate::peers::message::{Extension, List, Listed};
+use crate::envelope::{List, Listed, Payload};
 use crate::record::{Record, Stored};
 use crate::{Epoch, Error, Level, Refusal, ScanId};
 
@@ -94,7 +94,7 @@ impl Scans {
                     if member.node == cx.config.node {
                         self.requested(cx, member.node, cx.epoch, listing.request.clone());
                     } else if listing.epoch != cx.epoch || !listing.answers.contains_key(&member.node) {
-                        Extension::List(listing.request.clone()).send(cx, member.node, Urgency::Normal);
+                        cx.send_now(member.node, Payload::List(listing.request.clone()), Urgency::Normal);
                     }
                 }
             }
@@ -131,7 +131,7 @@ impl Scans {
         if to == cx.config.node {
             self.listed(cx, to, cx.epoch, listed);
         } else {
-            Extension::Listed(listed).send(cx, to, Urgency::Normal);
+            cx.send_now(to, Payload::Listed(listed), Urgency::Normal);
         }
     }
 

@@ -4,7 +4,8 @@
 //! epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths. Payloads come last, so they
 //! need no copying.
 //!
-//! The handshake and key listings travel as requests that 0.1.0 rejects, so a driver treats them like any message.
+//! Payloads that later releases added, such as the handshake, are encoded as messages of this format too, so a driver
+//! treats them like any other.
 //!
 //! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
 //! allocating.
@@ -130,5 +131,5 @@ pub(crate) fn read_nodes(reader: &mut Reader) -> Result<Vec<NodeId>, WireError> 
 }
 
 const VERSION: u8 = 1;
-/// What the fields and a short value take.
+/// Room for the fields and a short value.
 const HEAD: usize = 256;

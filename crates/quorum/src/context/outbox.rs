@@ -7,7 +7,8 @@ use quorate_storage::internal::checksum::Location;
 use quorate_storage::io::{Urgency, WriteId};
 use quorate_storage::{Key, StateName, Write};
 
-use crate::{Answer, Body, CallId, Epoch, Message, Output, ScanId};
+use crate::envelope::{Envelope, Payload, compat};
+use crate::{Answer, Body, CallId, Epoch, Output, ScanId};
 
 /// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is durable.
 ///
@@ -30,7 +31,7 @@ pub(crate) struct Outbox {
     /// How many outputs the driver may take. The rest start with a message that the peers component has yet to release.
     released: usize,
     /// Messages from this node to itself.
-    pub(crate) loopback: VecDeque<Message>,
+    pub(crate) loopback: VecDeque<Envelope>,
     last_number: u64,
     last_scan: u64,
 }
@@ -49,7 +50,7 @@ pub(crate) enum Deferred {
     /// Send the roster.
     Roster(NodeId),
     /// Send a message, unless the epoch has changed.
-    Send { to: NodeId, epoch: Epoch, body: Box<Body> },
+    Send { to: NodeId, epoch: Epoch, payload: Box<Payload> },
     /// Count one record of this state transfer as stored.
     Transferred { transfer: u64 },
     /// Finish the state transfer of this epoch.
@@ -96,9 +97,9 @@ impl Outbox {
         }
     }
 
-    /// Makes an output available to the driver, ahead of the unreleased ones.
-    pub(crate) fn release(&mut self, output: Output) {
-        self.outputs.insert(self.released, output);
+    /// Makes a message available to the driver, ahead of the unreleased ones.
+    pub(crate) fn release(&mut self, to: NodeId, envelope: Envelope, urgency: Urgency) {
+        self.outputs.insert(self.released, Output::Send { to, message: compat::encode(envelope), urgency });
         self.released += 1;
     }
 

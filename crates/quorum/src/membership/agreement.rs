@@ -12,7 +12,6 @@ use super::message::{Ballot, Control, Votes};
 use crate::context::Ctx;
 use crate::io::STATE_VOTES;
 use crate::peers::Peers;
-use crate::peers::message::Extension;
 use crate::view::PlannedView;
 use crate::{Epoch, View};
 
@@ -124,7 +123,7 @@ impl Agreement {
         }
         let batch = self.write_votes(cx);
         let vote = Control::Vote { ballot, votes: self.votes.clone() };
-        cx.send_when_durable(batch, from, Extension::Control(Box::new(vote)).encode());
+        cx.send_when_durable(batch, from, vote);
         self.schedule_settling(cx);
     }
 

@@ -1,5 +1,5 @@
-//! The messages of membership changes. They travel as an [extension](crate::peers::message), which releases
-//! up to 0.1.1 drop.
+//! The messages of membership changes. They are part of [`Version::V3`](crate::envelope::Version::V3), so releases
+//! up to 0.1.1 drop them.
 
 use bytes::{BufMut, BytesMut};
 use quorate_core::NodeId;

@@ -4,23 +4,23 @@ use quorate_core::{NodeId, StoreId};
 
 use crate::context::Ctx;
 use crate::context::metadata::{Leftovers, Standing};
-use crate::{Body, Epoch, Event, Message, Roster, View};
+use crate::{Body, Epoch, Event, Roster, View};
 
 /// Whether a message is from its sender's registered store. A new store must register first, so that its
 /// acknowledgements are not counted together with the old one's.
-pub(crate) fn recognise(cx: &mut Ctx, from: NodeId, Message { store, body, .. }: &Message) -> bool {
-    if cx.view.member(from).is_none() || matches!(body, Body::Register { .. }) {
+pub(crate) fn recognise(cx: &mut Ctx, from: NodeId, store: StoreId, body: Option<&Body>) -> bool {
+    if cx.view.member(from).is_none() || matches!(body, Some(Body::Register { .. })) {
         return true;
     }
     match cx.roster.known(from) {
-        Some((_, known)) if known == *store || matches!(body, Body::Roster(_) | Body::View(_)) => true,
+        Some((_, known)) if known == store || matches!(body, Some(Body::Roster(_) | Body::View(_))) => true,
         Some(_) => {
             cx.refuse(from, "the sender's store ID is not the registered one");
             cx.send_roster(from);
             false
         }
         None => {
-            cx.roster.note(from, 0, *store);
+            cx.roster.note(from, 0, store);
             cx.outbox.fence = cx.write_roster();
             true
         }

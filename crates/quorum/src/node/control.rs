@@ -1,14 +1,14 @@
 //! The operator's inputs, and the messages of membership changes.
 
-use quorate_core::{NodeId, Time};
+use quorate_core::{NodeId, StoreId, Time};
+use quorate_storage::io::Urgency;
 
 use super::Node;
 use crate::context::metadata::Leftovers;
 use crate::membership::message::{Control, Report};
 use crate::membership::{caught_up, roster};
-use crate::peers::message::Extension;
 use crate::state_transfer::send_losses;
-use crate::{Completed, Epoch, Message, Procedure, ProcedureError, ProcedureId};
+use crate::{Completed, Epoch, Procedure, ProcedureError, ProcedureId};
 
 impl Node {
     /// Starts a procedure. Its result appears in [`finished_procedures`](Self::finished_procedures).
@@ -57,14 +57,19 @@ impl Node {
         }
     }
 
-    pub(super) fn control_received(&mut self, from: NodeId, message: &Message, control: Control) {
+    pub(super) fn control_received(&mut self, from: NodeId, store: StoreId, epoch: Epoch, control: Control) {
         let Self { cx, peers, membership, .. } = self;
         // A node that has yet to join has a roster of its own, which does not matter to a poll.
-        let roster = if control.is_voting() { message.epoch.roster } else { cx.epoch.roster };
-        let epoch = Epoch { roster, ..message.epoch };
+        let roster = if control.is_voting() { epoch.roster } else { cx.epoch.roster };
+        let epoch = Epoch { roster, ..epoch };
         match control {
             Control::View(value) => self.view_received(from, value),
-            Control::Seek(_) | Control::Found(..) => {}
+            Control::Seek(address) => {
+                peers.addresses.learn(cx, from, &address);
+                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx));
+                cx.send_now(from, found.into(), Urgency::Normal);
+            }
+            Control::Found(..) => {}
             Control::Losses(losses) => {
                 if cx.merge_losses(losses) {
                     self.loss_accepted();
@@ -72,7 +77,7 @@ impl Node {
             }
             _ if !cx.accepts_epoch(from, epoch) => {}
             // Only a member's registered store may vote.
-            _ if control.is_voting() && !roster::recognise(cx, from, message) => {}
+            _ if control.is_voting() && !roster::recognise(cx, from, store, None) => {}
             Control::Propose { ballot, value } => membership.agreement.proposed(cx, from, ballot, value),
             Control::Vote { ballot, votes } => {
                 membership.agreement.voted(cx, peers, from, ballot, votes);
@@ -100,6 +105,6 @@ impl Node {
             transferred: cx.counts.transferred,
             lacks,
         };
-        cx.send_when_durable(0, to, Extension::Control(Box::new(Control::Report(report))).encode());
+        cx.send_when_durable(0, to, Control::Report(report));
     }
 }

@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_storage::error::WireError;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, Scanned};
 
 use super::Node;
 use crate::context::{Ctx, Deferred};
 use crate::coordinator::{Background, Coordinator, Effect};
+use crate::envelope::{Envelope, Payload};
 use crate::membership::message::Control;
 use crate::membership::roster;
 use crate::message::{Reply, Request};
-use crate::peers::message::Extension;
 use crate::record::{Record, Traits};
 use crate::replica::{Job, Observer, Replica};
 use crate::state_transfer::takes_incomplete;
@@ -77,13 +78,8 @@ impl Node {
         loop {
             self.flush();
             let message = if self.peers.is_starting() { None } else { self.cx.outbox.loopback.pop_front() };
-            if let Some(message) = message {
-                match Extension::decode(&message) {
-                    Some(Ok(Extension::Control(it))) => {
-                        self.control_received(self.cx.config.node, &message, *it)
-                    }
-                    _ => self.dispatch(self.cx.config.node, message),
-                }
+            if let Some(envelope) = message {
+                self.deliver(self.cx.config.node, envelope);
             } else if let Some(action) = self.cx.outbox.pop_durable() {
                 self.run_deferred(action);
             } else {
@@ -106,7 +102,9 @@ impl Node {
             }
             Deferred::Mark { generation, counter } => self.peers.mark_is_durable(cx, generation, counter),
             Deferred::Roster(to) => cx.send(to, Body::Roster(cx.roster.clone()), Urgency::Normal),
-            Deferred::Send { to, epoch, body } if epoch == cx.epoch => cx.send(to, *body, Urgency::Bulk),
+            Deferred::Send { to, epoch, payload } if epoch == cx.epoch => {
+                cx.send(to, *payload, Urgency::Bulk)
+            }
             Deferred::Send { .. } => {}
             Deferred::Transferred { transfer } => self.transfer.record_stored(cx, transfer),
             Deferred::CaughtUp { epoch } => {
@@ -119,54 +117,55 @@ impl Node {
     }
 
     /// Handles a message from the network, or holds it until the sender is verified.
-    pub(super) fn receive(&mut self, from: NodeId, message: Message) {
+    pub(super) fn receive(&mut self, from: NodeId, decoded: Result<Envelope, WireError>) {
         let (cx, peers) = (&mut self.cx, &mut self.peers);
         peers.prune(cx);
         if peers.is_forsaken(from) && !peers.is_older(from) {
             self.transfer.returned(from);
         }
-        match Extension::decode(&message) {
-            Some(Ok(Extension::Hello(hello))) => {
-                self.hello_received(from, message.epoch.view, &hello);
+        let Ok(envelope) = decoded else { return cx.refuse(from, "malformed protocol extension") };
+        let store = envelope.store;
+        let is_verified = peers.is_verified(cx, from, &envelope);
+        let is_accepted = match &envelope.payload {
+            Payload::Hello(_) | Payload::Unsupported | Payload::Ping(_) | Payload::Pong(_) => true,
+            Payload::Base(body) if is_verified => {
+                if !roster::recognise(cx, from, store, Some(body)) {
+                    return;
+                }
+                true
+            }
+            _ if is_verified => true,
+            Payload::Control(control) => match **control {
+                Control::Seek(_) => true,
+                // The handshake agrees on this view only once both nodes have its plan.
+                Control::View(_) if peers.has_met(from, store) => true,
+                // Nodes with rival views still vote on the next one, for which they need the same roster.
+                _ => control.is_voting() && peers.is_rival(cx, from),
+            },
+            Payload::Base(Body::Roster(_)) => peers.is_rival(cx, from),
+            Payload::Base(_) | Payload::List(_) | Payload::Listed(_) => false,
+        };
+        if is_accepted { self.deliver(from, envelope) } else { peers.hold(cx, from, envelope) }
+    }
+
+    /// Passes an accepted message to its component.
+    fn deliver(&mut self, from: NodeId, Envelope { store, epoch, payload }: Envelope) {
+        let (cx, peers) = (&mut self.cx, &mut self.peers);
+        match payload {
+            Payload::Base(body) => self.dispatch(from, Message { store, epoch, body }),
+            Payload::Hello(hello) => {
+                self.hello_received(from, epoch.view, &hello);
                 self.release_held();
             }
-            Some(Ok(Extension::Unsupported)) => {
+            Payload::Unsupported => {
                 peers.legacy_detected(cx, from);
                 self.release_held();
             }
-            Some(Ok(Extension::Ping(ping))) => peers.ping_received(cx, from, message.store, ping),
-            Some(Ok(Extension::Pong(ping))) => peers.pong_received(cx, from, ping),
-            Some(Err(_)) => cx.refuse(from, "malformed protocol extension"),
-            Some(Ok(Extension::Control(control))) if matches!(*control, Control::Seek(_)) => {
-                if let Control::Seek(address) = *control {
-                    peers.addresses.learn(cx, from, &address);
-                }
-                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx));
-                Extension::Control(Box::new(found)).send(cx, from, Urgency::Normal);
-            }
-            extension if !peers.is_verified(cx, from, &message) => match (extension, &message.body) {
-                // The handshake agrees on this view only once both nodes have its plan.
-                (Some(Ok(Extension::Control(control))), _)
-                    if matches!(*control, Control::View(_)) && peers.has_met(from, message.store) =>
-                {
-                    self.control_received(from, &message, *control);
-                }
-                // Nodes with rival views still vote on the next one, for which they need the same roster.
-                (Some(Ok(Extension::Control(control))), _)
-                    if peers.is_rival(cx, from) && control.is_voting() =>
-                {
-                    self.control_received(from, &message, *control);
-                }
-                (None, Body::Roster(roster)) if peers.is_rival(cx, from) => {
-                    self.roster_received(from, roster)
-                }
-                _ => peers.hold(cx, from, message),
-            },
-            Some(Ok(Extension::Control(control))) => self.control_received(from, &message, *control),
-            Some(Ok(Extension::List(list))) => self.scans.requested(cx, from, message.epoch, list),
-            Some(Ok(Extension::Listed(listed))) => self.scans.listed(cx, from, message.epoch, listed),
-            None if roster::recognise(cx, from, &message) => self.dispatch(from, message),
-            None => {}
+            Payload::Ping(ping) => peers.ping_received(cx, from, store, ping),
+            Payload::Pong(ping) => peers.pong_received(cx, from, ping),
+            Payload::List(list) => self.scans.requested(cx, from, epoch, list),
+            Payload::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
+            Payload::Control(control) => self.control_received(from, store, epoch, *control),
         }
     }
 
@@ -181,7 +180,7 @@ impl Node {
         for _ in 0..self.peers.releasable() {
             if let Some((from, message)) = self.peers.next_held(&self.cx) {
                 self.flush();
-                self.receive(from, message);
+                self.receive(from, Ok(message));
             }
         }
     }

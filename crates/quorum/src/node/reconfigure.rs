@@ -4,9 +4,9 @@ use quorate_core::{NodeId, StoreId};
 
 use super::Node;
 use crate::context::metadata::Leftovers;
+use crate::envelope::Hello;
 use crate::membership::{check_view, roster};
 use crate::peers::Witness;
-use crate::peers::message::Hello;
 use crate::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::storage_scan::Step;
 use crate::view::PlannedView;

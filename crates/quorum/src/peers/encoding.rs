@@ -20,7 +20,7 @@ pub(crate) enum Support {
 }
 
 impl Support {
-    pub(super) fn from_u8(byte: u8) -> Self {
+    pub(crate) fn from_u8(byte: u8) -> Self {
         match byte {
             0 => Self::Lacking,
             1 => Self::Ready,

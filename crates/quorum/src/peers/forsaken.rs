@@ -3,9 +3,9 @@
 
 use quorate_core::NodeId;
 
-use super::message::Hello;
 use super::{Peers, State};
 use crate::context::Ctx;
+use crate::envelope::Hello;
 
 impl Peers {
     pub(crate) fn forsake(&mut self, cx: &mut Ctx, peer: NodeId) {

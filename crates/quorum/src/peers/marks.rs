@@ -12,9 +12,9 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::io::Urgency;
 
-use super::message::{Extension, Hello, Ping};
 use super::{Peers, State, Transfer};
 use crate::context::Ctx;
+use crate::envelope::{Hello, Payload, Ping};
 use crate::io::STATE_MARKS;
 use crate::wire::{put_list, put_nodes, read_nodes};
 use crate::{Event, View};
@@ -49,14 +49,14 @@ pub(crate) struct Marks {
 }
 
 impl Mark {
-    pub(super) fn encode(self, out: &mut BytesMut) {
+    pub(crate) fn encode(self, out: &mut BytesMut) {
         out.put_u128_le(self.store.get());
         out.put_u32_le(self.generation);
         out.put_u64_le(self.boot.get());
         out.put_u64_le(self.counter);
     }
 
-    pub(super) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let (store, generation) = (StoreId::new(reader.u128()?), reader.u32()?);
         Ok(Self { store, generation, boot: BootId::new(reader.u64()?), counter: reader.u64()? })
     }
@@ -159,7 +159,7 @@ impl Peers {
     fn send_ping(&mut self, cx: &mut Ctx, to: NodeId, sequence: u64, urgency: Urgency) {
         let mark = self.marks.durable;
         self.links.entry(to).or_default().sent = mark.map_or(0, |mark| mark.counter);
-        Extension::Ping(Ping { boot: cx.boot, sequence, urgency, mark }).send(cx, to, urgency);
+        cx.send_now(to, Payload::Ping(Ping { boot: cx.boot, sequence, urgency, mark }), urgency);
     }
 
     pub(crate) fn ping_received(&mut self, cx: &mut Ctx, from: NodeId, store: StoreId, ping: Ping) {
@@ -179,7 +179,7 @@ impl Peers {
             let soon = cx.now + mark_delay(cx);
             self.marks.store_at.get_or_insert(soon);
         }
-        Extension::Pong(Ping { mark, ..ping }).send(cx, from, ping.urgency);
+        cx.send_now(from, Payload::Pong(Ping { mark, ..ping }), ping.urgency);
     }
 
     pub(crate) fn pong_received(&mut self, cx: &Ctx, from: NodeId, ping: Ping) {

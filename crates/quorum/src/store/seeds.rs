@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::envelope::{Envelope, Payload, compat};
 use crate::membership::message::Control;
 use crate::peers::Addresses;
-use crate::peers::message::Extension;
-use crate::{Epoch, Message, View, wire};
+use crate::{Epoch, View, wire};
 
 /// Asks all seeds for their view and addresses, until one answers.
 pub(super) async fn discover(
@@ -63,8 +63,9 @@ async fn ask(
 async fn seek(transport: &dyn Transport, protocol: ProtocolId, seed: &str) -> Result<(), AddressError> {
     let node = transport.dial(seed).await?;
     if node != transport.local().node {
-        let body = Extension::Control(Box::new(Control::Seek(own_address(transport)))).encode();
-        let request = wire::encode_whole(&Message { store: StoreId::new(0), epoch: Epoch::default(), body });
+        let payload = Control::Seek(own_address(transport)).into();
+        let envelope = Envelope { store: StoreId::new(0), epoch: Epoch::default(), payload };
+        let request = wire::encode_whole(&compat::encode(envelope));
         let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
     }
     Ok(())
@@ -76,7 +77,7 @@ pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
 }
 
 fn decode_found(body: Bytes) -> Result<Option<(View, Addresses)>, WireError> {
-    if let Some(Extension::Control(control)) = Extension::decode(&wire::decode(body)?).transpose()? {
+    if let Payload::Control(control) = compat::decode(wire::decode(body)?)?.payload {
         if let Control::Found(found, addresses) = *control {
             return Ok(Some((found.view, addresses)));
         }
