@@ -173,6 +173,8 @@ impl Config {
         let oldest_hint = hints.life.saturating_add(self.operation_max).saturating_add(pause);
         let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
         let merges_fit = keyspaces.values().all(|it| it.merge.is_none() || it.manner == Manner::Causal);
+        let modes_are_built =
+            cfg!(feature = "consensus") || keyspaces.values().all(|it| it.manner != Manner::Consensus);
         let hour = Duration::from_secs(3600);
         first_broken(&[
             ("ask.hedge.percent_max", &hedged, (1..=100).contains(&hedged), "must be between 1 and 100"),
@@ -216,6 +218,7 @@ impl Config {
             kibibyte_or_more("fill_bytes_per_second", &self.fill_bytes_per_second),
             kibibyte_or_more("fill_bytes_max", &self.fill_bytes_max.into()),
             ("keyspaces", keyspaces, merges_fit, "only causal keyspaces can have a merge function"),
+            ("keyspaces", keyspaces, modes_are_built, "consensus keyspaces need the `consensus` feature"),
             ("keyspaces", &keyspaces.len(), keyspaces.len() <= 4096, "must have at most 4,096 entries"),
         ])
     }

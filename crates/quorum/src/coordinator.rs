@@ -4,11 +4,13 @@
 //! retransmission, hedging and deadlines. The phases are in [`read`], [`mod@write`] and [`consensus`].
 
 mod background;
+#[cfg_attr(not(feature = "consensus"), path = "coordinator/no_consensus.rs")]
 mod consensus;
 mod hedging;
 mod overtaken;
 mod pending;
 mod percentile;
+#[cfg(feature = "consensus")]
 mod promises;
 mod read;
 mod repair;
@@ -27,10 +29,9 @@ use quorate_storage::Key;
 use quorate_storage::internal::keys::NumberMap;
 
 pub(super) use self::background::Background;
-use self::consensus::{Proposer, Purge};
+use self::consensus::Proposers;
 use self::hedging::Hedging;
 use self::pending::{Origin, Pending, Phase};
-use self::promises::Promises;
 use self::repair::Repairing;
 use self::round::{Entry, State};
 use self::spread::Spread;
@@ -39,7 +40,7 @@ use crate::context::Ctx;
 use crate::hinted_handoff::PartialWrite;
 use crate::message::Reply;
 use crate::tally::Tally;
-use crate::{Answer, AnswerTimes, AskFirst, Done, Error, Failure, Level, Manner, Output, Refusal, Success};
+use crate::{Answer, AskFirst, Done, Error, Failure, Level, Manner, Output, Refusal, Success};
 
 /// The operations in flight at this node.
 #[derive(Clone, Debug, Default)]
@@ -48,11 +49,7 @@ pub(crate) struct Coordinator {
     operations: NumberMap<u64, Option<Box<Pending>>>,
     /// When each operation is due, or earlier.
     timers: BTreeSet<(Time, u64)>,
-    proposers: BTreeMap<Key, Proposer>,
-    promises: Promises,
-    /// A moving average of the duration of a Paxos round.
-    pace: Duration,
-    purges: BTreeMap<u64, Purge>,
+    paxos: Proposers,
     /// The number of background operations.
     background: usize,
     /// Release 0.1.1 cannot decode a session token with an epoch.
@@ -80,12 +77,13 @@ impl Coordinator {
         self.operations.len()
     }
 
-    pub(crate) fn answer_times(&self) -> &AnswerTimes {
+    #[cfg(feature = "analysis")]
+    pub(crate) fn answer_times(&self) -> &crate::AnswerTimes {
         &self.hedging.times
     }
 
     pub(crate) fn record_write_time(&mut self, took: Duration) {
-        self.hedging.times.written(took);
+        self.hedging.written(took);
     }
 
     pub(crate) fn pop_effect(&mut self) -> Option<Effect> {
@@ -199,7 +197,7 @@ impl Coordinator {
             let took = cx.now.since(entry.asked);
             match &pending.phase {
                 Phase::Read { .. } => self.hedging.read(cx.now, took),
-                Phase::Write { .. } => self.hedging.times.written(took),
+                Phase::Write { .. } => self.hedging.written(took),
                 _ => {}
             }
         }
@@ -358,9 +356,7 @@ impl Hash for Coordinator {
             (pending.number, &pending.key, pending.attempt, pending.phase.name()).hash(state);
             pending.round.fingerprint().hash(state);
         }
-        for (key, proposer) in &self.proposers {
-            (key, proposer.is_busy()).hash(state);
-        }
+        self.paxos.hash(state);
     }
 }
 

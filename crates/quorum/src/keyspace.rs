@@ -7,10 +7,14 @@ use bytes::Bytes;
 pub use quorate_storage::{Key, KeyspaceId, MergeFn};
 
 pub use crate::operation::{Conflict, Context};
+#[cfg(feature = "scan")]
+pub use crate::store::Page;
 #[cfg(feature = "typed")]
 pub use crate::store::Typed;
 #[cfg(feature = "driver")]
-pub use crate::store::{Causal, Changed, Consensus, LastWriter, Page, Register, Siblings};
+pub use crate::store::{Causal, LastWriter, Register, Siblings};
+#[cfg(all(feature = "driver", feature = "consensus"))]
+pub use crate::store::{Changed, Consensus};
 
 /// The consistency mode of a keyspace, which cannot change.
 ///
@@ -108,6 +112,7 @@ impl Keyspace {
     /// A linearizable register.
     pub const REGISTER: Self = Self { manner: Manner::Register, merge: None };
     /// A linearizable register with compare-and-set.
+    #[cfg(feature = "consensus")]
     pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
 
     /// A causal keyspace whose siblings are combined by `merge`.

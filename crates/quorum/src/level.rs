@@ -1,8 +1,12 @@
 //! Consistency levels.
 
+#[cfg(feature = "analysis")]
 mod analysis;
+mod shape;
 
-pub use analysis::{Levels, Shape};
+#[cfg(feature = "analysis")]
+pub use analysis::Levels;
+pub use shape::Shape;
 
 use crate::view::Zone;
 

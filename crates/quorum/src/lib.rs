@@ -20,6 +20,7 @@ pub mod hints;
 pub mod keyspace;
 pub mod level;
 pub mod manual;
+#[cfg(feature = "procedures")]
 pub mod procedure;
 pub mod protocol;
 pub mod session;
@@ -55,6 +56,7 @@ mod operation;
 mod progress;
 mod record;
 mod roster;
+#[cfg(feature = "analysis")]
 mod staleness;
 mod tally;
 mod version;
@@ -74,7 +76,8 @@ pub use store::{Builder, QUORUM_PROTOCOL, Store};
 pub use view::{Member, View};
 
 // Lets the crate's own modules import any public type from the root.
+#[cfg(feature = "procedures")]
+use self::procedure::*;
 use self::{
-    config::*, error::*, hints::*, keyspace::*, level::*, procedure::*, protocol::*, session::*, status::*,
-    view::*,
+    config::*, error::*, hints::*, keyspace::*, level::*, protocol::*, session::*, status::*, view::*,
 };

@@ -2,6 +2,8 @@
 
 mod control;
 mod dispatch;
+#[cfg(feature = "procedures")]
+mod procedures;
 mod reconfigure;
 pub(crate) mod recovery;
 
@@ -16,12 +18,13 @@ use super::envelope::compat;
 use super::hinted_handoff::HintedHandoff;
 use super::membership::Membership;
 use super::peers::Peers;
+#[cfg(feature = "procedures")]
 use super::procedure::Procedures;
 use super::replica::{Job, Replica};
 use super::scan::Scans;
 use super::state_transfer::{StateTransfer, TransferSource};
 use super::storage_scan::{Maintenance, StorageScan};
-use crate::{AnswerTimes, Epoch, Input, Output, Progress, View};
+use crate::{Epoch, Input, Output, Progress, View};
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///
@@ -45,6 +48,7 @@ pub struct Node {
     storage_scan: StorageScan,
     maintenance: Maintenance,
     scans: Scans,
+    #[cfg(feature = "procedures")]
     procedures: Procedures,
     /// The nodes that were forsaken before the first handshakes ended.
     forsaken_early: Vec<NodeId>,
@@ -102,13 +106,15 @@ impl Node {
             damaged: self.maintenance.repair.len(),
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
             mismatches: self.peers.mismatches(),
+            #[cfg(feature = "procedures")]
             procedures: self.procedures.progress(),
             ..self.cx.counts.clone()
         }
     }
 
     /// Recent replica response times measured by this node.
-    pub fn answer_times(&self) -> &AnswerTimes {
+    #[cfg(feature = "analysis")]
+    pub fn answer_times(&self) -> &crate::AnswerTimes {
         self.coordinator.answer_times()
     }
 
@@ -137,6 +143,7 @@ impl Node {
         self.coordinator.wake(&mut self.cx);
         self.flush();
         self.wake_transfer();
+        #[cfg(feature = "procedures")]
         self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
         self.complete_views();
         self.handoff.wake(&mut self.cx, &mut self.peers);
@@ -153,6 +160,7 @@ impl Node {
         self.flush();
         self.peers.wake_marks(&mut self.cx);
         self.peers.switch_encoding(&mut self.cx);
+        #[cfg(feature = "scan")]
         self.scans.wake(&mut self.cx);
     }
 
@@ -164,7 +172,7 @@ impl Node {
     }
 }
 
-#[cfg(feature = "driver")]
+#[cfg(feature = "scan")]
 impl Node {
     /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the returned ID.
     pub(crate) fn list(
@@ -177,10 +185,13 @@ impl Node {
         self.scans.start(&mut self.cx, from, limit, level, deadline)
     }
 
-    pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<super::scan::Keys, crate::Error>)> {
+    pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<super::scan::listing::Keys, crate::Error>)> {
         self.scans.take_finished()
     }
+}
 
+#[cfg(feature = "driver")]
+impl Node {
     /// The result of submitting a view `waited` ago, once there is one.
     pub(crate) fn view_outcome(
         &self,
@@ -299,7 +310,9 @@ impl Core for Node {
             self.maintenance.anti_entropy.deadline(&self.cx),
             self.maintenance.tombstones.deadline(),
             self.maintenance.repair.deadline(),
+            #[cfg(feature = "scan")]
             self.scans.deadline(),
+            #[cfg(feature = "procedures")]
             self.procedures.deadline(),
         ];
         deadlines.into_iter().flatten().min()

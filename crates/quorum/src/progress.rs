@@ -38,6 +38,7 @@ pub struct Progress {
     /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
     pub mismatches: Vec<(NodeId, &'static str)>,
     /// The membership changes and repairs that were called on this node and are still running.
+    #[cfg(feature = "procedures")]
     pub procedures: Vec<crate::ProcedureProgress>,
 }
 

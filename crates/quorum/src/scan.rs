@@ -1,105 +1,36 @@
-//! Lists the keys of a keyspace in order, for scans.
-//!
-//! Each member is asked for its next keys. The union of the answers is complete up to the lowest position that any of
-//! them reached. It may include deleted keys, so the caller reads each one.
+//! Lists the keys of a keyspace in order, for scans. A node answers its peers even without the `scan` feature.
 
-#![cfg_attr(not(feature = "driver"), expect(dead_code, reason = "only `Store` starts a listing"))]
+#[cfg(feature = "scan")]
+pub(crate) mod listing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::NodeId;
+use quorate_storage::Scanned;
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
-use quorate_storage::{Key, Scanned};
 
 use crate::context::Ctx;
 use crate::envelope::{List, Listed, Payload};
 use crate::record::{Record, Stored};
-use crate::{Epoch, Error, Level, Refusal, ScanId};
-
-/// A page of keys, and the start of the next one.
-pub(crate) type Keys = (Vec<Bytes>, Option<Bytes>);
+use crate::{Epoch, ScanId};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scans {
-    /// Listings that this node coordinates.
-    running: BTreeMap<u64, Listing>,
     /// Scans of the local storage, and who asked in which epoch.
     serving: BTreeMap<ScanId, (NodeId, Epoch, List)>,
-    finished: Vec<(u64, Result<Keys, Error>)>,
-}
-
-#[derive(Clone, Debug)]
-struct Listing {
-    request: List,
-    level: Level,
-    epoch: Epoch,
-    answers: BTreeMap<NodeId, Listed>,
-    resend_at: Time,
-    resends: u32,
-    deadline: Time,
+    /// Listings that this node coordinates.
+    #[cfg(feature = "scan")]
+    running: BTreeMap<u64, listing::Listing>,
+    #[cfg(feature = "scan")]
+    finished: Vec<(u64, Result<listing::Keys, crate::Error>)>,
 }
 
 impl Scans {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.running.values().map(|listing| listing.resend_at.min(listing.deadline)).min()
-    }
-
     pub(super) fn is_serving(&self, scan: ScanId) -> bool {
         self.serving.contains_key(&scan)
-    }
-
-    pub(super) fn take_finished(&mut self) -> Vec<(u64, Result<Keys, Error>)> {
-        std::mem::take(&mut self.finished)
-    }
-
-    /// Starts a listing. Its result appears in [`take_finished`](Self::take_finished) under the returned ID.
-    pub(super) fn start(
-        &mut self,
-        cx: &mut Ctx,
-        from: Key,
-        limit: usize,
-        level: Level,
-        deadline: Time,
-    ) -> u64 {
-        // Answers to an earlier process incarnation must not match.
-        let id = cx.rng.next_u64();
-        if self.running.len() >= LISTS_MAX {
-            self.finished.push((id, Err(Error::Refused(Refusal::Overloaded))));
-            return id;
-        }
-        let request = List { id, from, limit: limit.clamp(1, KEYS_MAX) as u32 };
-        let deadline = deadline.min(cx.now + cx.config.operation_max);
-        let (epoch, answers) = (cx.epoch, BTreeMap::new());
-        self.running
-            .insert(id, Listing { request, level, epoch, answers, resend_at: cx.now, resends: 0, deadline });
-        id
-    }
-
-    pub(super) fn wake(&mut self, cx: &mut Ctx) {
-        for (id, mut listing) in std::mem::take(&mut self.running) {
-            if listing.deadline <= cx.now {
-                let error =
-                    Error::Unanswered { answered: listing.answers.len(), needed: needed(cx, listing.level) };
-                self.finished.push((id, Err(error)));
-                continue;
-            }
-            if listing.resend_at <= cx.now {
-                listing.resend_at =
-                    cx.now + cx.config.resend_after.saturating_mul(1 << listing.resends.min(3));
-                listing.resends += 1;
-                for member in cx.view.members.clone() {
-                    if member.node == cx.config.node {
-                        self.requested(cx, member.node, cx.epoch, listing.request.clone());
-                    } else if listing.epoch != cx.epoch || !listing.answers.contains_key(&member.node) {
-                        cx.send_now(member.node, Payload::List(listing.request.clone()), Urgency::Normal);
-                    }
-                }
-            }
-            self.running.insert(id, listing);
-        }
     }
 
     pub(super) fn requested(&mut self, cx: &mut Ctx, from: NodeId, epoch: Epoch, list: List) {
@@ -128,43 +59,14 @@ impl Scans {
         let page = keys.by_ref().take(list.limit as usize).collect();
         next = keys.next().or(next);
         let listed = Listed { id: list.id, keys: page, next };
+        #[cfg(feature = "scan")]
         if to == cx.config.node {
-            self.listed(cx, to, cx.epoch, listed);
-        } else {
-            cx.send_now(to, Payload::Listed(listed), Urgency::Normal);
+            return self.listed(cx, to, cx.epoch, listed);
         }
+        cx.send_now(to, Payload::Listed(listed), Urgency::Normal);
     }
-
-    pub(super) fn listed(&mut self, cx: &Ctx, from: NodeId, epoch: Epoch, listed: Listed) {
-        let id = listed.id;
-        let is_current = epoch == cx.epoch && cx.view.is_member(from);
-        let Some(listing) = self.running.get_mut(&id).filter(|_| is_current) else { return };
-        if std::mem::replace(&mut listing.epoch, epoch) != epoch {
-            listing.answers.clear();
-        }
-        listing.answers.insert(from, listed);
-        if listing.answers.len() < needed(cx, listing.level) {
-            return;
-        }
-        let end = listing.answers.values().filter_map(|answer| answer.next.clone()).min();
-        let all: BTreeSet<&Bytes> = listing.answers.values().flat_map(|answer| &answer.keys).collect();
-        let mut page: Vec<Bytes> =
-            all.into_iter().take_while(|key| end.as_ref().is_none_or(|end| *key < end)).cloned().collect();
-        let next = page.get(listing.request.limit as usize).cloned().or(end);
-        page.truncate(listing.request.limit as usize);
-        self.finished.push((id, Ok((page, next))));
-        self.running.remove(&id);
-    }
-}
-
-/// How many members must answer for each key to be seen on as many replicas as the level needs.
-fn needed(cx: &Ctx, level: Level) -> usize {
-    let members = cx.view.members.len();
-    let replicas = members.min(cx.view.replicas.into());
-    (members + level.needed_of(replicas).unwrap_or(replicas / 2 + 1)) - replicas
 }
 
 /// The maximum number of listings that a node coordinates, and that it serves.
 const LISTS_MAX: usize = 256;
-const KEYS_MAX: usize = 1000;
 const SCAN_BYTES_MAX: usize = 256 << 10;

@@ -1,5 +1,7 @@
 //! The async API: a running node and its keyspace handles.
 
+#[cfg(feature = "backup")]
+mod backup;
 mod commands;
 mod detector;
 mod disk;
@@ -9,6 +11,9 @@ mod keyspaces;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
+#[cfg(feature = "procedures")]
+mod procedures;
+#[cfg(feature = "scan")]
 mod scan;
 mod seeds;
 mod session;
@@ -18,35 +23,33 @@ mod typed;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
 use quorate_driver::handle::{Events, Observer, Stop, Unhealthy, Watch};
 use quorate_driver::{Driver, Error as DriverError};
-use quorate_storage::backup::BackupError;
+use quorate_storage::KeyspaceId;
 use quorate_storage::error::StopReason;
-use quorate_storage::internal::Source;
-use quorate_storage::{KeyspaceId, Tenant};
 use tokio::sync::{oneshot, watch};
 
 use self::commands::Command;
 use self::detector::Detector;
 use self::host::{Request, StoreHost};
-pub use self::keyspaces::{Causal, Changed, Consensus, LastWriter, Register, Siblings};
+#[cfg(feature = "consensus")]
+pub use self::keyspaces::consensus::{Changed, Consensus};
+pub use self::keyspaces::{Causal, LastWriter, Register, Siblings};
+#[cfg(feature = "scan")]
 pub use self::scan::Page;
 pub use self::session::Session;
 pub use self::start::{Builder, QUORUM_PROTOCOL};
 #[cfg(feature = "typed")]
 pub use self::typed::Typed;
-use crate::hints::stored::HINTS;
 use crate::io::{Event, Input};
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
-use crate::node::recovery::is_caught_up;
 use crate::view::View;
-use crate::{AnswerTimes, Error, Progress};
+use crate::{Error, Progress};
 
 /// A running node of a leaderless (Dynamo-style) key-value store. Clones share the node.
 ///
@@ -76,12 +79,15 @@ pub(crate) struct Shared {
     pub(crate) unfit: watch::Receiver<Option<&'static str>>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) is_ready: watch::Receiver<bool>,
-    pub(crate) times: watch::Receiver<AnswerTimes>,
+    #[cfg(feature = "analysis")]
+    pub(crate) times: watch::Receiver<crate::AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
-    pub(crate) source: Source,
+    #[cfg(feature = "backup")]
+    pub(crate) source: quorate_storage::internal::Source,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
     /// The greatest replication factor with which a record fits in a message.
+    #[cfg(feature = "procedures")]
     pub(crate) replicas_max: u8,
     /// Whether the cluster writes self-describing values, once that is known.
     pub(crate) self_describing: watch::Receiver<Option<bool>>,
@@ -120,15 +126,6 @@ impl Store {
         self.handle(keyspace, Manner::Register).map(Register)
     }
 
-    /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the keyspace is not in [`Config::keyspaces`](crate::Config::keyspaces) or has another mode.
-    pub fn consensus(&self, keyspace: KeyspaceId) -> Result<Consensus, KeyspaceError> {
-        self.handle(keyspace, Manner::Consensus).map(Consensus)
-    }
-
     /// Creates an empty session.
     pub fn session(&self) -> Session {
         Session::default()
@@ -151,43 +148,6 @@ impl Store {
         *self.0.self_describing.borrow() == Some(true)
     }
 
-    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
-    /// each holds only its own replicas.
-    ///
-    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next depends on
-    /// [`Config::start`](crate::Config::start):
-    ///
-    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes. A
-    ///   node that [had not caught up](quorate_storage::backup::BackupInfo::was_caught_up) does so from the others first.
-    /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
-    ///
-    /// ```
-    #[doc = include_str!("store/doctest_setup.txt")]
-    /// # let directory = tempfile::tempdir()?;
-    /// let file = directory.path().join("node-1.backup");
-    /// store.backup(&file).await?;
-    ///
-    /// use quorate_quorum::storage::backup::{BackupInfo, restore};
-    /// assert!(BackupInfo::read(&file)?.is_complete());
-    /// let mut storage = MemoryStorage::drawn()?;
-    /// restore(&file, &mut storage)?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Cancel safety
-    ///
-    /// Once polled, the backup continues even if the future is dropped.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
-    #[doc(alias = "snapshot")]
-    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
-        let Shared { source, keyspaces, .. } = &*self.0;
-        let keyspaces = keyspaces.keys().copied().chain(source.hints.is_none().then_some(HINTS)).collect();
-        source.backup(Tenant::Quorums, keyspaces, is_caught_up, path.as_ref()).await
-    }
-
     /// Returns a copy of the current membership view. Takes a lock.
     pub fn view(&self) -> View {
         self.0.view.borrow().clone()
@@ -202,7 +162,8 @@ impl Store {
     /// assert_eq!(stale, None, "a new node has too few samples");
     /// # Ok(()) }
     /// ```
-    pub fn answer_times(&self) -> AnswerTimes {
+    #[cfg(feature = "analysis")]
+    pub fn answer_times(&self) -> crate::AnswerTimes {
         self.0.times.borrow().clone()
     }
 

@@ -7,7 +7,8 @@
 //! ahead by the number of changes that could have happened meanwhile. A preempted proposer lets its rival finish, then
 //! does the same.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -15,7 +16,7 @@ use quorate_storage::Key;
 
 use super::background::purge;
 use super::pending::{Origin, Pending, Phase, Proposed};
-use super::promises::Promised;
+use super::promises::{Promised, Promises};
 use super::{Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::context::Ctx;
 use crate::message::Reply;
@@ -23,16 +24,32 @@ use crate::record::{Acceptor, Proposal, Record, digest, put_proposal};
 use crate::tally::Tally;
 use crate::{Action, Answer, Ask, Change, Done, Epoch, Error, Level, Manner, Ordinal};
 
+/// This node's state as a proposer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Proposers {
+    by_key: BTreeMap<Key, Proposer>,
+    promises: Promises,
+    /// A moving average of the duration of a round.
+    pace: Duration,
+    purges: BTreeMap<u64, Purge>,
+}
+
+impl Hash for Proposers {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.by_key.iter().for_each(|(key, proposer)| (key, proposer.is_busy()).hash(state));
+    }
+}
+
 /// This node's queue of changes to one key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Proposer {
+struct Proposer {
     running: Option<u64>,
     waiting: VecDeque<u64>,
 }
 
 /// A deletion that is purged once all acceptors have accepted it.
 #[derive(Clone, Debug)]
-pub(super) struct Purge {
+struct Purge {
     key: Key,
     ballot: Ordinal,
     /// What each owner's record must be.
@@ -42,7 +59,7 @@ pub(super) struct Purge {
 }
 
 impl Proposer {
-    pub(super) fn is_busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.running.is_some()
     }
 }
@@ -53,7 +70,7 @@ impl Coordinator {
     /// A background change needs all acceptors, so it gives way instead of delaying a caller while one is down.
     pub(super) fn start_change(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let is_background = |pending: &Pending| matches!(pending.origin, Origin::Background(_));
-        let proposer = self.proposers.entry(pending.key.clone()).or_default();
+        let proposer = self.paxos.by_key.entry(pending.key.clone()).or_default();
         match proposer.running {
             Some(running) if running != pending.number && is_background(&pending) => {
                 self.give_up(cx, pending)
@@ -79,27 +96,27 @@ impl Coordinator {
         if !matches!(pending.action, Action::Change(_)) {
             return;
         }
-        let Some(proposer) = self.proposers.get_mut(&pending.key) else { return };
+        let Some(proposer) = self.paxos.by_key.get_mut(&pending.key) else { return };
         if proposer.running != Some(pending.number) {
             return proposer.waiting.retain(|number| *number != pending.number);
         }
         proposer.running = None;
         while let Some(next) =
-            self.proposers.get_mut(&pending.key).and_then(|proposer| proposer.waiting.pop_front())
+            self.paxos.by_key.get_mut(&pending.key).and_then(|proposer| proposer.waiting.pop_front())
         {
             if let Some(next) = self.take(next) {
                 return self.start_change(cx, next);
             }
         }
-        if self.proposers.get(&pending.key).is_some_and(|proposer| !proposer.is_busy()) {
-            self.proposers.remove(&pending.key);
+        if self.paxos.by_key.get(&pending.key).is_some_and(|proposer| !proposer.is_busy()) {
+            self.paxos.by_key.remove(&pending.key);
         }
     }
 
     /// Proposes with a ballot that was promised in advance, or prepares a new one.
     pub(super) fn propose(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let epoch = cx.epoch;
-        let promised = self.promises.take(&pending.key);
+        let promised = self.paxos.promises.take(&pending.key);
         if let Some(Promised { ballot, value, .. }) = promised.filter(|promised| promised.epoch == epoch) {
             if pending.proposed.is_none() {
                 return self.propose_on(cx, pending, ballot, &value);
@@ -116,7 +133,7 @@ impl Coordinator {
 
     /// Drops the ballot promised in advance, because another proposer will have preempted it.
     pub(crate) fn forget_promise(&mut self, key: &Key) {
-        self.promises.take(key);
+        self.paxos.promises.take(key);
     }
 
     pub(super) fn on_prepare(
@@ -218,7 +235,7 @@ impl Coordinator {
             self.purge_later(cx, &pending, &proposal, promise);
         }
         if let Some(ballot) = promise {
-            self.promises.keep(&pending.key, Promised { ballot, value: *proposal, epoch });
+            self.paxos.promises.keep(&pending.key, Promised { ballot, value: *proposal, epoch });
         }
         pending.proposed = None;
         let done = match &pending.action {
@@ -231,7 +248,7 @@ impl Coordinator {
     /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their proposers
     /// may need the record to learn their outcome.
     fn purge_later(&mut self, cx: &Ctx, pending: &Pending, proposal: &Proposal, promise: Option<Ordinal>) {
-        if self.purges.len() >= PURGES_MAX {
+        if self.paxos.purges.len() >= PURGES_MAX {
             return;
         }
         let promised = promise.unwrap_or(proposal.ballot);
@@ -246,28 +263,28 @@ impl Coordinator {
         // Later than any alarm of the operation itself, which has the same number.
         let due = cx.now + cx.config.operation_max + Duration::from_millis(1);
         self.timers.insert((due, pending.number));
-        self.purges.insert(pending.number, purge);
+        self.paxos.purges.insert(pending.number, purge);
     }
 
     /// Counts a late acceptance of a deletion.
     pub(super) fn accepted_late(&mut self, Reply { from, store, epoch, call }: Reply) {
-        if let Some(purge) = self.purges.get_mut(&call.operation) {
+        if let Some(purge) = self.paxos.purges.get_mut(&call.operation) {
             purge.tally.acknowledge(from, store, epoch, call.attempt);
         }
     }
 
     /// Purges a deleted register if that is safe. Otherwise it is left to the tombstone purge.
     pub(super) fn purge_due(&mut self, cx: &mut Ctx, number: u64) {
-        let Some(due) = self.purges.remove(&number) else { return };
+        let Some(due) = self.paxos.purges.remove(&number) else { return };
         if !due.tally.is_met() || due.epoch != cx.epoch {
             return;
         }
-        let later = self.promises.get(&due.key).filter(|next| next.value.ballot != due.ballot);
-        if later.is_some() || self.proposers.contains_key(&due.key) {
+        let later = self.paxos.promises.get(&due.key).filter(|next| next.value.ballot != due.ballot);
+        if later.is_some() || self.paxos.by_key.contains_key(&due.key) {
             // The next change may rely on the ballot that was promised with the deletion, which removing it would break.
             return;
         }
-        self.promises.take(&due.key);
+        self.paxos.promises.take(&due.key);
         purge(cx, &due.key, Manner::Consensus, due.digest);
     }
 
@@ -282,7 +299,7 @@ impl Coordinator {
         }
         pending.outbid += 1;
         pending.attempt += 1;
-        let pace = self.pace.clamp(PACE_LEAST, cx.config.resend_after.max(PACE_LEAST));
+        let pace = self.paxos.pace.clamp(PACE_LEAST, cx.config.resend_after.max(PACE_LEAST));
         // The first time, the other may have finished long ago.
         let is_news = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
         let lot = cx.rng.duration(Duration::ZERO..pace * (4 * pending.outbid.min(LOTS_MAX)));
@@ -300,7 +317,7 @@ impl Coordinator {
     /// Updates the average duration of a round.
     fn keep_pace(&mut self, cx: &Ctx, pending: &Pending) {
         if let Some(first) = pending.round.entries.first() {
-            self.pace = (7 * self.pace + cx.now.since(first.asked)) / 8;
+            self.paxos.pace = (7 * self.paxos.pace + cx.now.since(first.asked)) / 8;
         }
     }
 

@@ -7,12 +7,14 @@ use quorate_core::Time;
 
 use super::percentile::Percentile;
 use crate::config::Hedge;
+#[cfg(feature = "analysis")]
 use crate::staleness::AnswerTimes;
 
 /// Replica response times, and the budget for hedged requests.
 #[derive(Clone)]
 pub(super) struct Hedging {
     late: Percentile,
+    #[cfg(feature = "analysis")]
     pub(super) times: AnswerTimes,
     /// In hundredths of a hedge.
     credit: u32,
@@ -20,7 +22,12 @@ pub(super) struct Hedging {
 
 impl Default for Hedging {
     fn default() -> Self {
-        Self { late: Percentile::default(), times: AnswerTimes::default(), credit: RESERVE }
+        Self {
+            late: Percentile::default(),
+            #[cfg(feature = "analysis")]
+            times: AnswerTimes::default(),
+            credit: RESERVE,
+        }
     }
 }
 
@@ -46,8 +53,18 @@ impl Hedging {
         is_covered
     }
 
+    #[cfg_attr(
+        not(feature = "analysis"),
+        expect(unused_variables, reason = "only the analysis uses write times")
+    )]
+    pub(super) fn written(&mut self, took: Duration) {
+        #[cfg(feature = "analysis")]
+        self.times.written(took);
+    }
+
     pub(super) fn read(&mut self, now: Time, took: Duration) {
         self.late.record(now, took);
+        #[cfg(feature = "analysis")]
         self.times.read(took);
     }
 }

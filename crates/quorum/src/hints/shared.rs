@@ -3,18 +3,19 @@
 //! A restore puts hints into the storage, whichever log they came from. They are replayed from there, ahead of the
 //! log's own. Moving them to the log would let the hints of a wrong backup outlive the storage that it was restored to.
 
+#[cfg(feature = "backup")]
+mod export;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_storage::backup::BackupError;
-use quorate_storage::internal::HintSource;
+use quorate_storage::StorageError;
 use quorate_storage::internal::shared::SharedStorage;
-use quorate_storage::{StorageError, Write};
 
-use super::stored::{self, HintsInStorage};
+use super::stored::HintsInStorage;
 use super::{HintLog, HintsInMemory, KeptHint};
 
 /// The hints in the storage, followed by those in a log, behind a lock.
@@ -22,6 +23,7 @@ pub(crate) struct SharedHints(Arc<Mutex<Inner>>);
 
 /// Refers to [`SharedHints`] without keeping them open.
 #[derive(Clone)]
+#[cfg_attr(not(feature = "backup"), expect(dead_code, reason = "only backups read the hints"))]
 pub(crate) struct WeakHints(Weak<Mutex<Inner>>);
 
 struct Inner {
@@ -60,48 +62,8 @@ pub(crate) fn open(
 }
 
 impl SharedHints {
-    /// The indexes of the hints that are queued now.
-    fn indexes(&self) -> BTreeMap<NodeId, Range<u64>> {
-        self.lock().indexes.clone()
-    }
-
-    /// Whether hints can be kept in the storage, and so in a backup.
-    fn has_keyspace(&self) -> bool {
-        self.lock().stored.is_some()
-    }
-
-    /// Returns the write that puts a hint into restored storage, unless the hint has been removed.
-    fn export(&self, owner: NodeId, index: u64) -> Result<Option<Write>, StorageError> {
-        let inner = self.lock();
-        let is_queued = inner.indexes.get(&owner).is_some_and(|indexes| indexes.contains(&index));
-        let hint = if is_queued { inner.read(owner, index)? } else { None };
-        Ok(hint.map(|hint| stored::write(owner, index, &hint)))
-    }
-
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl HintSource for WeakHints {
-    /// Skips unreadable hints, because the records are worth keeping without them.
-    fn export(
-        &self,
-        write: &mut dyn FnMut(&[Write]) -> Result<(), BackupError>,
-    ) -> Result<bool, BackupError> {
-        let hints = || self.0.upgrade().map(SharedHints).ok_or(BackupError::NotRunning);
-        let (queued, mut has_all) = (hints()?.indexes(), true);
-        if !hints()?.has_keyspace() {
-            return Ok(queued.is_empty());
-        }
-        for (owner, indexes) in queued {
-            for index in indexes {
-                let exported = hints()?.export(owner, index);
-                has_all &= exported.is_ok();
-                write(exported.unwrap_or_default().as_slice())?;
-            }
-        }
-        Ok(has_all)
     }
 }
 

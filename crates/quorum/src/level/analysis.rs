@@ -1,79 +1,8 @@
-use std::collections::BTreeMap;
+//! What a read level and a write level guarantee together.
 
-use super::{Demand, Level};
+use super::{Demand, Level, Shape};
 use crate::keyspace::Manner;
-use crate::view::{Member, Zone};
-
-/// The topology of a key's replicas: how many are in each zone, and which share a host.
-#[doc(alias = "topology")]
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Shape {
-    zones: BTreeMap<Zone, u8>,
-    /// Machines with several owners: how many.
-    shared: Vec<(Zone, u8)>,
-}
-
-impl Shape {
-    /// Creates a shape from replica counts per zone, with one host per replica.
-    pub fn new(zones: impl IntoIterator<Item = (Zone, u8)>) -> Self {
-        let mut shape = Self::default();
-        for (zone, owners) in zones {
-            let sum = shape.zones.entry(zone).or_default();
-            *sum = sum.saturating_add(owners);
-        }
-        shape.zones.retain(|_, owners| *owners > 0);
-        shape
-    }
-
-    /// Creates the shape of these replicas from their zones and hosts.
-    ///
-    /// Replicas on one host fail together, so a level requires as many hosts as replicas, or all hosts if there are
-    /// fewer. With three replicas on two hosts, a quorum needs both hosts.
-    pub fn of<'a>(owners: impl IntoIterator<Item = &'a Member>) -> Self {
-        let mut machines: BTreeMap<(Zone, u64), u8> = BTreeMap::new();
-        for owner in owners {
-            let count = machines.entry((owner.zone, owner.host)).or_default();
-            *count = count.saturating_add(1);
-        }
-        let machines: Vec<_> = machines.into_iter().map(|((zone, _), owners)| (zone, owners)).collect();
-        let shared = machines.iter().filter(|(_, owners)| *owners > 1).copied().collect();
-        Self { shared, ..Self::new(machines) }
-    }
-
-    /// Creates a shape with one zone and one host per replica.
-    pub fn flat(owners: u8) -> Self {
-        Self::new([(Zone::default(), owners)])
-    }
-
-    /// The total number of replicas.
-    pub fn owners(&self) -> u16 {
-        self.zones.values().map(|owners| u16::from(*owners)).sum()
-    }
-
-    /// The number of replicas in `zone`.
-    pub fn owners_in(&self, zone: Zone) -> u8 {
-        self.zones.get(&zone).copied().unwrap_or(0)
-    }
-
-    /// How many of the owners that a demand is about may fail, whichever they are, and it can still be met.
-    fn spare(&self, demand: Demand) -> Option<usize> {
-        let spare = demand.owners.checked_sub(demand.needed)?;
-        let shared = self.shared.iter().filter(|(zone, _)| demand.zone.is_none_or(|wanted| wanted == *zone));
-        let mut shared: Vec<usize> = shared.map(|(_, owners)| usize::from(*owners)).collect();
-        shared.sort_unstable();
-        let alone = demand.owners - shared.iter().sum::<usize>();
-        let machines = alone + shared.len();
-        // So many machines must fail for too few to be left, which takes the fewest owners on the smallest ones.
-        let failing = machines - machines.min(demand.needed) + 1;
-        let fewest: usize = std::iter::repeat_n(1, alone).chain(shared).take(failing).sum();
-        Some(spare.min(fewest.saturating_sub(1)))
-    }
-
-    /// The zones that have replicas, with their counts.
-    pub fn zones(&self) -> impl Iterator<Item = (Zone, u8)> + '_ {
-        self.zones.iter().map(|(zone, owners)| (*zone, *owners))
-    }
-}
+use crate::view::Zone;
 
 /// Computes quorum intersection and fault tolerance for a read level and a write level.
 ///
@@ -200,6 +129,22 @@ fn demanded_in(demands: &[Demand], zone: Option<Zone>) -> usize {
 fn total(demands: &[Demand]) -> usize {
     let zoned = demands.iter().filter(|demand| demand.zone.is_some()).map(|demand| demand.needed).sum();
     demanded_in(demands, None).max(zoned)
+}
+
+impl Shape {
+    /// How many of a demand's replicas may fail in the worst case, with the demand still met.
+    fn spare(&self, demand: Demand) -> Option<usize> {
+        let spare = demand.owners.checked_sub(demand.needed)?;
+        let shared = self.shared.iter().filter(|(zone, _)| demand.zone.is_none_or(|wanted| wanted == *zone));
+        let mut shared: Vec<usize> = shared.map(|(_, owners)| usize::from(*owners)).collect();
+        shared.sort_unstable();
+        let alone = demand.owners - shared.iter().sum::<usize>();
+        let machines = alone + shared.len();
+        // So many machines must fail for too few to be left, which takes the fewest owners on the smallest ones.
+        let failing = machines - machines.min(demand.needed) + 1;
+        let fewest: usize = std::iter::repeat_n(1, alone).chain(shared).take(failing).sum();
+        Some(spare.min(fewest.saturating_sub(1)))
+    }
 }
 
 #[cfg(test)]

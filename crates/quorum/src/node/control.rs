@@ -1,41 +1,23 @@
 //! The operator's inputs, and the messages of membership changes.
 
-use quorate_core::{NodeId, StoreId, Time};
+use quorate_core::{NodeId, StoreId};
 use quorate_storage::io::Urgency;
 
 use super::Node;
+use crate::Epoch;
 use crate::context::metadata::Leftovers;
 use crate::membership::message::{Control, Report};
 use crate::membership::{caught_up, roster};
 use crate::state_transfer::send_losses;
-use crate::{Completed, Epoch, Procedure, ProcedureError, ProcedureId};
 
 impl Node {
-    /// Starts a procedure. Its result appears in [`finished_procedures`](Self::finished_procedures).
-    ///
-    /// Read the [`deadline`](quorate_core::Core::deadline) again afterwards. A removal ends only once the removed node's
-    /// driver has called [`report_hints`](Self::report_hints).
-    pub fn start_procedure(&mut self, now: Time, procedure: Procedure) -> ProcedureId {
-        self.cx.now = self.cx.now.max(now);
-        self.procedures.start(&mut self.cx, procedure)
-    }
-
-    /// Drops a procedure without a result. A change that the members have agreed on goes on.
-    pub fn cancel_procedure(&mut self, id: ProcedureId) {
-        self.procedures.cancel(id);
-    }
-
-    /// Takes the results of the procedures that have ended.
-    pub fn finished_procedures(&mut self) -> Vec<(ProcedureId, Result<Completed, ProcedureError>)> {
-        self.procedures.take_finished()
-    }
-
     /// Tells the node the [length of its hint queue](crate::Shelf::len). Call it about as often as [`Shelf::due`](crate::Shelf::due).
     pub fn report_hints(&mut self, queued: usize) {
         self.handoff.set_queued(queued);
     }
 
     pub(super) fn forsake(&mut self, node: NodeId) {
+        #[cfg(feature = "procedures")]
         self.procedures.forsake(node);
         if node == self.cx.config.node || !self.cx.view.is_member(node) {
             return;
@@ -84,7 +66,10 @@ impl Node {
                 self.complete_views();
             }
             Control::Poll { token, repairs } => self.report(from, token, repairs),
+            #[cfg(feature = "procedures")]
             Control::Report(report) => self.procedures.reported(cx, from, report),
+            #[cfg(not(feature = "procedures"))]
+            Control::Report(_) => {}
         }
     }
 

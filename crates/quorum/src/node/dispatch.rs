@@ -164,7 +164,10 @@ impl Node {
             Payload::Ping(ping) => peers.ping_received(cx, from, store, ping),
             Payload::Pong(ping) => peers.pong_received(cx, from, ping),
             Payload::List(list) => self.scans.requested(cx, from, epoch, list),
+            #[cfg(feature = "scan")]
             Payload::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
+            #[cfg(not(feature = "scan"))]
+            Payload::Listed(_) => {}
             Payload::Control(control) => self.control_received(from, store, epoch, *control),
         }
     }

@@ -61,6 +61,7 @@ impl Node {
             self.restart_scan();
         }
         let cx = &mut self.cx;
+        #[cfg(feature = "procedures")]
         self.procedures.view_changed(cx);
         if origin == Origin::New {
             cx.write_standing();

@@ -150,6 +150,7 @@ impl Node {
             storage_scan: Default::default(),
             maintenance: Maintenance::new(&cx),
             scans: Default::default(),
+            #[cfg(feature = "procedures")]
             procedures: Default::default(),
             forsaken_early: Vec::new(),
             dirty: true,
@@ -309,6 +310,7 @@ pub(crate) fn stored_view(recovered: &Recovered) -> Option<View> {
 
 /// Whether these are the entries of a node that has caught up.
 #[cfg(feature = "driver")]
+#[cfg(feature = "backup")]
 pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     let standing = Entries::new(recovered).read(STATE_STANDING, Standing::decode);
     matches!(standing, Ok(Some(Standing { is_full: true, .. })))

@@ -1,37 +1,48 @@
 //! View changes, procedures and key listings that wait for the state machine.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use quorate_core::{Core as _, Time};
-use quorate_storage::Key;
 use tokio::sync::oneshot::Sender;
 
-use crate::scan::Keys;
-use crate::{Completed, Error, Input, Level, Node, Procedure, ProcedureError, ProcedureId, Refusal, View};
+#[cfg(feature = "scan")]
+use crate::scan::listing::Keys;
+#[cfg(feature = "procedures")]
+use crate::{Completed, Procedure, ProcedureError, ProcedureId};
+use crate::{Error, Input, Node, Refusal, View};
 
 type Reply<T, E = Error> = Sender<Result<T, E>>;
 
 /// A request other than an operation on one key.
 pub(crate) enum Command {
-    View { view: View, reply: Reply<()> },
-    Procedure { procedure: Procedure, reply: Reply<Completed, ProcedureError> },
-    List { from: Key, limit: usize, level: Level, within: Duration, reply: Reply<Keys> },
+    View {
+        view: View,
+        reply: Reply<()>,
+    },
+    #[cfg(feature = "procedures")]
+    Procedure {
+        procedure: Procedure,
+        reply: Reply<Completed, ProcedureError>,
+    },
+    #[cfg(feature = "scan")]
+    List {
+        from: quorate_storage::Key,
+        limit: usize,
+        level: crate::Level,
+        within: std::time::Duration,
+        reply: Reply<Keys>,
+    },
 }
 
 #[derive(Default)]
 pub(super) struct Commands {
     /// Each with the time of its submission.
     views: Vec<(View, Time, Reply<()>)>,
-    procedures: BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
-    lists: BTreeMap<u64, Reply<Keys>>,
+    #[cfg(feature = "procedures")]
+    procedures: std::collections::BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
+    #[cfg(feature = "scan")]
+    lists: std::collections::BTreeMap<u64, Reply<Keys>>,
 }
 
 impl Commands {
-    pub(super) fn is_empty(&self) -> bool {
-        self.views.is_empty() && self.procedures.is_empty() && self.lists.is_empty()
-    }
-
     pub(super) fn start(&mut self, core: &mut Node, now: Time, command: Command) {
         match command {
             Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
@@ -41,9 +52,11 @@ impl Commands {
                 core.handle(now, Input::View(view.clone()));
                 self.views.push((view, now, reply));
             }
+            #[cfg(feature = "procedures")]
             Command::Procedure { procedure, reply } => {
                 self.procedures.insert(core.start_procedure(now, procedure), reply);
             }
+            #[cfg(feature = "scan")]
             Command::List { from, limit, level, within, reply } => {
                 self.lists.insert(core.list(from, limit, level, now + within), reply);
             }
@@ -58,10 +71,13 @@ impl Commands {
                 None => self.views.push((view, submitted, reply)),
             }
         }
+        #[cfg(feature = "procedures")]
         for (id, result) in core.finished_procedures() {
             self.procedures.remove(&id).map(|reply| reply.send(result));
         }
+        #[cfg(feature = "procedures")]
         self.procedures.retain(|id, reply| reply.is_closed().then(|| core.cancel_procedure(*id)).is_none());
+        #[cfg(feature = "scan")]
         for (id, result) in core.finished_lists() {
             self.lists.remove(&id).map(|reply| reply.send(result));
         }

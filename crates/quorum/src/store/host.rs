@@ -27,7 +27,7 @@ use crate::node::{Node, Status};
 use crate::operation::{Failure, Operation, OperationId, Success};
 use crate::view::View;
 use crate::wire::Encoder;
-use crate::{AnswerTimes, Epoch, Progress};
+use crate::{Epoch, Progress};
 
 /// A caller's request.
 pub(crate) enum Request {
@@ -63,7 +63,8 @@ pub(crate) struct StoreHost {
     pub(super) unfit: watch::Sender<Option<&'static str>>,
     pub(super) view: watch::Sender<View>,
     pub(super) is_ready: watch::Sender<bool>,
-    pub(super) times: watch::Sender<AnswerTimes>,
+    #[cfg(feature = "analysis")]
+    pub(super) times: watch::Sender<crate::AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) self_describing: watch::Sender<Option<bool>>,
     /// The published parts of the status that callers can wait for.
@@ -105,6 +106,7 @@ impl StoreHost {
             publisher: Publisher::new(status),
             unfit: watch::Sender::new(core.unfit()),
             view: watch::Sender::new(core.view().clone()),
+            #[cfg(feature = "analysis")]
             times: watch::Sender::default(),
             progress: watch::Sender::new(progress(core, &hints)),
             self_describing: watch::Sender::new(core.writes_self_describing()),
@@ -217,9 +219,9 @@ impl Host for StoreHost {
         self.ticked = true;
         let wall = self.wall.reading();
         cx.handle(Input::Wall(wall));
-        let times = cx.core().answer_times();
-        if *self.times.borrow() != *times {
-            self.times.send_modify(|published| published.clone_from(times));
+        #[cfg(feature = "analysis")]
+        if *self.times.borrow() != *cx.core().answer_times() {
+            self.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
         }
         self.addresses.update(cx.core_mut().addresses());
         let queued = self.hints.get().queued;
@@ -261,9 +263,7 @@ impl Host for StoreHost {
             self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
             self.is_ready.send_replace(awaited.3);
         }
-        if !self.commands.is_empty() {
-            self.commands.finish(cx.core_mut(), now);
-        }
+        self.commands.finish(cx.core_mut(), now);
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {

@@ -8,10 +8,12 @@ use bytes::Bytes;
 use quorate_storage::Key;
 use tokio::time::Instant;
 
+#[cfg(feature = "consensus")]
+use super::Consensus;
 use super::commands::Command;
 use super::handle::Handle;
-use super::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
-use crate::{Action, Change, Context, Done};
+use super::{Causal, LastWriter, Register, Siblings, StoreError};
+use crate::{Action, Context, Done};
 
 /// One page of a key scan.
 ///
@@ -73,7 +75,8 @@ scan!(Causal, Siblings, |level| Action::Read { level }, |values: Vec<_>, context
 });
 scan!(LastWriter, Bytes, |level| Action::Read { level }, |mut values, _| values.pop());
 scan!(Register, Bytes, |_| Action::ReadRegister, |mut values, _| values.pop());
-scan!(Consensus, Bytes, |_| Action::Change(Change::Read), |mut values, _| values.pop());
+#[cfg(feature = "consensus")]
+scan!(Consensus, Bytes, |_| Action::Change(crate::Change::Read), |mut values, _| values.pop());
 
 impl Handle {
     async fn scan<V>(

@@ -6,7 +6,7 @@ use quorate_core::{BootId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
 use quorate_storage::internal::driver::alarms::Events;
 use quorate_storage::internal::shared::SharedStorage;
-use quorate_storage::internal::{Source, driver, restored};
+use quorate_storage::internal::{driver, restored};
 use quorate_storage::{KeyspaceId, Storage, Tenant};
 use quorate_transport::{ProtocolId, Transport};
 
@@ -19,7 +19,7 @@ use crate::hints::{self, HintLog, Shelf};
 use crate::io::{Event, Input};
 use crate::node::{Node, recovery};
 use crate::peers::Addresses;
-use crate::{Config, Start, View, wire};
+use crate::{Config, Start, wire};
 
 /// The default transport protocol ID of a [`Store`].
 pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
@@ -216,7 +216,9 @@ impl Builder {
         } = self;
         driver::check_node(&*transport, config.node)?;
         let shared = SharedStorage::new(storage);
-        let (local, storage, limits) = (*transport.local(), shared.downgrade(), config.hints);
+        #[cfg(feature = "backup")]
+        let storage = shared.downgrade();
+        let (local, limits) = (*transport.local(), config.hints);
         let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
         let (founds, has_keyspace) = (config.start == Start::Found, !config.keyspaces.contains_key(&HINTS));
         let read = move || {
@@ -232,8 +234,14 @@ impl Builder {
             let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));
             Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak)))
         };
+        #[cfg_attr(not(feature = "backup"), expect(unused_variables, reason = "only backups read the hints"))]
         let (disk, mut recovered, hints) = driver::recover(blocks, read).await??;
-        let source = Source { local, storage, hints: hints.map(|hints| Arc::new(hints) as _) };
+        #[cfg(feature = "backup")]
+        let source = quorate_storage::internal::Source {
+            local,
+            storage,
+            hints: hints.map(|hints| Arc::new(hints) as _),
+        };
         restored::start_in(&mut recovered.states, local.cluster);
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let mut addresses = Addresses::default();
@@ -255,8 +263,10 @@ impl Builder {
                 .logged(format_args!("a message needs {needed} bytes, `body_max` is {room}"))
                 .into());
         }
-        let fits = |replicas: &u8| config.message_bytes_max(*replicas) <= transport.body_max();
-        let replicas_max = (1..=View::REPLICAS_MAX).rfind(fits).unwrap_or(0);
+        #[cfg(feature = "procedures")]
+        let replicas_max = (1..=crate::View::REPLICAS_MAX)
+            .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
+            .unwrap_or(0);
         let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
         let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
@@ -276,6 +286,7 @@ impl Builder {
             unfit: host.unfit.subscribe(),
             view: host.view.subscribe(),
             is_ready: host.is_ready.subscribe(),
+            #[cfg(feature = "analysis")]
             times: host.times.subscribe(),
             progress: host.progress.subscribe(),
             self_describing: host.self_describing.subscribe(),
@@ -289,9 +300,11 @@ impl Builder {
             #[cfg(feature = "typed")]
             value_bytes_max: config.value_bytes_max,
             driver: builder.start(core, host, disk),
+            #[cfg(feature = "backup")]
             source,
             keyspaces: config.keyspaces,
             operation_max: config.operation_max,
+            #[cfg(feature = "procedures")]
             replicas_max,
         })))
     }

@@ -19,6 +19,11 @@ use self::options::{CART_SESSIONS, MODES};
 use self::scenario::simulate;
 
 #[test]
+fn a_few_seeds_keep_the_invariants() {
+    Seeds::exactly(0..6, REPLAY).check(|run| simulate(run, MODES));
+}
+
+#[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_store_keeps_its_promises_under_faults() {
     Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));

@@ -1,0 +1,49 @@
+//! Online backups.
+
+use std::path::Path;
+
+use quorate_storage::Tenant;
+use quorate_storage::backup::BackupError;
+
+use super::{Shared, Store};
+use crate::hints::stored::HINTS;
+use crate::node::recovery::is_caught_up;
+
+impl Store {
+    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
+    /// each holds only its own replicas.
+    ///
+    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next depends on
+    /// [`Config::start`](crate::Config::start):
+    ///
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes. A
+    ///   node that [had not caught up](quorate_storage::backup::BackupInfo::was_caught_up) does so from the others first.
+    /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
+    ///
+    /// ```
+    #[doc = include_str!("doctest_setup.txt")]
+    /// # let directory = tempfile::tempdir()?;
+    /// let file = directory.path().join("node-1.backup");
+    /// store.backup(&file).await?;
+    ///
+    /// use quorate_quorum::storage::backup::{BackupInfo, restore};
+    /// assert!(BackupInfo::read(&file)?.is_complete());
+    /// let mut storage = MemoryStorage::drawn()?;
+    /// restore(&file, &mut storage)?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the backup continues even if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
+    #[doc(alias = "snapshot")]
+    pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        let Shared { source, keyspaces, .. } = &*self.0;
+        let keyspaces = keyspaces.keys().copied().chain(source.hints.is_none().then_some(HINTS)).collect();
+        source.backup(Tenant::Quorums, keyspaces, is_caught_up, path.as_ref()).await
+    }
+}
