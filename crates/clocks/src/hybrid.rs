@@ -1,10 +1,9 @@
 //! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva and Leone 2014, "Logical Physical Clocks").
 
 mod clock;
-mod rfc3339;
-mod stamp;
 mod unique;
 
 pub use clock::{BoundProposal, HybridClock, HybridConfig};
-pub use stamp::HybridStamp;
+#[doc(inline)]
+pub use quorate_causality::HybridStamp;
 pub use unique::UniqueStamp;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_causality::{HybridStamp, VersionVector};
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::{Key, KeyspaceId};
 

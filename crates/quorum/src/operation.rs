@@ -1,7 +1,7 @@
 //! Client operations and their results.
 
 use bytes::Bytes;
-use quorate_clocks::VersionVector;
+use quorate_causality::VersionVector;
 use quorate_core::Time;
 use quorate_storage::Key;
 

@@ -9,7 +9,7 @@ pub(crate) use doubles::{find, living, write_id, writes};
 pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};
-use quorate_clocks::DottedSet;
+use quorate_causality::DottedSet;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::error::Refusal;

@@ -5,7 +5,7 @@ mod forgotten;
 mod version;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_causality::{HybridStamp, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::Key;
 use quorate_storage::error::WireError;

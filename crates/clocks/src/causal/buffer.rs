@@ -237,7 +237,7 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(self.actor) {
             return Err(Error::Retired { actor: self.actor });
         }
-        if self.reached.0.find(self.actor.get()).is_err() {
+        if !self.reached.has_entry(self.actor) {
             self.fits(&self.reached, Some(self.actor))?;
         }
         let dot = self.reached.increment(self.actor)?;
@@ -255,7 +255,7 @@ impl<T> CausalBuffer<T> {
         if clock.len() > self.config.actors_max {
             return Err(Error::TooManyActors { limit: self.config.actors_max });
         }
-        if self.reached.0.find(sender.get()).is_err() {
+        if !self.reached.has_entry(sender) {
             self.fits(&self.reached, Some(sender))?;
         }
         let mut first = None;

@@ -99,7 +99,7 @@ impl<T> CausalBuffer<T> {
             return Ok(());
         }
         let senders = self.waiting.keys().map(|dot| dot.actor()).chain(sender);
-        let absent = senders.filter(|actor| reached.0.find(actor.get()).is_err());
+        let absent = senders.filter(|actor| !reached.has_entry(*actor));
         let coming = absent.collect::<BTreeSet<StoreId>>().len();
         if reached.len() + coming <= limit { Ok(()) } else { Err(Error::TooManyActors { limit }) }
     }

@@ -2,7 +2,7 @@ use core::time::Duration;
 
 use quorate_core::Time;
 
-use super::stamp::{HybridStamp, NANOS_A_MILLI};
+use super::HybridStamp;
 use crate::sync::{Alone, AtomicU64, Ordering};
 use crate::{Error, TimeSource};
 
@@ -297,3 +297,5 @@ fn raw(duration: Duration) -> u64 {
         _ => u64::MAX,
     }
 }
+
+const NANOS_A_MILLI: u64 = 1_000_000;

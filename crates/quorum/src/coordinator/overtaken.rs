@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_clocks::HybridStamp;
+use quorate_causality::HybridStamp;
 use quorate_core::{NodeId, Time};
 
 use super::Coordinator;

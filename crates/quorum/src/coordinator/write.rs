@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::{DottedSet, VersionVector};
+use quorate_causality::{DottedSet, VersionVector};
 use quorate_core::{NodeId, StoreId};
 use quorate_storage::internal::clock::NoStamp;
 

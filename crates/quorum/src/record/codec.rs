@@ -1,5 +1,5 @@
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::{DottedSet, HybridStamp};
+use quorate_causality::{DottedSet, HybridStamp};
 use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

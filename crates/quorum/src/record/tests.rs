@@ -1,6 +1,6 @@
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_clocks::{DottedSet, HybridStamp, VersionVector};
+use quorate_causality::{DottedSet, HybridStamp, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;

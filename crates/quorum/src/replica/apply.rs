@@ -1,7 +1,7 @@
 //! Computes the reply and the new record for each kind of job.
 
 use bytes::Bytes;
-use quorate_clocks::{DottedSet, Error as ClockError, VersionVector};
+use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::Key;
 use quorate_storage::internal::wire::Reader;

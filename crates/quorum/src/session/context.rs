@@ -1,5 +1,5 @@
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_causality::{HybridStamp, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_causality::{HybridStamp, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::KeyspaceId;
 

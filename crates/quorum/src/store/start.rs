@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_clocks::{TimeSource, WallSource};
+use quorate_causality::{TimeSource, WallSource};
 use quorate_core::{BootId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
 use quorate_storage::internal::driver::alarms::Events;

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use bytes::BufMut;
-use quorate_clocks::HybridStamp;
+use quorate_causality::HybridStamp;
 
 use super::{Reader, ReaderExt, WireError, Writer};
 use crate::error::Refusal;

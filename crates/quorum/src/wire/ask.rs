@@ -1,5 +1,5 @@
 use bytes::{BufMut, BytesMut};
-use quorate_clocks::VersionVector;
+use quorate_causality::VersionVector;
 use quorate_core::{NodeId, StoreId};
 
 use super::{Reader, ReaderExt, WireError, Writer};

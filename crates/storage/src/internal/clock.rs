@@ -1,12 +1,12 @@
 use std::time::Duration;
 
-use quorate_clocks::HybridStamp;
+use quorate_causality::HybridStamp;
 use quorate_core::Time;
 
 /// A hybrid clock as a plain value: stamps that rise, across restarts too, and stay close to the wall clock.
 ///
 /// The wall clock is told now and then and counted on in between. Stamps are given up to a bound that is durable, as
-/// [`HybridClock`](quorate_clocks::HybridClock) does it; that one is shared between threads and reads a clock, which a
+/// `HybridClock` does it; that one is shared between threads and reads a clock, which a
 /// core must not.
 #[derive(Clone, Debug)]
 pub struct StampClock {

@@ -14,13 +14,13 @@ use crate::{DottedSet, Error};
 /// Pruning by age or size makes a version look older than, or concurrent with, an unpruned one, which loses or
 /// resurrects data. Pruning preserves order only when all copies have the retirement mark and the same count.
 /// [`settle`](Self::settle) finds such actors, [`compact`](Self::compact) prunes them, and [`admit`](Self::admit)
-/// rejects stale vectors. [`DottedSet::compact`] and [`CausalBuffer::compact`](crate::CausalBuffer::compact) check and
+/// rejects stale vectors. [`DottedSet::compact`] and `CausalBuffer::compact` check and
 /// prune their own vectors.
 ///
 /// # Distribute the list first
 ///
 /// A node without the list misorders pruned vectors, so prune in two phases. (Causal buffers
-/// [freeze](crate::CausalBuffer#members-that-leave) instead.)
+/// freeze instead.)
 ///
 /// 1. Settle, and send the list to all nodes. A node that has it compares compacted copies of local and incoming
 ///    vectors, but still stores and sends the full vectors.
@@ -176,7 +176,8 @@ impl Retired {
     }
 
     /// Raises the existing entries of listed actors to their final counts.
-    pub(crate) fn complete(&self, vector: &mut VersionVector) {
+    #[doc(hidden)]
+    pub fn complete(&self, vector: &mut VersionVector) {
         let (actors, counts) = vector.0.both_mut();
         actors.iter().zip(counts).for_each(|(actor, count)| *count = join(*count, self.0.0.count(*actor)));
     }

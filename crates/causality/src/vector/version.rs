@@ -298,10 +298,18 @@ impl VersionVector {
         Ok(())
     }
 
+    /// Whether the actor has an entry, which may be only a retirement mark.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_entry(&self, actor: StoreId) -> bool {
+        self.0.find(actor.get()).is_ok()
+    }
+
     /// The entries from `start` on that count more events than `known` does: where they are, the last event, and how many
     /// are known. Once over both.
     #[inline]
-    pub(crate) fn beyond<'a>(
+    #[doc(hidden)]
+    pub fn beyond<'a>(
         &'a self,
         known: &'a Self,
         start: usize,

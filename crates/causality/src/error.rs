@@ -6,7 +6,7 @@ use crate::HybridStamp;
 
 /// An error from a clock, vector, set or causal buffer.
 ///
-/// The failed call changed nothing, although [`BoundedClock::commit_wait`](crate::BoundedClock::commit_wait) may have
+/// The failed call changed nothing, although `BoundedClock::commit_wait` may have
 /// slept.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -16,8 +16,8 @@ pub enum Error {
     #[error("clock counter overflow: nothing changed; check for corrupt state and start a new actor")]
     Exhausted,
 
-    /// A received timestamp is further ahead than [`LamportClock::step_max`](crate::LamportClock::step_max) or
-    /// [`IntervalTreeClock::STEP_MAX`](crate::IntervalTreeClock::STEP_MAX) allows. The sender is faulty, or this clock
+    /// A received timestamp is further ahead than `LamportClock::step_max` or
+    /// `IntervalTreeClock::STEP_MAX` allows. The sender is faulty, or this clock
     /// missed that many events and must resume from a trusted timestamp.
     #[error(
         "logical time {received} rejected: the limit is {limit}; check the sender or resume from a trusted time"
@@ -30,9 +30,9 @@ pub enum Error {
     },
 
     /// A received hybrid timestamp is further ahead of the local wall clock than
-    /// [`HybridConfig::drift_max`](crate::HybridConfig::drift_max) allows. Drop the message and check time
+    /// `HybridConfig::drift_max` allows. Drop the message and check time
     /// synchronisation on both machines. `received - limit` is the excess, and
-    /// [`HybridClock::lead_of`](crate::HybridClock::lead_of) gives the whole lead.
+    /// `HybridClock::lead_of` gives the whole lead.
     #[doc(alias("clock skew"))]
     #[error(
         "timestamp {received:#} rejected: the peer is ahead of the local wall clock by `drift_max` plus {:?} \
@@ -47,7 +47,7 @@ pub enum Error {
     },
 
     /// The next timestamp would exceed the persisted upper bound. Call
-    /// [`HybridClock::propose_bound`](crate::HybridClock::propose_bound), persist and confirm the proposal, then retry.
+    /// `HybridClock::propose_bound`, persist and confirm the proposal, then retry.
     #[error(
         "timestamp {wanted} not issued: it exceeds the persisted bound {bound}; \
          call `propose_bound`, persist the proposal, then `confirm` it"
@@ -59,10 +59,10 @@ pub enum Error {
         bound: HybridStamp,
     },
 
-    /// The wall clock is more than [`HybridConfig::leap_max`](crate::HybridConfig::leap_max) past the persisted bound.
+    /// The wall clock is more than `HybridConfig::leap_max` past the persisted bound.
     /// Bounds cannot decrease, so following a wrong clock would keep this node's timestamps in the future. Correct the
     /// clock. If the node really was down that long, call
-    /// [`HybridClock::propose_leap`](crate::HybridClock::propose_leap).
+    /// `HybridClock::propose_leap`.
     #[error(
         "no bound proposed: wall clock {wall} is more than `leap_max` past the persisted bound {bound}; \
          correct the clock, or call `propose_leap` if it is right"
@@ -155,20 +155,20 @@ pub enum Error {
         reason: &'static str,
     },
 
-    /// The causal buffer's queue of waiting messages is full. Fetch the [missing](crate::CausalBuffer::missing)
+    /// The causal buffer's queue of waiting messages is full. Fetch the missing (`CausalBuffer::missing`)
     /// messages, then retry this one.
     #[error(
         "causal buffer full: {limit} messages await dependencies; fetch those listed by `missing`, then retry"
     )]
     TooManyWaiting {
-        /// The limit, [`CausalConfig::waiting_max`](crate::CausalConfig::waiting_max).
+        /// The limit, `CausalConfig::waiting_max`.
         limit: usize,
     },
 
-    /// The causal buffer's ready queue is full. [Poll](crate::CausalBuffer::poll) it, then retry.
+    /// The causal buffer's ready queue is full. Poll (`CausalBuffer::poll`) it, then retry.
     #[error("causal buffer full: the limit of {limit} ready messages is reached; call `poll`, then retry")]
     TooManyReady {
-        /// The limit, [`CausalConfig::waiting_max`](crate::CausalConfig::waiting_max).
+        /// The limit, `CausalConfig::waiting_max`.
         limit: usize,
     },
 
@@ -183,8 +183,8 @@ pub enum Error {
     },
 
     /// A causal message is further ahead of local delivery than
-    /// [`CausalConfig::ahead_max`](crate::CausalConfig::ahead_max) allows. Transfer a peer's state, then call
-    /// [`CausalBuffer::advance`](crate::CausalBuffer::advance).
+    /// `CausalConfig::ahead_max` allows. Transfer a peer's state, then call
+    /// `CausalBuffer::advance`.
     #[error(
         "sequence number {claimed} of actor {actor} rejected: `ahead_max` allows up to {limit}; \
          transfer a peer's state, then call `advance`"
@@ -198,7 +198,7 @@ pub enum Error {
         limit: u64,
     },
 
-    /// Commit wait would take longer than [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max). The timestamp is
+    /// Commit wait would take longer than `BoundedConfig::wait_max`. The timestamp is
     /// not known to have passed.
     #[error(
         "commit wait for {until} incomplete: it needs {wait:?} but `wait_max` is {limit:?}; \
@@ -213,7 +213,7 @@ pub enum Error {
         limit: Duration,
     },
 
-    /// Commit wait slept for [`BoundedConfig::wait_max`](crate::BoundedConfig::wait_max), but the time source stopped
+    /// Commit wait slept for `BoundedConfig::wait_max`, but the time source stopped
     /// or stepped back. The timestamp is not known to have passed.
     #[error(
         "commit wait incomplete: the clock stopped or stepped back; check it, then repeat the wait, not the write"
@@ -235,7 +235,7 @@ pub enum Error {
 impl Error {
     /// Whether the failed operation took effect.
     ///
-    /// Returns [`Outcome::Unknown`] for a failed [commit wait](crate::BoundedClock::commit_wait), because the caller
+    /// Returns [`Outcome::Unknown`] for a failed commit wait (`BoundedClock::commit_wait`), because the caller
     /// has usually written by then: repeat the wait, not the write. Otherwise returns [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         match self {

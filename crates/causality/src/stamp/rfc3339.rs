@@ -7,7 +7,7 @@ use core::ops::RangeInclusive;
 
 use quorate_core::text::pad;
 
-use super::stamp::{HybridStamp, NANOS_A_MILLI};
+use super::{HybridStamp, NANOS_A_MILLI};
 use crate::Error;
 
 impl HybridStamp {

@@ -1,3 +1,5 @@
+mod rfc3339;
+
 use core::fmt;
 use core::ops::{Add, AddAssign, Sub, SubAssign};
 use core::str::FromStr;
@@ -12,7 +14,7 @@ use crate::wire::Reader;
 /// A hybrid logical timestamp: 48 bits of Unix milliseconds and a 16-bit counter in one `u64`.
 ///
 /// The range ends in the year 10889. The integer, byte and text forms all sort like the timestamp, so each works as a
-/// database key. Two nodes can issue the same timestamp: use a [`UniqueStamp`](crate::UniqueStamp) for cluster-wide
+/// database key. Two nodes can issue the same timestamp: use a `UniqueStamp` for cluster-wide
 /// uniqueness.
 ///
 /// Adding or subtracting a `Duration` moves the timestamp by its whole milliseconds, keeps the counter and saturates.
@@ -216,6 +218,6 @@ impl FromStr for HybridStamp {
     }
 }
 
-pub(super) const NANOS_A_MILLI: u64 = 1_000_000;
+const NANOS_A_MILLI: u64 = 1_000_000;
 const MILLIS_DIGITS: usize = 15;
 const TEXT_LENGTH: usize = MILLIS_DIGITS + 6;
