@@ -31,7 +31,7 @@ pub(crate) struct AntiEntropy {
     /// Changes that are not in the summaries yet, and their keys, oldest first.
     changed: KeyMap<Versions>,
     order: VecDeque<Key>,
-    /// Questions that wait until the summaries are up to date.
+    /// Peers' messages that wait until the summaries are up to date.
     asked: BTreeMap<NodeId, Question>,
     outgoing: Option<Outgoing>,
     /// By initiator.
@@ -211,7 +211,7 @@ fn item(secret: Secret, key: &Key, version: u128) -> Item {
 
 /// The number of coded symbols per summary, so that all possible summaries fit in `bytes`.
 fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
-    // The sets that hold this node: the others chosen from all other members.
+    // The number of replica sets that contain this node.
     let (others, chosen) = (members.saturating_sub(1) as u64, replicas.min(members).saturating_sub(1) as u64);
     let sets = (0..chosen).fold(1_u64, |sets, at| sets.saturating_mul(others - at) / (at + 1));
     (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<Key>::SYMBOLS as u64) as usize

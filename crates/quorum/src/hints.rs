@@ -38,12 +38,12 @@ pub struct Shelf {
     log: Box<dyn HintLog>,
     limits: HintLimits,
     rows: BTreeMap<NodeId, Row>,
-    /// Hints on their way, and where they stand.
+    /// Hints in flight, and their positions.
     flying: BTreeMap<HintId, (NodeId, u64)>,
     last: u64,
-    /// Where the next row begins: above all hints that ever were, so that no late answer is taken for another one's.
+    /// The first index of a new queue. It exceeds all earlier ones, so that a late reply matches no other hint.
     next: u64,
-    /// The log has failed: nothing is kept any more.
+    /// Whether the log has failed. No hint is stored afterwards.
     has_failed: bool,
     /// The last sync found the disk full. More appends would use up the space that removals need.
     is_full: bool,
@@ -51,24 +51,24 @@ pub struct Shelf {
     delivered: u64,
 }
 
-/// The hints for one owner, oldest first.
+/// The hints for one target, oldest first.
 #[derive(Debug, Default)]
 struct Row {
-    /// The index of the first.
+    /// The index of the first hint.
     first: u64,
     hints: VecDeque<Kept>,
-    /// The index of the first that was never brought back.
+    /// The index of the first hint that was never replayed.
     fresh: u64,
-    /// Those that were, in vain, and when they may be again.
+    /// The hints whose replay failed, with their retry times.
     again: BTreeSet<(Time, u64)>,
-    /// How many are not done.
+    /// The number of undelivered hints.
     left: usize,
-    /// Up to where the log was told to remove them.
+    /// The index below which the log was told to remove hints.
     trimmed: u64,
-    /// What they take in the log, with those that are done behind others that are not.
+    /// Their size in the log, including delivered hints that follow undelivered ones.
     bytes: u64,
     flying: usize,
-    /// Whether the owner has answered the last one that came back.
+    /// Whether the target answered the latest replay.
     is_reached: bool,
     at: Time,
     pause: Duration,
@@ -76,7 +76,7 @@ struct Row {
 
 #[derive(Debug)]
 struct Kept {
-    /// By the wall clock.
+    /// The wall-clock time at which the hint was stored.
     at: Time,
     bytes: u64,
     state: State,
@@ -127,7 +127,7 @@ impl Shelf {
             if row.hints.is_empty() {
                 (row.first, row.fresh, row.trimmed) = (index, index, index);
             }
-            // One that can't be read is dropped when its turn comes.
+            // An unreadable hint is dropped when it is due.
             let before = row.hints.back().map_or(Time::ZERO, |hint| hint.at);
             let at = Hint::decode(&bytes).map_or(before, |hint| hint.at);
             row.push(at, bytes.len() as u64);
@@ -247,7 +247,7 @@ impl Shelf {
     fn look(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
         let mut due = Vec::new();
         for (owner, row) in &mut self.rows {
-            // Too old: what they say may have been deleted since, and the deletion removed.
+            // Expired hints could restore a value whose tombstone has been purged.
             while row.hints.front().is_some_and(|hint| hint.at + self.limits.life <= wall) {
                 let left = row.left;
                 row.done(row.first);
@@ -322,7 +322,7 @@ impl Row {
     }
 
     fn push(&mut self, at: Time, bytes: u64) {
-        // Those before are no younger, whatever the wall clock showed then.
+        // Earlier hints are at least as old, whatever the wall clock showed then.
         for earlier in self.hints.iter_mut().rev().take_while(|earlier| earlier.at > at) {
             earlier.at = at;
         }
@@ -331,7 +331,7 @@ impl Row {
         self.left += 1;
     }
 
-    /// Which one to bring back: one after another, so that none which never arrives stands in the way of the others.
+    /// The next hint to replay. They take turns, so that an undeliverable one does not block the others.
     fn next(&mut self, now: Time) -> Option<u64> {
         if self.fresh < self.end() {
             self.fresh += 1;
@@ -353,7 +353,7 @@ impl Row {
         }
     }
 
-    /// Lets go of those at the front that are done.
+    /// Removes the finished hints at the front.
     fn drop_done(&mut self) {
         while let Some(hint) = self.hints.front().filter(|hint| hint.state == State::Done) {
             self.bytes -= hint.bytes;
@@ -371,7 +371,7 @@ impl Row {
         log.remove_before(owner, self.first)
     }
 
-    /// Whether no more than so many bytes are held, once refused ones at the front have gone.
+    /// Drops refused hints at the front as needed. Returns whether the size limit is then met.
     fn make_room(&mut self, bytes: u64, log: &mut dyn HintLog, owner: NodeId) -> Result<bool, StorageError> {
         self.drop_done();
         while self.bytes > bytes && self.hints.front().is_some_and(|hint| hint.state == State::Refused) {
@@ -388,7 +388,7 @@ impl fmt::Debug for Shelf {
     }
 }
 
-/// What is kept: when it was, by the wall clock; key and record.
+/// A stored hint: its wall-clock time, key and record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Hint {
     at: Time,
@@ -423,12 +423,12 @@ impl Hint {
 }
 
 const VERSION: u8 = 1;
-/// How many hints for one owner may be on their way.
+/// The maximum number of hints in flight to one target.
 const WINDOW: usize = 64;
-/// About how often [`Shelf::due`] is asked.
+/// The approximate interval between calls of [`Shelf::due`].
 const EACH: Duration = Duration::from_millis(100);
-/// How long to wait after an owner could not be reached: at first, and at most.
+/// The initial and the maximum backoff for an unreachable target.
 const PAUSE_LEAST: Duration = Duration::from_millis(500);
 const PAUSE_MOST: Duration = Duration::from_secs(30);
-/// How long a hint that was refused is put aside: its owner may learn of a keyspace, or get other limits.
+/// The retry delay of a refused hint. Its target may be given the keyspace or other limits meanwhile.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);

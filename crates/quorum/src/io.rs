@@ -152,11 +152,11 @@ pub struct ScanId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct HintId(pub u64);
 
-/// Whether the node's word counts, or how far it has been filled.
+/// Whether the node has caught up, and for which view.
 pub(crate) const STATE_STANDING: StateName = StateName(1);
-/// How far ordinals are reserved.
+/// The upper bound of the reserved ordinals.
 pub(crate) const STATE_ORDINALS: StateName = StateName(2);
-/// How far the hybrid clock is reserved.
+/// The upper bound of the reserved timestamps.
 pub(crate) const STATE_CLOCK: StateName = StateName(3);
 /// The view.
 pub(crate) const STATE_VIEW: StateName = StateName(4);
@@ -165,9 +165,9 @@ pub(crate) const STATE_ROSTER: StateName = StateName(5);
 
 /// The greatest counter of ballots and tags whose registers were removed.
 pub(crate) const STATE_FLOOR: StateName = StateName(6);
-/// Under which name dots are made, and the greatest that was removed.
+/// The actor under which dots are assigned, and the greatest purged dot.
 pub(crate) const STATE_DOTS: StateName = StateName(7);
-/// How far a filling is.
+/// The progress of a state transfer.
 pub(crate) const STATE_FILLING: StateName = StateName(8);
 /// This store's recent process incarnations, and the peers' marks.
 pub(crate) const STATE_MARKS: StateName = StateName(9);

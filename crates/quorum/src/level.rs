@@ -51,7 +51,7 @@ impl Level {
     /// A majority in each zone that has replicas.
     pub const EACH_QUORUM: Self = Self::EachQuorum;
 
-    /// How many it needs of so many owners, wherever they are; `None` if it depends on where.
+    /// The replies required of this many replicas, or `None` if that depends on their zones.
     pub(crate) fn needed_of(self, owners: usize) -> Option<usize> {
         match self {
             Self::AtLeast(count) => Some(usize::from(count.max(1))),
@@ -61,7 +61,7 @@ impl Level {
         }
     }
 
-    /// Whether it asks for owners of the coordinator's own zone alone.
+    /// Whether the level counts only replicas in the coordinator's zone.
     pub(crate) fn is_local(self) -> bool {
         matches!(self, Self::LocalAtLeast(_) | Self::LocalQuorum)
     }

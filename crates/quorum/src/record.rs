@@ -18,7 +18,7 @@ use crate::operation::Seen;
 use crate::session::Dependencies;
 use crate::version::{Ordinal, Stamp};
 
-/// A record of a key, in the manner of its keyspace.
+/// The record of a key, by its keyspace's consistency mode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Record {
     Causal(DottedSet<Sibling>),
@@ -33,15 +33,15 @@ pub(crate) struct Sibling {
     /// `None` if it is a deletion.
     pub(crate) value: Option<Bytes>,
     pub(crate) dependencies: Dependencies,
-    /// Which write it is, if that may have been given to a second owner when the first was silent. Zero if not.
+    /// The write ID, if a second replica may have been asked to assign a dot. Otherwise zero.
     pub(crate) write: u64,
-    /// The latest such writes that it has replaced, newest first: see [`doubles`].
+    /// The IDs of the latest writes that it replaced, newest first. See [`doubles`].
     pub(crate) replaced: Vec<u64>,
-    /// When it was deleted, in seconds since the start of 1970; zero if that is not known.
+    /// The deletion time in seconds since the Unix epoch; zero if unknown.
     pub(crate) deleted: u32,
 }
 
-/// The value with the latest stamp.
+/// The value with the latest timestamp.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Latest {
     pub(crate) stamp: Stamp,
@@ -54,7 +54,7 @@ pub(crate) struct Latest {
 pub(crate) struct Tagged {
     pub(crate) tag: Ordinal,
     pub(crate) value: Option<Bytes>,
-    /// As of a [`Sibling`].
+    /// As in [`Sibling`].
     pub(crate) deleted: u32,
 }
 
@@ -63,25 +63,25 @@ pub(crate) struct Tagged {
 pub(crate) struct Acceptor {
     pub(crate) promised: Ordinal,
     pub(crate) accepted: Proposal,
-    /// What is accepted was copied from others while this store was filled, maybe in spite of a promise: it is not to
-    /// be counted as accepted here until it is proposed again.
+    /// Whether the proposal came by state transfer, possibly despite a promise. It does not count as accepted here
+    /// until it is proposed again.
     pub(crate) is_copy: bool,
 }
 
-/// A value of a consensus register, and how it came about.
+/// A value of a consensus register, and its history.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Proposal {
     pub(crate) ballot: Ordinal,
     pub(crate) value: Option<Bytes>,
-    /// The latest change of each proposer that led to it, by its ballot, in order. A proposer that was outbid finds out
-    /// from it whether its change took effect through somebody else: it makes one change of a key at a time.
+    /// The ballot of each proposer's latest change that led to this value, in order. A proposer makes one change of a
+    /// key at a time, so after a preemption this shows whether another node completed its change.
     pub(crate) lineage: Vec<Ordinal>,
-    /// Whether proposers have fallen off the front of the lineage.
+    /// Whether older entries were dropped from the lineage.
     pub(crate) is_cut: bool,
 }
 
 impl Proposal {
-    /// How many proposers a lineage names.
+    /// The maximum number of proposers in a lineage.
     pub(crate) const LINEAGE_MAX: usize = 8;
 
     /// The proposal that changes this one's value.
@@ -97,42 +97,42 @@ impl Proposal {
         next
     }
 
-    /// Whether the change of this ballot led to this value; `None` if it may have been too long ago to know.
+    /// Whether the change with this ballot led to this value; `None` if the lineage is too short to tell.
     #[cfg(any(test, feature = "consensus"))]
     pub(crate) fn descends(&self, change: Ordinal) -> Option<bool> {
         if let Some(latest) = self.lineage.iter().find(|latest| latest.store == change.store) {
             return Some(*latest == change);
         }
         let oldest = self.lineage.first();
-        // Ballots rise along a lineage: what is older than its first may have been cut off.
+        // Ballots increase along a lineage, so one before its first entry may have been dropped.
         (!self.is_cut || oldest.is_some_and(|oldest| *oldest < change)).then_some(false)
     }
 }
 
-/// How an acceptor takes over another's state.
+/// How an acceptor merges another's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Takeover {
-    /// Like an accept message that comes late: not against a promise.
+    /// Like a delayed accept message, which respects promises.
     Late,
     /// Even against a promise. The value is marked as a copy, which is no evidence that it was chosen.
     Whole,
 }
 
-/// What others than its manner need to know of a record.
+/// The properties of a record that do not depend on its consistency mode.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Traits {
-    /// What tells it from other versions when owners compare. `None` if it has nothing that another could lack.
+    /// The version that anti-entropy compares. `None` if the record has nothing that another replica could lack.
     pub(crate) version: Option<u128>,
-    /// If it is the trace of a deletion: when that was, in seconds since the start of 1970, or zero.
+    /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero.
     pub(crate) tombstone: Option<u32>,
 }
 
 impl Traits {
-    /// Of a record, which takes these bytes.
+    /// The traits of a record with this encoding.
     pub(crate) fn of(record: Option<&Record>, bytes: Option<&Bytes>) -> Self {
         let Some(record) = record else { return Self::default() };
         let version = match record {
-            // What acceptors have promised differs, and does no harm.
+            // Acceptors' promises may differ, so they are not part of the version.
             Record::Consensus(acceptor) if acceptor.accepted.ballot == Ordinal::ZERO => None,
             Record::Consensus(acceptor) => {
                 let mut proposal = BytesMut::new();
@@ -146,7 +146,7 @@ impl Traits {
 }
 
 impl Record {
-    /// What a key without a record is as good as.
+    /// The record that is equivalent to no record.
     pub(crate) fn empty(manner: Manner) -> Self {
         match manner {
             Manner::Causal => Self::Causal(DottedSet::new()),
@@ -169,7 +169,7 @@ impl Record {
         }
     }
 
-    /// Takes over what another replica has. True if that changed anything.
+    /// Merges another replica's record. Returns whether this one changed.
     pub(crate) fn merge(&mut self, other: &Self, takeover: Takeover) -> Result<bool, Refusal> {
         match (self, other) {
             (Self::Causal(this), Self::Causal(other)) => {
@@ -197,7 +197,7 @@ impl Record {
         }
     }
 
-    /// Whether another one takes its place as a whole, when the two are merged.
+    /// Whether a merge would replace this record by the other.
     pub(crate) fn gives_way_to(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::LastWriter(this), Self::LastWriter(other)) => other.outranks(this),
@@ -206,7 +206,7 @@ impl Record {
         }
     }
 
-    /// What a reader has seen when it has seen this.
+    /// The version that a reader of this record has seen.
     pub(crate) fn seen(&self) -> Seen {
         match self {
             Self::Causal(set) if set.context().is_empty() => Seen::Nothing,
@@ -217,12 +217,12 @@ impl Record {
         }
     }
 
-    /// Whether it has all that a session has seen.
+    /// Whether the record includes the version that a session has seen.
     pub(crate) fn has(&self, seen: &Seen) -> bool {
         match (self, seen) {
             (Self::Causal(set), Seen::Dots(dots)) => set.context().descends(dots),
             (Self::LastWriter(latest), Seen::Stamp(stamp)) => latest.stamp >= *stamp,
-            // The session names another key of the same hash, or the keyspace was made anew.
+            // The session's entry is for another key with the same hash, or the keyspace was recreated.
             _ => true,
         }
     }
@@ -239,7 +239,7 @@ impl Record {
         }
     }
 
-    /// What the values depend on.
+    /// The causal dependencies of the values.
     pub(crate) fn dependencies(&self) -> Dependencies {
         let mut all = Dependencies::default();
         match self {
@@ -250,14 +250,13 @@ impl Record {
         all
     }
 
-    /// If it holds no value, and is kept only so that older ones don't come back: when it was deleted, in seconds since the
-    /// start of 1970. Zero if that is not known.
+    /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero if unknown.
     pub(crate) fn tombstone(&self) -> Option<u32> {
         match self {
             Self::Causal(set) => {
                 let living = living(set);
                 let is_deleted = living.iter().all(|sibling| sibling.value.is_none());
-                // One of an unknown time may be the latest.
+                // A deletion with an unknown time may be the latest.
                 let is_known = living.iter().all(|sibling| sibling.deleted > 0);
                 let latest = living.iter().map(|sibling| sibling.deleted).max().unwrap_or(0);
                 is_deleted.then_some(if is_known { latest } else { 0 })
@@ -279,8 +278,7 @@ impl Record {
 }
 
 impl Latest {
-    /// The later stamp wins. Stamps are unique as long as no clock is broken; if two are not, the values decide, so that
-    /// all replicas choose the same.
+    /// The later timestamp wins. Only a broken clock causes a tie, which the values break so that all replicas agree.
     fn outranks(&self, other: &Self) -> bool {
         let hash = |latest: &Self| latest.value.as_deref().map_or(0, xxh3_64);
         let by_value = || (hash(self), &self.value).cmp(&(hash(other), &other.value));

@@ -25,17 +25,16 @@ impl Roster {
         self.known(node).is_some_and(|(_, known)| known == store)
     }
 
-    /// Whether a node can be at this generation by now: a number that leaps is damaged, and could not be counted on from.
+    /// Whether a generation is plausible. A large jump means corruption, and would exhaust the counter.
     pub(crate) fn may_know(&self, node: NodeId, generation: u32) -> bool {
         let known = self.known(node).map(|(known, _)| known.saturating_add(STORES_MISSED_MAX));
         generation <= known.unwrap_or(GENERATION_MAX)
     }
 
-    /// Takes note of a node's store, unless a later one is known. True if that is news.
+    /// Records a node's store, unless a later one is known. Returns whether the roster changed.
     pub(crate) fn note(&mut self, node: NodeId, generation: u32, store: StoreId) -> bool {
-        // Of two stores that both claim a generation, all nodes take the same.
-        // A founder's store stands until it is replaced by a later generation: a node that has lost its storage and takes
-        // itself for a founder is not one.
+        // All nodes break a tie within a generation alike. An initial member's store stays until a later generation
+        // replaces it, because a wiped node may wrongly bootstrap again.
         let is_news = self.known(node).is_none_or(|known| generation > 0 && (generation, store) > known);
         if is_news {
             self.stores.insert(node, (generation, store));
@@ -43,14 +42,14 @@ impl Roster {
         is_news
     }
 
-    /// Whether the other would learn something from this one.
+    /// Whether merging this roster would change the other.
     pub(crate) fn is_news_to(&self, other: &Self) -> bool {
         self.stores
             .iter()
             .any(|(node, known)| other.known(*node).is_none_or(|theirs| known.0 > 0 && *known > theirs))
     }
 
-    /// Takes note of all that another knows. True if anything was news.
+    /// Merges another roster. Returns whether this one changed.
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let mut is_news = false;
         for (node, (generation, store)) in &other.stores {
@@ -60,7 +59,7 @@ impl Roster {
     }
 }
 
-/// How many stores a node may have lost that another has not heard of.
+/// The maximum number of generations that a node may advance unobserved.
 const STORES_MISSED_MAX: u32 = 1 << 16;
 /// The greatest generation of a node that was not known before.
 const GENERATION_MAX: u32 = 1 << 31;

@@ -149,53 +149,53 @@ impl Token {
 /// Causal dependencies: the versions of other keys that a value's readers must also see.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Dependencies {
-    /// By key, each once.
+    /// Sorted by key, without duplicates.
     entries: Vec<Entry>,
-    /// What else was seen, if there was too much to name it.
+    /// The keys that were evicted from `entries`.
     forgotten: Option<Box<Forgotten>>,
-    /// The latest stamp that was seen, of whatever key: what follows must be stamped later.
+    /// The latest timestamp seen on any key. Later writes must exceed it.
     latest: HybridStamp,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 struct Entry {
     key: u64,
-    /// When it was seen, in seconds since the start of 1970.
+    /// When the version was seen, in seconds since the Unix epoch.
     when: u32,
     /// Whether a quorum is known to have it.
     settled: bool,
     version: VersionOf,
 }
 
-/// How a key that a session may have forgotten must be read.
+/// The minimum read level for a key that the session may have evicted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(crate) enum Floor {
-    /// As it likes.
+    /// Any level.
     #[default]
     Any,
-    /// From a quorum.
+    /// A quorum.
     Quorum,
-    /// From all owners.
+    /// All replicas.
     All,
 }
 
 impl Dependencies {
-    /// How a key must be read to find what was forgotten of it.
+    /// The minimum level at which a read finds an evicted version of the key.
     pub(crate) fn floor(&self, key: &Key) -> Floor {
         self.forgotten.as_ref().map_or(Floor::Any, |forgotten| forgotten.floor(hash(key)))
     }
 
-    /// What was forgotten longer ago than this need not be looked for any more.
+    /// Drops the filter of evicted keys if it is older than this time.
     pub(crate) fn forget_before(&mut self, when: u32) {
         self.forgotten = self.forgotten.take().filter(|forgotten| forgotten.when >= when);
     }
 
-    /// The hashes of the keys that are named.
+    /// The hashes of the tracked keys.
     pub(crate) fn keys(&self) -> Vec<u64> {
         self.entries.iter().map(|entry| entry.key).collect()
     }
 
-    /// Takes note of how many owners have a version, or a later one. It need not be one that is named.
+    /// Records how widely a version, or a later one, is replicated. The version need not be tracked.
     pub(crate) fn settle(&mut self, key: &Key, seen: &Seen, settled: Settled) {
         let (hash, Some(version)) = (hash(key), VersionOf::of(seen)) else { return };
         let is_within = |entry: &Entry| entry.key == hash && entry.version.is_within(&version);
@@ -209,12 +209,12 @@ impl Dependencies {
         }
     }
 
-    /// Whether a further key that no quorum is known to have would not find room.
+    /// Whether there is no room for another key that no quorum is known to hold.
     pub(crate) fn is_full(&self) -> bool {
         self.entries.len() >= Token::ENTRIES_MAX && self.entries.iter().all(|entry| !entry.settled)
     }
 
-    /// The version of a key that must be seen.
+    /// The version of a key that a read must include.
     pub(crate) fn seen(&self, key: &Key) -> Option<Seen> {
         let hash = hash(key);
         self.entries.iter().find(|entry| entry.key == hash).map(|entry| match &entry.version {
@@ -226,22 +226,22 @@ impl Dependencies {
         })
     }
 
-    /// What follows must be stamped later than this.
+    /// The timestamp that later writes must exceed.
     pub(crate) fn latest(&self) -> HybridStamp {
         self.latest
     }
 
-    /// What comes next must be stamped later than this.
+    /// Makes later writes exceed this timestamp.
     pub(crate) fn follow(&mut self, stamp: HybridStamp) {
         self.latest = self.latest.max(stamp);
     }
 
-    /// What they are of has a later stamp, which says as much.
+    /// Drops the timestamp, which that of the dependent record implies.
     pub(crate) fn without_latest(self) -> Self {
         Self { latest: HybridStamp::default(), ..self }
     }
 
-    /// Whether what was seen of a key was seen before this, so that it may have been deleted, and the deletion removed.
+    /// Whether the key's version was seen before this time, so that it may have been deleted and purged.
     pub(crate) fn is_before(&self, key: &Key, when: u32) -> bool {
         let hash = hash(key);
         self.entries.iter().any(|entry| entry.key == hash && entry.when < when)
@@ -259,19 +259,19 @@ impl Dependencies {
         self.entries.iter_mut().filter(|entry| entry.key == hash).for_each(|entry| entry.when = when);
     }
 
-    /// No version of this key need be seen any more.
+    /// Stops requiring any version of this key.
     pub(crate) fn forget(&mut self, key: &Key) {
         let hash = hash(key);
         self.entries.retain(|entry| entry.key != hash);
     }
 
-    /// Takes note that a version of a key was seen or written just now.
+    /// Records that a version of a key was just read or written.
     pub(crate) fn add(&mut self, key: &Key, seen: &Seen, settled: Settled, when: u32) {
         if let Seen::Stamp(stamp) = seen {
             self.latest = self.latest.max(stamp.hybrid);
         }
         if settled == Settled::Everywhere {
-            // Whoever is asked has it, or something newer.
+            // Each replica has this version or a newer one.
             return self.settle(key, seen, settled);
         }
         let Some(version) = VersionOf::of(seen) else { return };
@@ -280,7 +280,7 @@ impl Dependencies {
         self.make_room(key, Source::Own);
     }
 
-    /// Adds what something else depends on.
+    /// Adds other dependencies.
     pub(crate) fn merge(&mut self, other: &Self) {
         if let Some(forgotten) = &other.forgotten {
             self.forgotten.get_or_insert_default().merge(forgotten);
@@ -299,7 +299,7 @@ impl Dependencies {
                 let covers =
                     (entry.version.is_within(&known.version), known.version.is_within(&entry.version));
                 (known.settled, known.when) = match covers {
-                    // The same version: whoever knows that it is settled is right.
+                    // For the same version, either side's knowledge of a quorum holds.
                     (true, true) => (known.settled || entry.settled, known.when.max(entry.when)),
                     (true, false) => (known.settled, known.when),
                     (false, true) => (entry.settled, entry.when),
@@ -312,10 +312,10 @@ impl Dependencies {
         }
     }
 
-    /// Forgets a key if there is one too many, now that `newest` was added.
+    /// Evicts a key if adding `newest` has exceeded the limit.
     fn make_room(&mut self, newest: u64, source: Source) {
         while self.entries.len() > Token::ENTRIES_MAX {
-            // What the session has just seen is the likeliest to be asked for, and what was seen longest ago the least.
+            // The most recently seen key is the likeliest to be read again.
             let first = (0..self.entries.len()).min_by_key(|at| {
                 let entry = &self.entries[*at];
                 let is_newest = entry.key == newest;
@@ -411,19 +411,19 @@ fn read_dots(reader: &mut Reader) -> Result<Vec<(StoreId, u64)>, WireError> {
     Ok(dots)
 }
 
-/// Who has seen a version.
+/// The session that saw a version.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// The session.
+    /// This session.
     Own,
-    /// Another one, which has written what this one has read.
+    /// Another session, whose write this one has read.
     Other,
 }
 
-/// How many owners are known to have a version.
+/// How many replicas are known to hold a version.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Settled {
-    /// One, or some.
+    /// Fewer than a quorum.
     Somewhere,
     /// A quorum.
     Quorum,
@@ -437,9 +437,9 @@ pub(crate) fn hash(key: &Key) -> u64 {
 
 const VERSION: u8 = 1;
 const VERSION_WITH_EPOCH: u8 = 2;
-/// That the latest stamp follows.
+/// Flag: the latest timestamp follows.
 const LATEST: u8 = 0x10;
-/// That the mark of forgotten keys follows.
+/// Flag: the filter of evicted keys follows.
 const FORGOTTEN: u8 = 1;
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub struct AnswerTimes {
     writes: Samples,
 }
 
-/// The latest of some durations, in microseconds.
+/// The most recent durations, in microseconds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Samples {
     latest: Vec<u32>,
@@ -72,7 +72,7 @@ impl AnswerTimes {
             let begins = acked[w - 1] + after;
             for (owner, asked) in asked.iter_mut().enumerate() {
                 let there = self.reads.half(&mut rng);
-                // It answers with what it has when it is asked, and is stale if the write comes later.
+                // A replica answers with its state when the read arrives, so it is stale if the write arrives later.
                 let is_stale = begins + there < reached[owner];
                 *asked = (there + self.reads.half(&mut rng), usize::from(is_stale));
             }

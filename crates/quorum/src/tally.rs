@@ -8,38 +8,38 @@ use crate::view::{Member, Owners, View, Zone, shape_of};
 
 /// Counts the acknowledgements of one round of one operation.
 ///
-/// An acknowledgement is a store's, made in one epoch for one attempt, and each store counts once: one that comes twice, by a
-/// retry or a duplicate on the way, is no second copy. Those that meet a level are on as many machines as it needs owners, or
-/// on all machines there are. While the membership changes, the level is to be met among the old owners and among the new.
+/// An acknowledgement names a store, an epoch and an attempt, and each store counts once. A level needs as many hosts
+/// as replicas, or all hosts if there are fewer. During a membership change, both the old and the new replicas must
+/// meet it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     epoch: Epoch,
     attempt: u32,
-    /// What it is for; `None` if that is to be worked out anew.
+    /// The level that the parts were built for; `None` if they must be rebuilt.
     level: Option<Level>,
     parts: Vec<Part>,
     acknowledged: Vec<(NodeId, StoreId)>,
 }
 
-/// A demand, and the owners it is about.
+/// A demand, and the replicas that count toward it.
 #[derive(Clone, Debug)]
 struct Part {
     needed: usize,
-    /// On how many machines.
+    /// The number of hosts required.
     hosts: usize,
-    /// Whether any owners share a machine.
+    /// Whether any replicas share a host.
     is_crowded: bool,
     owners: Vec<Member>,
-    /// Whether it is about the owners to be.
+    /// Whether it concerns the new replicas of a change.
     is_next: bool,
 }
 
 /// How far a demand is from being met.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Short {
-    /// How many of those that are needed there are.
+    /// The number of replicas that count.
     pub(crate) have: usize,
-    /// How many are needed.
+    /// The number required.
     pub(crate) needed: usize,
 }
 
@@ -54,7 +54,7 @@ impl Tally {
             }
             let demands = level.demands(&shape_of(set), local);
             if demands.is_empty() {
-                // No owners, no zones: nothing could meet it.
+                // Without replicas there are no zones, so the level cannot be met.
                 parts.push(Part::new(1, Vec::new(), is_next));
             }
             parts.extend(demands.into_iter().map(|demand| {
@@ -65,18 +65,18 @@ impl Tally {
         Self { epoch, attempt, level: Some(level), parts, acknowledged: Vec::new() }
     }
 
-    /// For a new round of the same owners, if it is for this level.
+    /// Reuses the tally for a new round with the same replicas, if the level is the same.
     pub(crate) fn again(mut self, level: Level, epoch: Epoch, attempt: u32) -> Option<Self> {
         self.acknowledged.clear();
         (self.level == Some(level)).then_some(Self { epoch, attempt, ..self })
     }
 
-    /// The owners are others now.
+    /// Forces a rebuild, because the replicas have changed.
     pub(crate) fn forget_owners(&mut self) {
         self.level = None;
     }
 
-    /// Takes an acknowledgement in. False if it doesn't count: of another epoch or attempt, or counted before.
+    /// Counts an acknowledgement. Returns `false` for a duplicate, or one of another epoch or attempt.
     pub(crate) fn acknowledge(&mut self, node: NodeId, store: StoreId, epoch: Epoch, attempt: u32) -> bool {
         if epoch != self.epoch || attempt != self.attempt {
             return false;
@@ -115,7 +115,7 @@ impl Tally {
         shorts.max_by_key(|short| short.needed - short.have)
     }
 
-    /// How many acknowledgements there are, and how many are needed, among the owners of whom most are missing.
+    /// The acknowledgements received and required, in the replica set that lacks the most.
     pub(crate) fn standing(&self) -> Short {
         self.short(|node| self.has(node)).unwrap_or_else(|| {
             let needed = self.parts.iter().filter(|part| !part.is_next).map(|part| part.needed).sum();
@@ -161,7 +161,7 @@ impl Part {
     }
 }
 
-/// On how many machines those are of whom `counts` is true.
+/// The number of hosts among the replicas for which `counts` is true.
 fn hosts(owners: &[Member], counts: impl Fn(NodeId) -> bool) -> usize {
     let is_first = |(at, member): &(usize, &Member)| {
         let before = &owners[..*at];
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_that_comes_twice_counts_once() {
+    fn a_duplicate_acknowledgement_counts_once() {
         let mut tally = tally(&owners(&[1, 2, 3]), Level::QUORUM);
         assert!(tally.acknowledge(NodeId::new(1), store(1), EPOCH, 1));
         assert!(!tally.acknowledge(NodeId::new(1), store(1), EPOCH, 1));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn all_owners_are_enough_however_few_machines_they_are_on() {
+    fn all_replicas_suffice_on_any_number_of_hosts() {
         let current = vec![member(1, 7, 0), member(2, 7, 0), member(3, 8, 0)];
         let mut tally = tally(&Owners { current, next: None }, Level::ALL);
         tally.acknowledge(NodeId::new(1), store(1), EPOCH, 1);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn each_zone_is_counted_by_itself() {
+    fn each_zone_is_counted_separately() {
         let current = vec![member(1, 1, 1), member(2, 2, 1), member(3, 3, 2), member(4, 4, 2)];
         let owners = Owners { current, next: None };
         let mut tally = tally(&owners, Level::EACH_QUORUM);

@@ -37,32 +37,32 @@ impl Ordinal {
     pub const ZERO: Self = Self { counter: 0, store: StoreId::new(0) };
 }
 
-/// Gives out counters that no earlier run of this store has given.
+/// Issues counters that no earlier process incarnation of this store has used.
 #[derive(Clone, Debug)]
 pub(crate) struct Ordinals {
     store: StoreId,
     last: u64,
-    /// The greatest that is durably reserved.
+    /// The highest durably reserved counter.
     reserved: u64,
-    /// The greatest that is being reserved.
+    /// The highest counter whose reservation is being written.
     reserving: u64,
-    /// The greatest that can have been reached: a greater one is damaged or forged.
+    /// The highest plausible counter. A higher one is corrupt or forged.
     limit: u64,
 }
 
 impl Ordinals {
-    /// Starts after what earlier runs may have used.
+    /// Starts after the counters that earlier incarnations may have used.
     pub(crate) fn new(store: StoreId, reserved: u64) -> Self {
         Self { store, last: reserved, reserved, reserving: reserved, limit: LIMIT_MIN }
     }
 
-    /// Takes note of the wall clock. Each write takes one counter, and no cluster has written once a nanosecond since 1970. As
-    /// the limit rises faster than counters do, a false one just below it leaves room for those that follow.
+    /// Raises the limit to the wall clock in nanoseconds, which no cluster's count of writes can reach. The limit grows
+    /// faster than real counters, so a false counter just below it does not exhaust them.
     pub(crate) fn tell(&mut self, wall: Time) {
         self.limit = self.limit.max(wall.as_nanos());
     }
 
-    /// The next one, above all that was seen. `None` until more has been reserved.
+    /// The next counter, above all observed ones. `None` until more are reserved.
     pub(crate) fn next(&mut self) -> Option<Ordinal> {
         if self.last >= self.reserved {
             return None;
@@ -71,7 +71,7 @@ impl Ordinals {
         Some(Ordinal { counter: self.last, store: self.store })
     }
 
-    /// Takes note of one that came from elsewhere. False if it is too great to be one that a working cluster has come to.
+    /// Observes another node's counter. Returns `false` if it is implausibly high.
     pub(crate) fn observe(&mut self, seen: Ordinal) -> bool {
         if seen.counter > self.limit {
             return false;
@@ -85,7 +85,7 @@ impl Ordinals {
         self.last = self.last.saturating_add((u64::from(random) + 1) << 36);
     }
 
-    /// What to reserve now, if it is time: half of the stretch is used.
+    /// The next bound to reserve, once half of the reserved range is used.
     pub(crate) fn reserve_next(&mut self) -> Option<u64> {
         if self.reserving.saturating_sub(self.last) > STRETCH / 2 {
             return None;
@@ -94,7 +94,7 @@ impl Ordinals {
         Some(self.reserving)
     }
 
-    /// So much is reserved durably.
+    /// Records that a reservation is durable.
     pub(crate) fn reserved(&mut self, reserved: u64) {
         self.reserved = self.reserved.max(reserved);
     }
@@ -106,6 +106,5 @@ impl Ordinals {
 
 /// How many counters are reserved at a time.
 const STRETCH: u64 = 1 << 20;
-/// The limit while the wall clock is not known, or far behind: what a cluster comes to in two years of a write each
-/// nanosecond.
+/// The limit while the wall clock is unknown or far behind: two years of one write per nanosecond.
 const LIMIT_MIN: u64 = 1 << 56;

@@ -207,7 +207,7 @@ impl View {
     pub(crate) fn owners(&self, strategy: &dyn Strategy, key: &Key, next_replicas: u8) -> Owners {
         let place = |members: &[Member], replicas: u8| {
             if members.len() <= usize::from(replicas) {
-                // All of them, whatever the strategy. They take turns at being the first.
+                // All members are replicas, whatever the strategy. The first replica rotates by key.
                 let mut owners = members.to_vec();
                 let turn = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
                 owners.rotate_left((turn % members.len().max(1) as u64) as usize);
@@ -221,7 +221,7 @@ impl View {
             };
             let mut owners: Vec<Member> = Vec::with_capacity(nodes.len());
             for owner in nodes.into_iter().filter_map(found) {
-                // A strategy is the user's, and may err.
+                // The application's strategy may return invalid nodes.
                 if owners.len() < usize::from(replicas) && !owners.contains(&owner) {
                     owners.push(owner);
                 }
@@ -267,7 +267,7 @@ impl Owners {
     }
 }
 
-/// How a set of owners is spread over zones.
+/// The zones of a set of replicas.
 pub(crate) fn shape_of(members: &[Member]) -> Shape {
     Shape::new(members.iter().map(|member| (member.zone, 1)))
 }

@@ -197,7 +197,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_bytes_break_the_decoder(tail in proptest::collection::vec(any::<u8>(), 0..300), kind in 0u8..11) {
+    fn decoding_arbitrary_bytes_does_not_panic(tail in proptest::collection::vec(any::<u8>(), 0..300), kind in 0u8..11) {
         let mut whole = vec![1, kind];
         whole.extend(tail);
         let whole = Bytes::from(whole);

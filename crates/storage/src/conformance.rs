@@ -159,7 +159,7 @@ pub fn lives<S: Subject>(seeds: Range<u64>, mut fresh: impl FnMut(u64) -> S) {
     }
 }
 
-/// What a case is called, and how it is run.
+/// A test case's name and function.
 type Case<S> = (&'static str, fn(&mut dyn FnMut(u64) -> S));
 
 fn empty_has_nothing<S: Subject>(fresh: &mut dyn FnMut(u64) -> S) {

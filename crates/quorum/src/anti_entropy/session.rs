@@ -147,7 +147,7 @@ impl AntiEntropy {
                     return cx.refuse(from, "anti-entropy message for an unknown replica set");
                 }
                 let asked = Question { session, set, say, bytes };
-                // What has changed since a session began is a matter for the next.
+                // Changes made since a session began are left to the next one.
                 let incoming = self.incoming.get(&from);
                 let goes_on = incoming.is_some_and(|incoming| incoming.session == session);
                 if goes_on || self.apply_changes(cx, CHANGES_PER_TURN) {
@@ -163,7 +163,7 @@ impl AntiEntropy {
         let Question { session, set, say, bytes } = asked;
         let incoming = self.incoming.get(&from).filter(|incoming| incoming.session == session);
         let is_over = incoming.is_some_and(|incoming| incoming.is_over);
-        // What is on its way already would be found again.
+        // Records that are already in flight would be reported as differences again.
         if (self.is_sending_to(from) && !is_over) || self.summary(cx, set.clone()).is_none() {
             return;
         }
@@ -231,7 +231,7 @@ impl AntiEntropy {
         let (ours, theirs) = (found.ours.len(), found.theirs.len());
         cx.event(Event::Compared { peer, ours, theirs });
         if self.is_sending_to(peer) {
-            // It has found the same at the same time, and asks for what it lacks.
+            // The peer has found the same differences concurrently, and requests what it lacks.
             return;
         }
         self.owe(peer, set.clone(), std::mem::take(&mut found.ours));
@@ -264,7 +264,7 @@ impl AntiEntropy {
         let Some(summary) = self.summaries.get(&set) else { return };
         let owed = &mut self.work.owed;
         match owed.iter_mut().find(|owed| owed.to == to && owed.set == set) {
-            // A peer that asks for more than there is asks for the same again.
+            // A peer that requests more records than exist is repeating itself.
             Some(owed) if owed.symbols.len() >= summary.len() => {}
             Some(owed) => owed.symbols.extend(symbols),
             None if symbols.is_empty() => {}

@@ -1,4 +1,4 @@
-//! Two nodes whose disks differ in a great deal.
+//! Two nodes whose records differ widely.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,10 +25,10 @@ struct Pair {
     now: Time,
     nodes: Vec<Node>,
     disks: Vec<Disk>,
-    /// In order: to whom, and what.
+    /// Messages in flight, oldest first, with their recipients.
     mail: VecDeque<(usize, Message)>,
     events: Vec<Event>,
-    /// The most steps that a turn has taken, and all together.
+    /// The maximum steps in one turn, and the total.
     steps: (usize, usize),
 }
 
@@ -42,7 +42,7 @@ impl Pair {
         pair
     }
 
-    /// Starts both from what their disks have.
+    /// Starts both nodes from their disks.
     fn start(&mut self) {
         let view = View::new(2, [1, 2].map(|node| Member::new(NodeId::new(node))));
         self.nodes = (0..2)
@@ -72,7 +72,7 @@ impl Pair {
                 |node: &Node| (node.anti_entropy().0.work.since, node.anti_entropy().0.work.steps.taken());
             let (since, before) = count(&self.nodes[at]);
             self.nodes[at].handle(self.now, input);
-            // They are counted anew after each pause.
+            // The step count restarts after each pause.
             let (renewed, taken) = count(&self.nodes[at]);
             let taken = if renewed == since { taken - before } else { taken };
             self.steps = (self.steps.0.max(taken), self.steps.1 + taken);
@@ -149,7 +149,7 @@ fn replicas_that_differ_in_300_000_keys_converge_in_short_turns() {
     pair.run_until(|pair| pair.disks.iter().all(|disk| disk.records.len() == 1));
     let record = pair.disks[0].records.values().next().cloned().expect("it was written");
     let record = record.slice(..record.len() - crate::record::SUFFIX_BYTES);
-    // A third is on both disks.
+    // A third of the keys are on both disks.
     for at in 0..450_000_u32 {
         let key = Bytes::copy_from_slice(&at.to_le_bytes());
         for disk in (0..2).filter(|disk| at % 3 != *disk) {

@@ -112,7 +112,7 @@ impl Ctx {
         open.map_or(Vec::new(), |loss| loss.forsaken.clone())
     }
 
-    /// Returns whether any was news.
+    /// Returns whether any loss was new.
     pub(crate) fn merge_losses(&mut self, Losses(others): Losses) -> bool {
         let is_news = |cx: &Self, loss: &Loss| {
             loss.epoch == cx.view.epoch

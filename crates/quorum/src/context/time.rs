@@ -1,4 +1,4 @@
-//! Questions about wall-clock time. Times of type `u32` are seconds since the Unix epoch, and zero is unknown.
+//! Wall-clock queries. Times of type `u32` are seconds since the Unix epoch, and zero is unknown.
 
 use std::time::Duration;
 

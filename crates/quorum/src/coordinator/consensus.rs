@@ -52,7 +52,7 @@ struct Proposer {
 struct Purge {
     key: Key,
     ballot: Ordinal,
-    /// What each owner's record must be.
+    /// The digest that each replica's record must have.
     digest: u128,
     tally: Tally,
     epoch: Epoch,
@@ -155,7 +155,7 @@ impl Coordinator {
         let Phase::Prepare { ballot, highest } = &mut pending.phase else {
             return self.put(pending);
         };
-        // Of two without a value, the one that knows of a removal knows more.
+        // Of two empty proposals, prefer the one whose lineage records a purge.
         let knows_more = accepted.ballot == highest.ballot && accepted.lineage > highest.lineage;
         if accepted.ballot > highest.ballot || knows_more {
             **highest = accepted;
@@ -171,7 +171,7 @@ impl Coordinator {
     /// Applies the change to the value that a quorum reported, and proposes the result.
     fn propose_on(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, ballot: Ordinal, base: &Proposal) {
         if cx.now >= pending.deadline {
-            // What could tell what became of it may be removed by now.
+            // The record that would show the outcome may have been purged by now.
             return self.give_up(cx, pending);
         }
         let same = Proposal { ballot, ..base.clone() };
@@ -179,14 +179,14 @@ impl Coordinator {
         let took_effect = earlier.iter().any(|earlier| base.descends(*earlier) == Some(true));
         let is_unknown = earlier.iter().any(|earlier| base.descends(*earlier).is_none());
         let (proposal, applied) = if took_effect {
-            // Through this node or another one. The value is confirmed before that is told.
+            // This node or another one completed the change. The value is confirmed before the reply.
             (same, true)
         } else if is_unknown || earlier.len() >= BALLOTS_MAX {
             let error = Error::Indeterminate { acked: 0, needed: pending.round.tally.standing().needed };
             return self.finish(cx, pending, Err(error));
         } else {
-            // Nothing of it is in what a quorum has told. An owner outside may still have accepted it, and a later proposer
-            // may come upon that unless this proposal is accepted first, so that the earlier ballots are not forgotten.
+            // The quorum shows no trace of the change. An acceptor outside it may still hold it, and a later proposer
+            // may adopt it unless this proposal is accepted first. The earlier ballots are therefore kept.
             match changed(&pending.action, base) {
                 Some(value) => (base.changed(ballot, value), true),
                 None => (same, false),
@@ -230,7 +230,7 @@ impl Coordinator {
             _ => proposal.value.clone(),
         };
         let epoch = cx.epoch;
-        // Also what was found to be deleted: its deletion may have missed an owner.
+        // A background read also purges a deleted register, because the deletion may have missed a replica.
         if proposal.value.is_none() && (applied || matches!(pending.origin, Origin::Background(_))) {
             self.purge_later(cx, &pending, &proposal, promise);
         }
@@ -260,7 +260,7 @@ impl Coordinator {
         }
         let (key, ballot, epoch) = (pending.key.clone(), proposal.ballot, pending.epoch);
         let purge = Purge { key, ballot, digest, tally, epoch };
-        // Later than any alarm of the operation itself, which has the same number.
+        // Later than any timer of the operation itself, which has the same number.
         let due = cx.now + cx.config.operation_max + Duration::from_millis(1);
         self.timers.insert((due, pending.number));
         self.paxos.purges.insert(pending.number, purge);
@@ -281,7 +281,8 @@ impl Coordinator {
         }
         let later = self.paxos.promises.get(&due.key).filter(|next| next.value.ballot != due.ballot);
         if later.is_some() || self.paxos.by_key.contains_key(&due.key) {
-            // The next change may rely on the ballot that was promised with the deletion, which removing it would break.
+            // The next change may rely on the ballot that was promised with the deletion. A purge would drop that
+            // promise.
             return;
         }
         self.paxos.promises.take(&due.key);
@@ -300,7 +301,7 @@ impl Coordinator {
         pending.outbid += 1;
         pending.attempt += 1;
         let pace = self.paxos.pace.clamp(PACE_LEAST, cx.config.resend_after.max(PACE_LEAST));
-        // The first time, the other may have finished long ago.
+        // On the first preemption, the rival may have finished long ago.
         let is_news = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
         let lot = cx.rng.duration(Duration::ZERO..pace * (4 * pending.outbid.min(LOTS_MAX)));
         let pause = if is_news { Duration::ZERO } else { 3 * pace + lot };
@@ -338,7 +339,7 @@ impl Coordinator {
     }
 }
 
-/// The value that a change makes of another; `None` if it leaves it alone.
+/// Applies a change to a value. Returns `None` if it leaves the value unchanged.
 fn changed(action: &Action, base: &Proposal) -> Option<Option<Bytes>> {
     match action {
         Action::Change(Change::Set(value)) => Some(value.clone()),
@@ -351,7 +352,7 @@ fn changed(action: &Action, base: &Proposal) -> Option<Option<Bytes>> {
 
 /// The maximum number of scheduled purges. Further deletions are left to the tombstone purge.
 const PURGES_MAX: usize = 1 << 16;
-/// Under how many ballots a change is proposed before the proposer gives up.
+/// The maximum number of ballots under which one change is proposed.
 const BALLOTS_MAX: usize = 64;
 /// The shortest round time used for backoff, which is the timer resolution.
 const PACE_LEAST: Duration = Duration::from_millis(1);

@@ -15,9 +15,9 @@ use crate::operation::{Context, Seen};
 pub(super) struct Overtaken {
     /// When the write was first sent.
     pub(super) sent: Option<Time>,
-    /// Those whose value arrived before that.
+    /// The replicas whose value arrived before that time.
     pub(super) owners: Vec<NodeId>,
-    /// Those whose value has a timestamp of the same millisecond, and may have come before or after.
+    /// The replicas whose value has a timestamp of the same millisecond, and may have arrived before or after.
     pub(super) tied: Vec<NodeId>,
     /// Whether the write has its second timestamp. Any later value has arrived since.
     is_final: bool,
@@ -27,11 +27,11 @@ pub(super) struct Overtaken {
 
 /// What happens to a write that has met its level.
 pub(super) enum Verdict {
-    /// It is done.
+    /// The write is done.
     Stands,
-    /// That depends on the others.
+    /// The result depends on the remaining replicas.
     Awaits,
-    /// It gets another stamp.
+    /// The write is repeated with a new timestamp.
     Again,
 }
 
@@ -41,7 +41,7 @@ impl Coordinator {
         pending.remember_attempt();
         pending.maybe_written = true;
         pending.overtaken = Overtaken { is_final: true, ..Overtaken::default() };
-        // Answers to the first round tell nothing of the second.
+        // Replies to the first round do not count for the second.
         self.remove(&pending);
         pending.timer = None;
         pending.number = cx.outbox.next_number();
@@ -81,8 +81,8 @@ pub(super) fn verdict(cx: &Ctx, pending: &Pending) -> Verdict {
     if pending.session.is_none() {
         return Verdict::Again;
     }
-    // Where an owner has taken it, another session may have read it there, and have written since. To that one it must
-    // not come again.
+    // If a replica has stored the write, another session may have read it there and overwritten it. A repeat would make
+    // it reappear to that session.
     let owners = pending.owners.all();
     if owners.iter().any(|member| has_it(member.node)) {
         Verdict::Stands

@@ -60,7 +60,7 @@ pub(super) struct Pending {
 /// The source of an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Origin {
-    /// The application, which is to be answered.
+    /// The application, which gets a reply.
     Application(OperationId),
     /// The node itself.
     Background(Background),
@@ -72,46 +72,46 @@ pub(super) struct Proposed {
     /// The ballots under which it was proposed. Any of them can still be chosen until a quorum accepts a later proposal
     /// of this node.
     pub(super) ballots: Vec<Ordinal>,
-    /// The value that it made.
+    /// The value that the change produced.
     pub(super) value: Option<Bytes>,
 }
 
-/// Where an operation is.
+/// The current phase of an operation.
 #[derive(Clone, Debug)]
 pub(super) enum Phase {
-    /// It has to wait its turn, or for a number.
+    /// Waits for an earlier change of the key, or for a reservation of timestamps or ordinals.
     Waiting,
-    /// It asks for records, and digests of them.
+    /// Reads records and digests.
     Read { replies: Vec<(NodeId, ReadResult)>, is_behind: bool },
-    /// It brings owners up to date before a read is answered.
+    /// Updates stale replicas before the read returns.
     Repair { record: Box<Record>, digest: u128 },
-    /// It waits for another read that does so, with the same record.
+    /// Waits for another read's repair of the same record.
     Joined { record: Box<Record> },
-    /// It asks for tags.
+    /// Reads a register's tags.
     Tag,
-    /// It has an owner make a dot.
+    /// Asks a replica to assign a dot.
     Mint,
-    /// It writes a record.
+    /// Writes a record.
     Write { record: Bytes, context: Context },
-    /// It asks for promises.
+    /// Paxos phase 1.
     Prepare { ballot: Ordinal, highest: Box<Proposal> },
-    /// It asks for acceptance.
+    /// Paxos phase 2.
     Accept { proposal: Box<Proposal>, promise: Option<Ordinal>, applied: bool },
-    /// It was outbid, and tries again then.
+    /// Backs off after a preemption or refusal.
     Pause { until: Time },
 }
 
-/// What an owner has answered to a read.
+/// A replica's reply to a read.
 #[derive(Clone, Debug)]
 pub(super) struct ReadResult {
-    /// Of its record; zero if it has none.
+    /// The digest of its record; zero if it has none.
     pub(super) digest: u128,
-    /// The record, and as it is stored. `None` if there is none, or if only the digest is known.
+    /// The decoded and the encoded record. `None` if there is none, or if only the digest is known.
     pub(super) record: Option<Box<(Record, Bytes)>>,
 }
 
 impl ReadResult {
-    /// Whether all is known that the owner has.
+    /// Whether the replica's record, or its absence, is known.
     pub(super) fn is_whole(&self) -> bool {
         self.digest == 0 || self.record.is_some()
     }
@@ -135,7 +135,7 @@ impl Phase {
 }
 
 impl Pending {
-    /// When it is next due.
+    /// The operation's next deadline.
     pub(super) fn wake(&self) -> Time {
         match self.phase {
             Phase::Pause { until } => until.min(self.deadline),
@@ -193,12 +193,12 @@ impl Pending {
         self.round.tally.is_met()
     }
 
-    /// Has the operation's session remember that it has seen or written a version.
+    /// Records in the operation's session that it has read or written a version.
     ///
     /// A tombstone counts as seen when it was `deleted`, because its purge is timed from then.
     pub(super) fn remember(&mut self, cx: &Ctx, seen: &Seen, settled: Settled, deleted: Option<u32>) {
         if let Some(token) = &mut self.session {
-            // What was seen at a time that is not known never grows old.
+            // An entry with an unknown time never expires.
             let now = cx.seconds().unwrap_or(u32::MAX);
             let when = deleted.filter(|deleted| *deleted > 0).map_or(now, |deleted| deleted.min(now));
             token.dependencies.add(&self.key, seen, settled, when);
@@ -212,7 +212,7 @@ impl Pending {
         self.session.as_ref().is_some_and(|token| token.dependencies.is_before(&self.key, before))
     }
 
-    /// Whether the session would forget a key that no quorum is known to have, and the read can do something about it.
+    /// Whether the token has no room for another under-replicated key, and this read can make room by repairing.
     pub(super) fn token_is_full(&self) -> bool {
         !self.level.is_local() && self.session.as_ref().is_some_and(|token| token.dependencies.is_full())
     }

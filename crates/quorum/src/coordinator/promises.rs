@@ -7,7 +7,7 @@ use quorate_storage::Key;
 use crate::record::Proposal;
 use crate::{Epoch, Ordinal};
 
-/// A ballot that a quorum has promised when it accepted this value, and nothing since.
+/// A ballot that a quorum promised when it accepted this value.
 #[derive(Clone, Debug)]
 pub(super) struct Promised {
     pub(super) ballot: Ordinal,
@@ -15,7 +15,7 @@ pub(super) struct Promised {
     pub(super) epoch: Epoch,
 }
 
-/// The latest of them. A change of any other key has a ballot promised first.
+/// The most recent promises. A change of any other key starts with the prepare phase.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Promises {
     by_key: BTreeMap<Key, (u64, Promised)>,
@@ -36,7 +36,7 @@ impl Promises {
         Some(promised)
     }
 
-    /// Keeps one, in place of the oldest if there are too many.
+    /// Stores a promise, and evicts the oldest ones beyond the limits.
     pub(super) fn keep(&mut self, key: &Key, promised: Promised) {
         self.take(key);
         self.last += 1;
@@ -54,9 +54,9 @@ fn size(key: &Key, promised: &Promised) -> usize {
     key.bytes.len() + promised.value.value.as_ref().map_or(0, |value| value.len())
 }
 
-/// How many are kept.
+/// The maximum number of promises.
 const PROMISES_MAX: usize = 4096;
-/// How many bytes their keys and values take at the most.
+/// The maximum total size of their keys and values.
 const BYTES_MAX: usize = 16 << 20;
 
 #[cfg(test)]
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_make_room() {
+    fn the_oldest_promises_are_evicted() {
         let mut promises = Promises::default();
         for at in 0..=PROMISES_MAX {
             promises.keep(&key(at), promised(1));

@@ -19,7 +19,7 @@ use crate::{Action, Answer, Ask, AskFirst, Context, Done, Error, Event, Level, M
 /// The merged result of a read.
 pub(super) struct Found {
     pub(super) record: Record,
-    /// As it is stored.
+    /// The encoded record.
     pub(super) bytes: Bytes,
     pub(super) digest: u128,
 }
@@ -122,7 +122,7 @@ impl Coordinator {
             };
         }
         let found = Found::of(replies, pending.manner);
-        // A digest of a record that is not here may be of just what is looked for.
+        // A record of which only the digest is known may hold the required version.
         let has_told =
             |node: NodeId| replies.iter().any(|(known, _)| *known == node) && !missing.contains(&node);
         if let Some(token) = &pending.session {
@@ -187,7 +187,7 @@ impl Coordinator {
             pending.round.entries[at].ask = Ask::Read;
             match pending.round.entries[at].state {
                 State::Unsent => pending.ask(cx, at),
-                // It is asked again when the time for that comes.
+                // The resend timer asks it again.
                 State::Answered => pending.round.entries[at].state = State::Sent,
                 State::Sent | State::Refused(_) => {}
             }
@@ -207,7 +207,7 @@ impl Coordinator {
         }
         if let Some(token) = &mut pending.session {
             let mut causes = merged.dependencies();
-            // Those of the key itself are in what was read, or were given up.
+            // Dependencies on this key are satisfied by the record, or were abandoned.
             causes.forget(&pending.key);
             token.dependencies.merge(&causes);
         }

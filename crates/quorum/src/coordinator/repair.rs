@@ -45,7 +45,7 @@ impl Coordinator {
         } else {
             Settled::Somewhere
         };
-        // A session that can't remember more has what it reads settled instead.
+        // A session with a full token repairs what it reads, so that it need not track it.
         let unsettled = settled < Settled::Quorum && pending.token_is_full();
         let mode =
             if pending.manner == Manner::Register || unsettled { Repair::Blocking } else { cx.config.repair };
@@ -136,5 +136,5 @@ impl Coordinator {
     }
 }
 
-/// How many keys are remembered as repaired lately. Beyond it, reads leave repair to those after them.
+/// The maximum number of recently repaired keys. Beyond it, repair is left to later reads.
 const REPAIRS_MAX: usize = 4096;

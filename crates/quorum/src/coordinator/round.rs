@@ -29,7 +29,7 @@ pub(super) struct Entry {
     pub(super) node: NodeId,
     pub(super) ask: Ask,
     pub(super) state: State,
-    /// When it was asked first.
+    /// When the request was first sent.
     pub(super) asked: Time,
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Spread {
 struct Version {
     key: Key,
     seen: Seen,
-    /// Of the record that was read; `None` if it was written.
+    /// The digest of the record that was read; `None` for a write.
     digest: Option<u128>,
     owners: Owners,
     epoch: Epoch,

@@ -83,7 +83,7 @@ impl Coordinator {
         let short = match sloppy {
             None => pending.round.tally.short(alive),
             Some(sloppy) => {
-                // An owner makes the dot.
+                // A causal write needs one replica to assign its dot.
                 let one = (manner == Manner::Causal).then(|| empty_tally(cx, &pending.owners, Level::ONE));
                 one.and_then(|one| one.short(alive)).or_else(|| sloppy_shortfall(cx, sloppy, &pending.owners))
             }
@@ -216,24 +216,25 @@ fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
     Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view, cx.next_replicas())
 }
 
-/// The level at which a session reads a key, if it is to be read at this one.
+/// Raises a read's level as far as the session requires.
 fn session_level(cx: &Ctx, token: &Token, key: &Key, mut level: Level, owners: &Owners) -> Level {
     let dependencies = &token.dependencies;
     let majority = owners.sets().map(|set| set.len() / 2 + 1).max().unwrap_or(1) as u8;
-    // Also for a key that is named: that may be by an older version, or by a sibling, of the one that was forgotten.
+    // This applies to tracked keys too: the entry may name an older version, or a sibling, of the evicted one.
     level = at_least(level, dependencies.floor(key), majority);
     if token.epoch > cx.view.epoch {
         // This node may have been removed. A quorum tells it so.
         level = at_least(level, Floor::Quorum, majority);
     }
     if dependencies.is_full() && !level.is_local() {
-        // What a quorum has is forgotten at a lower price. Who keeps to a zone may have no other within reach.
+        // A version on a quorum is cheaper to evict. A zone-local read is exempt, because other zones may be
+        // unreachable.
         level = at_least(level, Floor::Quorum, majority);
     }
     level
 }
 
-/// The level, or what the floor demands if that is more.
+/// The stronger of the level and the floor.
 fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
     match (floor, level) {
         (Floor::Any, _) | (_, Level::All) => level,

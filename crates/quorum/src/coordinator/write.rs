@@ -94,7 +94,8 @@ impl Coordinator {
             self.ask_another_for_dot(cx, pending, next);
         }
         for at in sent.into_iter().filter(|_| !is_own) {
-            // It may have stored the write and been restarted: a refusal of this request says nothing of the first.
+            // The replica may have stored the write and restarted, so a refusal of this request does not show that the
+            // first failed.
             pending.maybe_written = true;
             pending.ask(cx, at);
         }
@@ -230,7 +231,7 @@ impl Coordinator {
             return self.put(pending);
         };
         if pending.session.is_some() {
-            // The session must find its write again, whatever else it has seen or not.
+            // The session must read its own write, whatever the returned context covers.
             let written = Record::decode(&record).map_or(context.seen.clone(), |record| record.seen());
             let settled = durability(cx, &pending.owners, |node| pending.round.tally.has(node));
             if settled < Settled::Everywhere {

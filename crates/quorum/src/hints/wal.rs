@@ -74,7 +74,7 @@ where
 
     fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
         let stream = StreamId::new(owner.get());
-        // A stream without hints would go on with the next number; the shelf begins anew.
+        // An empty stream would continue at its next index, but the queue starts at a new one.
         let removed = if index >= self.0.range(stream).end {
             self.0.remove_stream(stream)
         } else {
@@ -114,5 +114,5 @@ fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError 
     }
 }
 
-/// The sealed file with the cluster ID (8 bytes).
+/// The atomically replaced file with the cluster ID (8 bytes).
 const CLUSTER: &str = "cluster";

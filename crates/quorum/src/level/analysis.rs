@@ -96,7 +96,7 @@ impl Levels {
         let zones = self.shape.zones().map(|(zone, _)| zone);
         let spare = |demand: Demand| self.shape.spare(demand);
         let least = |zone| level.demands(&self.shape, zone).into_iter().map(spare).min();
-        // No spare at all sorts first, as it should: what can't be met tolerates nothing.
+        // `None` sorts first, which is right: a level that cannot be met tolerates no failure.
         zones.filter_map(least).min().flatten()
     }
 
@@ -105,15 +105,15 @@ impl Levels {
     }
 }
 
-/// Whether two levels have an owner in common however they are met.
+/// Whether all quorums of two levels intersect.
 ///
-/// They can be met apart if each zone has room for what both demand there, and all owners together have room for both;
-/// what a level demands beyond its zones can be taken from any zone that has some left.
+/// Disjoint quorums exist if each zone has enough replicas for both zone demands, and all replicas together suffice for
+/// both levels. A demand without a zone can use the remaining replicas of any zone.
 fn meet(shape: &Shape, one: Level, one_from: Zone, other: Level, other_from: Zone) -> bool {
     let one = one.demands(shape, one_from);
     let other = other.demands(shape, other_from);
     if one.iter().chain(&other).any(|demand| demand.needed > demand.owners) {
-        // Never met, so there is nothing that could be missed.
+        // A level that cannot be met intersects vacuously.
         return true;
     }
     let zones_apart = shape.zones().all(|(zone, owners)| {
@@ -140,7 +140,7 @@ impl Shape {
         shared.sort_unstable();
         let alone = demand.owners - shared.iter().sum::<usize>();
         let machines = alone + shared.len();
-        // So many machines must fail for too few to be left, which takes the fewest owners on the smallest ones.
+        // This many hosts must fail for too few to remain. The smallest hosts take the fewest replicas with them.
         let failing = machines - machines.min(demand.needed) + 1;
         let fewest: usize = std::iter::repeat_n(1, alone).chain(shared).take(failing).sum();
         Some(spare.min(fewest.saturating_sub(1)))
@@ -156,9 +156,9 @@ mod tests {
     use crate::tally::Tally;
     use crate::view::Owners;
 
-    /// Every way to spread up to five owners over machines and two zones, and every set of them that may fail.
+    /// Checks each placement of up to five replicas on hosts in two zones, with each set of failures.
     #[test]
-    fn a_level_tolerates_what_the_counting_of_acknowledgements_does() {
+    fn fault_tolerance_agrees_with_the_tally() {
         let levels =
             [Level::ONE, Level::TWO, Level::QUORUM, Level::ALL, Level::LOCAL_QUORUM, Level::EACH_QUORUM];
         for count in 1..=5_u32 {

@@ -12,8 +12,7 @@ use crate::session::Dependencies;
 use crate::version::{Ordinal, Stamp};
 
 impl Record {
-    /// The record in bytes: version of the layout, manner, body, and four bytes of checksum, so that damage is found
-    /// before it is merged into what is sound.
+    /// Encodes the format version, mode, body and a 4-byte checksum, which keeps a corrupt record from being merged.
     pub(crate) fn encode(&self) -> Bytes {
         let siblings = match self {
             Self::Causal(set) => set.to_bytes(encode_sibling),
@@ -53,7 +52,7 @@ impl Record {
         out.freeze()
     }
 
-    /// The manner of an encoded record, if its bytes are undamaged. Costs a tenth of decoding it.
+    /// Verifies the checksum and returns the record's mode. Costs a tenth of decoding.
     pub(crate) fn check(bytes: &[u8]) -> Result<Manner, WireError> {
         let Some((body, sum)) = bytes.split_last_chunk::<4>().filter(|(body, _)| body.len() >= 2) else {
             return Err(WireError::Short);
@@ -67,7 +66,7 @@ impl Record {
         }
     }
 
-    /// The stamp of an encoded record that has passed [`check`](Self::check), if it is of the last-writer manner.
+    /// The timestamp of a last-writer-wins record that has passed [`check`](Self::check).
     pub(crate) fn stamp(bytes: &[u8]) -> Option<Stamp> {
         let (head, rest) = bytes.split_first_chunk::<2>()?;
         let (hybrid, rest) = rest.split_first_chunk()?;
@@ -131,7 +130,7 @@ fn decode_sibling(bytes: Bytes) -> Option<Sibling> {
     Some(Sibling { value: read_value(&mut reader).ok()?, dependencies, write, replaced, deleted })
 }
 
-/// A count, and so many writes.
+/// Writes a count and the write IDs.
 pub(crate) fn put_writes(out: &mut BytesMut, writes: &[u64]) {
     out.put_u8(writes.len() as u8);
     writes.iter().for_each(|write| out.put_u64_le(*write));
@@ -150,7 +149,7 @@ pub(crate) fn put_ordinal(out: &mut BytesMut, ordinal: Ordinal) {
     out.put_u128_le(ordinal.store.get());
 }
 
-/// A flag, and the value up to the end.
+/// Writes a presence flag and the value, which ends the record.
 fn put_value(out: &mut BytesMut, value: Option<&Bytes>) {
     out.put_u8(u8::from(value.is_some()));
     if let Some(value) = value {
@@ -168,7 +167,7 @@ fn read_value(reader: &mut Reader) -> Result<Option<Bytes>, WireError> {
     }
 }
 
-/// Ballot, lineage, and the value up to the end.
+/// Writes the ballot, the lineage and the value, which ends the record.
 pub(crate) fn put_proposal(out: &mut BytesMut, proposal: &Proposal) {
     out.reserve(proposal_length(proposal));
     put_ordinal(out, proposal.ballot);
@@ -205,5 +204,5 @@ pub(crate) fn read_proposal(reader: &mut Reader) -> Result<Proposal, WireError> 
 
 const VERSION: u8 = 1;
 const ORDINAL_BYTES: usize = 24;
-/// What the bytes of a record take beside its value, mostly.
+/// The usual size of a record without its value.
 const HEAD: usize = 64;

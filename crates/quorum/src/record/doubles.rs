@@ -10,31 +10,32 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Sibling;
 use crate::message::CallId;
 
-/// Set in a name if the write was given to a second owner.
+/// Set in a write ID if a second replica was asked.
 const DOUBLED: u64 = 1;
-/// How many replaced writes are remembered that were given to a second owner.
+/// The maximum number of remembered writes for which a second replica was asked.
 const DOUBLED_MAX: usize = 64;
-/// And how many others: one of those has a double only if it was replaced before anybody knew that a second owner was asked.
+/// The maximum number of other remembered writes. Such a write has a duplicate only if it was replaced before the
+/// second request became known.
 const OTHERS_MAX: usize = 16;
-/// How many replaced writes a record names at the most.
+/// The maximum number of replaced writes in a record.
 pub(crate) const REPLACED_MAX: usize = DOUBLED_MAX + OTHERS_MAX;
 
-/// The name of a write, from a hash of the operation. It is nonzero, because zero means no name.
+/// Derives a write ID from a hash of the operation. It is nonzero, because zero means no ID.
 pub(crate) fn name(hash: u64, is_doubled: bool) -> u64 {
     (hash & !DOUBLED).max(2) | if is_doubled { DOUBLED } else { 0 }
 }
 
-/// The name of an operation's write, whichever replica carries it out.
+/// The ID of an operation's write, which is the same on each replica.
 pub(crate) fn write_id(call: CallId, is_doubled: bool) -> u64 {
     name(xxh3_64_with_seed(&call.operation.to_le_bytes(), call.boot.get()), is_doubled)
 }
 
-/// Whether two names are those of one write.
+/// Whether two IDs identify the same write.
 fn is_same(one: u64, other: u64) -> bool {
     one | DOUBLED == other | DOUBLED
 }
 
-/// The dot of the write of this name, which from now on says whether it was given to a second owner. Also whether that is news.
+/// Finds the dot of a write, and records whether a second replica was asked. Also returns whether that changed the set.
 pub(crate) fn find(set: &mut DottedSet<Sibling>, name: u64) -> Option<(Dot, bool)> {
     let (dot, sibling) = set.iter_mut().find(|(_, sibling)| is_same(sibling.write, name))?;
     let known = sibling.write;
@@ -42,7 +43,7 @@ pub(crate) fn find(set: &mut DottedSet<Sibling>, name: u64) -> Option<(Dot, bool
     Some((dot, known != sibling.write))
 }
 
-/// Takes over from another replica's copies which writes were given to a second owner.
+/// Copies the [`DOUBLED`] flags from another replica's siblings.
 pub(super) fn learn(set: &mut DottedSet<Sibling>, other: &DottedSet<Sibling>) {
     for (dot, sibling) in set.iter_mut().filter(|(_, sibling)| sibling.write & DOUBLED == 0) {
         let copy = other.iter().find(|(other, _)| *other == dot);
@@ -50,7 +51,7 @@ pub(super) fn learn(set: &mut DottedSet<Sibling>, other: &DottedSet<Sibling>) {
     }
 }
 
-/// The siblings that count: each write once, and none that was replaced before its double came.
+/// The visible siblings: each write once, without late duplicates of replaced writes.
 pub(crate) fn living(set: &DottedSet<Sibling>) -> Vec<&Sibling> {
     let all: Vec<&Sibling> = set.values().collect();
     let lives = |at: usize| {
@@ -64,7 +65,7 @@ pub(crate) fn living(set: &DottedSet<Sibling>) -> Vec<&Sibling> {
 
 /// The writes of some siblings, and those that they have replaced, newest first.
 pub(crate) fn writes(siblings: &[&Sibling]) -> Vec<u64> {
-    // With the number of writes by which each was replaced since.
+    // Each with the number of writes that have replaced it since.
     let own = siblings.iter().filter(|sibling| sibling.write != 0).map(|sibling| (0, sibling.write));
     let replaced = siblings.iter().flat_map(|sibling| (1..).zip(sibling.replaced.iter().copied()));
     let mut all: Vec<(u32, u64)> = own.chain(replaced).collect();

@@ -80,13 +80,13 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_record_survives_its_encoding(record in a_record()) {
+    fn a_record_round_trips(record in a_record()) {
         let bytes = record.encode();
         prop_assert_eq!(Record::decode(&bytes), Ok(record));
     }
 
     #[test]
-    fn no_damage_of_one_byte_is_merged(record in a_record(), at in any::<proptest::sample::Index>(), by in 1u8..) {
+    fn any_corrupt_byte_is_detected(record in a_record(), at in any::<proptest::sample::Index>(), by in 1u8..) {
         let mut bytes = record.encode().to_vec();
         let at = at.index(bytes.len());
         bytes[at] ^= by;
@@ -94,10 +94,10 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_break_the_decoder(body in proptest::collection::vec(any::<u8>(), 0..120), manner in 0u8..6) {
+    fn decoding_arbitrary_bytes_does_not_panic(body in proptest::collection::vec(any::<u8>(), 0..120), manner in 0u8..6) {
         let mut bytes = vec![1, manner];
         bytes.extend(body);
-        // With a sum that is right, or everything would be refused for that alone.
+        // Adds a valid checksum, so that the input reaches the decoder.
         let sum = xxh3_64(&bytes) as u32;
         bytes.extend(sum.to_le_bytes());
         let bytes = Bytes::from(bytes);
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn an_acceptor_takes_nothing_over_against_its_promise(a in an_acceptor(), b in an_acceptor()) {
+    fn a_merge_respects_the_acceptors_promise(a in an_acceptor(), b in an_acceptor()) {
         let (Record::Consensus(before), Record::Consensus(other)) = (&a, &b) else { unreachable!() };
         let Record::Consensus(after) = merged(&a, &b) else { unreachable!() };
         prop_assert!(after.promised >= before.promised);
@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn a_lineage_knows_the_last_change_of_each_proposer() {
+fn a_lineage_holds_the_last_change_of_each_proposer() {
     let mut proposal = Proposal::default();
     for counter in 1..=100 {
         proposal = proposal.changed(ordinal(counter, (1 + counter % 3).into()), None);
@@ -153,7 +153,7 @@ fn a_lineage_knows_the_last_change_of_each_proposer() {
 }
 
 #[test]
-fn the_same_stamp_on_two_values_is_decided_alike_everywhere() {
+fn a_timestamp_tie_is_broken_deterministically() {
     let latest = |text: &'static str| {
         let value = Some(Bytes::from_static(text.as_bytes()));
         Record::LastWriter(Latest { stamp: stamp(1, 1), value, dependencies: Dependencies::default() })
@@ -162,9 +162,9 @@ fn the_same_stamp_on_two_values_is_decided_alike_everywhere() {
     assert_eq!(merged(&one, &other), merged(&other, &one));
 }
 
-/// A write that was given to two owners because the first was silent counts once, and not at all once it was replaced.
+/// A write that got two dots is visible once, and not at all after it was replaced.
 #[test]
-fn the_double_of_a_write_does_not_come_back() {
+fn a_duplicate_of_a_replaced_write_does_not_reappear() {
     let sibling = |text: &'static str, write, replaced| Sibling {
         value: Some(Bytes::from_static(text.as_bytes())),
         write,
@@ -185,15 +185,15 @@ fn the_double_of_a_write_does_not_come_back() {
     assert_eq!(merged(&read, &second).values(), [Bytes::from_static(b"bread")]);
 }
 
-/// Its name outlives those of writes that nobody but one owner was asked for, however many there are.
+/// Its ID outlives any number of IDs of writes with one dot.
 #[test]
-fn a_doubled_write_is_remembered_longest() {
+fn a_duplicated_write_is_remembered_longest() {
     let sibling = |write, replaced| Sibling { write, replaced, ..Sibling::default() };
     let doubled = name(700, true);
     let mut replaced = vec![];
     for count in 1..200 {
         let single = sibling(name(1_000 + 2 * count, false), replaced);
-        // Another owner's dot tells that a second one was asked.
+        // Another replica's dot shows that a second one was asked.
         let other = (count == 1).then(|| sibling(doubled, vec![name(700, false)]));
         replaced = writes(&[&single].into_iter().chain(&other).collect::<Vec<_>>());
         assert!(replaced.contains(&doubled), "forgotten after {count} writes");

@@ -80,7 +80,7 @@ impl Replica {
             Ask::Tag => match record {
                 Some(Record::Register(tagged)) => Ok((Answer::Tag(tagged.tag), None)),
                 Some(other) => Err(Refusal::Manner(other.manner())),
-                // Later than any that was removed: a reader may still be writing that one back.
+                // The tag must exceed those of purged records, which a reader may still be writing back.
                 None => Ok((Answer::Tag(Ordinal { counter: self.counters.floor, ..Ordinal::ZERO }), None)),
             },
             // Acceptor state changes only through Paxos.
@@ -113,7 +113,7 @@ impl Replica {
             return Ok((Answer::Done, None));
         }
         if manner == Manner::Causal {
-            // Dots that were made here may have been lost with it.
+            // Dots that this node assigned may have been lost with the record.
             self.counters.change_actor(cx);
         }
         let Some(bytes) = record else { return Ok((Answer::Done, Some(Change::removed()))) };
@@ -160,7 +160,7 @@ impl Replica {
         }
         match &other {
             Record::LastWriter(latest) => {
-                // What this node stamps from now on comes after it.
+                // This node's later timestamps must exceed it.
                 let observed = cx.clock.observe(cx.now, latest.stamp.hybrid);
                 if source == Source::Coordinator {
                     observed.map_err(|_| Refusal::Drift)?;
@@ -174,7 +174,7 @@ impl Replica {
             let record = record.unwrap_or(&empty);
             if !record.gives_way_to(&other) {
                 if let (Record::LastWriter(latest), Source::Coordinator) = (record, source) {
-                    // What is here has come from a clock that was wrong, and would hide the write.
+                    // The stored timestamp is from a wrong clock, and would hide the write.
                     cx.clock.admit(cx.now, latest.stamp.hybrid).map_err(|_| Refusal::Drift)?;
                     if *record != other {
                         let held = self.arrivals.held(key, cx.now);
@@ -236,8 +236,8 @@ impl Replica {
         let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
         let mut context = context.clone();
         if let (Some(merge), Some(value)) = (merge, &sibling.value) {
-            // What the writer hasn't seen is merged into what it writes, so that nothing of it is lost, and siblings
-            // stay as few as there are owners that write at the same time.
+            // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per concurrently
+            // writing replica.
             let living = living(&set);
             let unseen = set.iter().filter(|(dot, _)| !context.contains(*dot)).map(|(_, other)| other);
             let unseen = unseen.filter(|other| living.iter().any(|alive| std::ptr::eq(*alive, *other)));
@@ -251,7 +251,7 @@ impl Replica {
                 None => cx.event(Event::Unmerged { key: key.clone() }),
             }
         }
-        // What the writer has seen elsewhere, and what it replaces here.
+        // The context covers versions from other replicas, and the local ones that the write replaces.
         let read = Sibling { replaced: std::mem::take(&mut sibling.replaced), ..Sibling::default() };
         let replaced = set.iter().filter(|(dot, _)| context.contains(*dot)).map(|(_, other)| other);
         sibling.replaced = writes(&replaced.chain([&read]).collect::<Vec<_>>());
@@ -280,7 +280,7 @@ fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: 
         return Ok((Answer::Outbid(acceptor.promised), None));
     }
     if ballot == acceptor.promised {
-        // The request comes again: its answer was lost.
+        // A repeated request, whose reply was lost.
         return Ok((Answer::Promised(bytes.cloned()), None));
     }
     acceptor.promised = ballot;
@@ -289,7 +289,7 @@ fn prepare(cx: &mut Ctx, mut acceptor: Acceptor, bytes: Option<&Bytes>, ballot: 
     Ok((Answer::Promised(Some(bytes.clone())), Some(Change::encoded(record, bytes))))
 }
 
-/// Accepts a value, unless a higher ballot was promised than its own.
+/// Accepts a value, unless a higher ballot was promised.
 fn accept(cx: &mut Ctx, mut acceptor: Acceptor, proposal: &Bytes, promise: Option<Ordinal>) -> Applied {
     if proposal.len() > cx.config.record_bytes_max {
         return Err(Refusal::TooLarge);

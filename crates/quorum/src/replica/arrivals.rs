@@ -5,8 +5,8 @@ use quorate_core::{StoreId, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::keys::KeyHasher;
 
-/// When last-writer values came here, so that it can be told how long one has been here at least. Keys share places: what
-/// came last to a place counts for all of them.
+/// Arrival times of last-writer-wins values, which give a lower bound on their age. Keys share slots, and a slot holds
+/// its latest arrival.
 #[derive(Clone, Debug)]
 pub(super) struct Arrivals {
     places: Vec<Time>,
@@ -14,7 +14,7 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    /// What is stored was here when the node started.
+    /// Stored values count as having arrived at the node's start.
     pub(super) fn new(store: StoreId, now: Time) -> Self {
         Self { places: vec![now; PLACES], hasher: KeyHasher::new(store) }
     }
@@ -33,5 +33,5 @@ impl Arrivals {
     }
 }
 
-/// With 10,000 writes a second, one in a hundred is taken to have come within the last 4 ms though it hasn't.
+/// At 10,000 writes a second, 1% of keys falsely appear to have arrived within the last 4 ms.
 const PLACES: usize = 4096;

@@ -4,14 +4,14 @@ use crate::error::Refusal;
 use crate::keyspace::Manner;
 use crate::record::{Record, Stored, Traits};
 
-/// A record in memory: as it is stored, with changes up to the batch of a sequence, and read only if that is needed. Most
-/// requests want its bytes or their digest.
+/// An encoded record in memory, with the changes up to some batch. It is decoded on demand, because most requests need
+/// only its bytes or digest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Held {
     pub(super) bytes: Option<Bytes>,
-    /// Of its keyspace, as the bytes say.
+    /// The consistency mode in the encoded record.
     pub(super) manner: Option<Manner>,
-    /// The bytes, read.
+    /// The decoded record.
     pub(super) record: Option<Record>,
     traits: Option<Traits>,
     pub(super) is_damaged: bool,
@@ -20,7 +20,7 @@ pub(super) struct Held {
     pub(super) written: u32,
 }
 
-/// What a record becomes.
+/// The new state of a record.
 #[derive(Debug)]
 pub(super) struct Change {
     record: Option<Record>,
@@ -32,7 +32,7 @@ impl Change {
         Self { bytes: Some(record.encode()), record: Some(record) }
     }
 
-    /// To a record that takes these bytes.
+    /// A change to a record that is already encoded.
     pub(super) fn encoded(record: Record, bytes: Bytes) -> Self {
         Self { record: Some(record), bytes: Some(bytes) }
     }
@@ -73,7 +73,7 @@ impl Held {
         if self.is_damaged { Err(Refusal::Damaged) } else { Ok(self.record.as_ref()) }
     }
 
-    /// What others need to know of it.
+    /// The record's version and tombstone time.
     pub(super) fn traits(&mut self) -> Traits {
         if let Some(traits) = self.traits {
             return traits;

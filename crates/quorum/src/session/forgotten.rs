@@ -4,15 +4,14 @@ use quorate_storage::internal::wire::Reader;
 
 use super::Floor;
 
-/// Keys that were seen and are not named any more, in a few bits: a key that was not forgotten may be taken for one that was, and
-/// is then read at more owners than it need be; one that was forgotten is always known for one (Bloom 1970).
+/// Bloom filters of evicted keys (Bloom 1970). A false positive makes a read contact more replicas than it needs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(super) struct Forgotten {
-    /// Those of which a quorum was known to have the version.
+    /// Keys whose version a quorum was known to hold.
     settled: Bits,
-    /// The others.
+    /// The other keys.
     unsettled: Bits,
-    /// When the last of them was seen, in seconds since the start of 1970.
+    /// When the latest of them was seen, in seconds since the Unix epoch.
     pub(super) when: u32,
 }
 

@@ -38,7 +38,7 @@ fn a_token_stays_small_and_forgets_nothing_silently() {
 }
 
 #[test]
-fn keys_that_were_not_forgotten_are_read_as_before() {
+fn keys_that_were_not_evicted_keep_their_read_level() {
     let mut token = Token::new();
     for at in 0..20 + Token::ENTRIES_MAX as u64 {
         token.dependencies.add(&key(at), &stamp(at + 1), Settled::Somewhere, 7);
@@ -48,7 +48,7 @@ fn keys_that_were_not_forgotten_are_read_as_before() {
 }
 
 #[test]
-fn what_was_forgotten_long_ago_is_not_looked_for() {
+fn old_evictions_expire() {
     let mut token = Token::new();
     for at in 0..20 {
         token.dependencies.add(&key(at), &stamp(at + 1), Settled::Somewhere, 7);
@@ -62,7 +62,7 @@ fn what_was_forgotten_long_ago_is_not_looked_for() {
 }
 
 #[test]
-fn what_all_owners_have_need_not_be_remembered() {
+fn fully_replicated_versions_are_not_tracked() {
     let mut token = Token::new();
     token.dependencies.add(&key(1), &stamp(5), Settled::Somewhere, 7);
     token.dependencies.add(&key(1), &stamp(4), Settled::Everywhere, 7);
@@ -78,7 +78,7 @@ fn what_all_owners_have_need_not_be_remembered() {
 }
 
 #[test]
-fn the_later_version_stands() {
+fn the_later_version_is_kept() {
     let mut one = Token::new();
     let mut other = Token::new();
     one.dependencies.add(&key(1), &stamp(5), Settled::Quorum, 7);

@@ -5,7 +5,7 @@ use quorate_core::StoreId;
 use crate::operation::Seen;
 use crate::version::Stamp;
 
-/// A version, in an order of no meaning but that dependencies can be compared.
+/// A version. Its `Ord` is arbitrary, and only lets dependencies be compared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum VersionOf {
     Stamp(Stamp),
@@ -21,7 +21,7 @@ impl VersionOf {
         }
     }
 
-    /// Whether whoever has `other` has this.
+    /// Whether `other` includes this version.
     pub(super) fn is_within(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Stamp(this), Self::Stamp(other)) => this <= other,
@@ -44,7 +44,7 @@ impl VersionOf {
                     }
                 }
             }
-            // Keys of two manners with the same hash, or a keyspace that was made anew: the newcomer stands.
+            // After a hash collision across modes, or in a recreated keyspace, the new version wins.
             (this, other) => *this = other,
         }
     }

@@ -110,7 +110,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
                     hints.push((id, note(kept).unwrap_or(false)));
                 }
                 Output::Replayed { id, delivered } => shelf.replayed(*shelf_now, id, delivered),
-                // The driver hands over nothing else.
+                // The host submits no other output.
                 Output::Send { .. } | Output::Reply { .. } | Output::Event(_) => {}
             }
         }
@@ -118,7 +118,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
             storage.sync()?;
             done(Input::Persisted(newest));
         }
-        // A shelf that fails keeps nothing; the node goes on without.
+        // After a failure of the hint log, the node continues without hints.
         let is_synced = hints.is_empty() || note(shelf.sync()).is_some();
         if is_changed {
             let mut counts = counts.lock();

@@ -96,7 +96,7 @@ impl Session {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Every change is a single call, so a panic elsewhere leaves the token whole.
+        // Each change is a single call, so a poisoned lock still holds a valid token.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -64,7 +64,7 @@ impl std::fmt::Debug for dyn Strategy {
 #[derive(Clone, Debug)]
 pub struct Placed<F, P> {
     build: F,
-    /// For the members, and during a change for those to be.
+    /// The placements of the current members and, during a change, of the new ones.
     built: Vec<(Vec<Member>, P)>,
 }
 
@@ -121,7 +121,7 @@ impl Strategy for ZonedRendezvous {
         while taken.len() < count && !drawn.is_empty() {
             let in_zone = |member: &Member| taken.iter().filter(|other| other.zone == member.zone).count();
             let on_host = |member: &Member| taken.iter().any(|other| other.host == member.host);
-            // The first among the least crowded: `min_by_key` keeps the earliest of equals.
+            // The first member of the least used zone: `min_by_key` returns the first of equal elements.
             let best = drawn
                 .iter()
                 .enumerate()

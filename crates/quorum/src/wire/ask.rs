@@ -43,7 +43,7 @@ pub(super) fn encode<'a>(ask: &'a Ask, writer: &mut Writer<'a>) {
     }
 }
 
-/// An ask without its byte string, which follows that of the key.
+/// An [`Ask`] without its payload, which follows the key's bytes.
 pub(super) struct Fields {
     ask: Head,
     length: Option<usize>,
@@ -98,7 +98,7 @@ impl Fields {
     }
 }
 
-/// A vector: a count, and for each store its number of events.
+/// Writes a count, then each store ID and its counter.
 fn put_vector(head: &mut BytesMut, vector: &VersionVector) {
     head.put_u16_le(vector.len() as u16);
     for (store, count) in vector.iter() {

@@ -142,7 +142,8 @@ fn read_call(reader: &mut Reader) -> Result<CallId, WireError> {
     Ok(CallId { boot: BootId::new(reader.u64()?), operation: reader.u64()?, attempt: reader.u32()? })
 }
 
-/// A view: epoch, replicas, and the members, then the next ones or the greatest number for none.
+/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for no next
+/// members.
 pub(crate) fn put_view(view: &View, head: &mut BytesMut) {
     head.put_u64_le(view.epoch);
     head.put_u8(view.replicas);
@@ -187,7 +188,7 @@ fn read_members(reader: &mut Reader, count: usize) -> Result<Vec<Member>, WireEr
         .collect()
 }
 
-/// A roster: for each node its number, its generation and its store.
+/// Writes each node's ID, generation and store ID.
 pub(crate) fn put_roster(roster: &Roster, head: &mut BytesMut) {
     head.put_u32_le(roster.stores.len() as u32);
     for (node, (generation, store)) in &roster.stores {

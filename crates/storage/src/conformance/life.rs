@@ -6,15 +6,15 @@ use quorate_core::{Rng, StoreId};
 use super::Subject;
 use crate::{Key, KeyspaceId, MemoryStorage, StateName, Storage, StorageError, Write};
 
-/// What can be seen of a storage from outside.
+/// The observable contents of a storage.
 #[derive(PartialEq, Debug)]
 struct Seen {
     states: Vec<(StateName, Bytes)>,
     records: Vec<(Key, Bytes)>,
 }
 
-/// Leads a storage through a life of several crashes. After each, it must be as the model was behind some batch between the last
-/// sync and the crash.
+/// Runs a storage through several crashes. After each, it must equal the model at some batch between the last sync and
+/// the crash.
 pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
     let mut rng = Rng::from_seed(seed);
     let mut survivor = MemoryStorage::new(StoreId::new(1));
@@ -43,7 +43,7 @@ pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
     }
 }
 
-/// One stretch between two crashes: the states that may be found after it.
+/// Runs until the next crash, and returns the states that may survive it.
 fn live<S: Subject>(
     subject: &mut S,
     survivor: &MemoryStorage,
@@ -80,7 +80,7 @@ fn live<S: Subject>(
     candidates
 }
 
-/// Whether it goes on; only an armed subject may fail.
+/// Whether the call succeeded. Only a subject with fault injection may fail.
 fn proceeds(result: &Result<(), StorageError>, is_armed: bool, seed: u64) -> bool {
     if let Err(error) = result {
         assert!(is_armed, "seed {seed}: {error}");
@@ -103,7 +103,7 @@ fn see(model: &MemoryStorage, rng: &mut Rng) -> Seen {
     look(model, rng).expect("a storage in memory doesn't fail")
 }
 
-/// All of it, by scans of some size.
+/// Reads all contents, with scans of the given size.
 fn look(storage: &impl Storage, rng: &mut Rng) -> Result<Seen, StorageError> {
     let mut states = storage.recover()?.states;
     states.sort_unstable_by_key(|(name, _)| *name);
@@ -128,5 +128,5 @@ fn look(storage: &impl Storage, rng: &mut Rng) -> Result<Seen, StorageError> {
     Ok(Seen { states, records })
 }
 
-/// How often a storage crashes in one life.
+/// The number of crashes per seed.
 const CRASHES: u64 = 6;

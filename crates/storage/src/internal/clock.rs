@@ -10,38 +10,38 @@ use quorate_core::Time;
 /// core must not.
 #[derive(Clone, Debug)]
 pub struct StampClock {
-    /// The wall clock at a moment.
+    /// The latest wall-clock reading, with the node's time.
     told: Option<(Time, Time)>,
     last: u64,
-    /// The greatest stamp that may be given.
+    /// The highest timestamp that may be issued.
     reserved: u64,
     reserving: u64,
-    /// Whether any was wanted since the last reservation: a clock that nobody asks reserves nothing.
+    /// Whether a timestamp was requested since the last reservation. An idle clock reserves nothing.
     is_wanted: bool,
     drift_max: Duration,
-    /// The last stamp that an earlier run may have given: usually far ahead of what it gave.
+    /// The highest timestamp that an earlier incarnation may have issued. It is usually far above those that it did.
     recovered: u64,
-    /// Until then no stamp is given: it would be too far ahead of that.
+    /// No timestamp is issued before this time, because it would be too far ahead of the wall clock.
     held_until: Time,
-    /// The last stamp when another node found one of these too far ahead.
+    /// The last timestamp at the time when a peer rejected one as too far ahead.
     doubted: u64,
 }
 
-/// Why there is no stamp.
+/// Why no timestamp can be issued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NoStamp {
     /// The wall clock is not known yet.
     Untold,
-    /// A bound is to be made durable first.
+    /// A new bound must become durable first.
     Unreserved,
-    /// It would have to be too far in the future.
+    /// The timestamp would be too far in the future.
     Drift,
-    /// It would have to be so far in the future that owners may refuse it. It need not be after so long.
+    /// The timestamp would be so far ahead that replicas may refuse it. Retry after this delay.
     Ahead(Duration),
 }
 
 impl StampClock {
-    /// Starts after what earlier runs may have given.
+    /// Starts after the timestamps that earlier incarnations may have issued.
     pub fn new(reserved: u64, drift_max: Duration) -> Self {
         Self {
             told: None,
@@ -58,16 +58,16 @@ impl StampClock {
 
     pub fn tell(&mut self, now: Time, wall: Time) {
         self.told = Some((now, wall));
-        // The first stamp of a run is after all that may have been given before it, which was reserved for the greatest drift
-        // and more. All of that is waited for: a stamp ahead of the wall clock could win over a later write of another node,
-        // though all clocks are right. If it is further ahead, the wall clock was set back, and waiting would take as long as
-        // that. Once waited for, it is not held again, whatever becomes of the wall clock.
+        // The first timestamp follows the previous incarnation's whole reservation. Wait until the wall clock reaches
+        // it, or it could win over another node's later write although all clocks are right. If it is further ahead
+        // than a reservation can be, the wall clock was set back, and the wait would be as long as that step. The wait
+        // happens only once.
         let ahead = HybridStamp::from_u64(self.recovered).time().since(wall);
         let ahead = ahead.min(self.drift_max + AHEAD);
         self.held_until = self.held_until.min(now + ahead);
     }
 
-    /// A stamp after all before it, and after `after`.
+    /// Issues a timestamp above all earlier ones and above `after`.
     pub fn next(&mut self, now: Time, after: HybridStamp) -> Result<HybridStamp, NoStamp> {
         let wall = self.wall(now).ok_or(NoStamp::Untold)?;
         self.observe(now, after)?;
@@ -83,8 +83,8 @@ impl StampClock {
         Ok(HybridStamp::from_u64(next))
     }
 
-    /// Takes in a stamp of another clock, unless it is too far ahead of the wall clock: what is stamped here from now on
-    /// comes after it.
+    /// Observes another clock's timestamp, so that later ones exceed it. Fails if it is too far ahead of the wall
+    /// clock.
     pub fn observe(&mut self, now: Time, stamp: HybridStamp) -> Result<(), NoStamp> {
         self.admit(now, stamp)?;
         self.last = self.last.max(stamp.as_u64());
@@ -95,17 +95,17 @@ impl StampClock {
     pub fn admit(&self, now: Time, stamp: HybridStamp) -> Result<(), NoStamp> {
         let wall = self.wall(now).ok_or(NoStamp::Untold)?;
         let limit = HybridStamp::at(wall.time() + self.drift_max);
-        // What this clock gave itself may be ahead, if the wall clock was set back.
+        // This clock's own timestamps may be ahead, if the wall clock was set back.
         if stamp > limit && stamp.as_u64() > self.last { Err(NoStamp::Drift) } else { Ok(()) }
     }
 
-    /// Another node has found a stamp of this clock too far ahead. The other's clock may be the wrong one.
+    /// Records that a peer rejected a timestamp as too far ahead. The peer's clock may be the wrong one.
     pub fn doubt(&mut self) {
         self.doubted = self.last;
     }
 
-    /// Whether what another node found too far ahead is so by the own wall clock, too: that was wrong then, and has been
-    /// corrected. Stamps follow it from now on, and later ones that this clock has given are [void](Self::is_void).
+    /// Returns whether the local wall clock now agrees that the rejected timestamp was too far ahead, so it has been
+    /// corrected. Timestamps then follow it again, and the later ones that were issued become [void](Self::is_void).
     pub fn set_back(&mut self, now: Time) -> bool {
         let Some(wall) = self.wall(now) else { return false };
         if self.doubted <= HybridStamp::at(wall.time() + self.drift_max).as_u64() {
@@ -119,7 +119,7 @@ impl StampClock {
         true
     }
 
-    /// Whether a stamp of this clock is from a time when it was wrong: no stamp so late is reserved.
+    /// Whether this clock issued a timestamp while it was wrong, which shows in that it exceeds the reservation.
     pub fn is_void(&self, stamp: HybridStamp) -> bool {
         stamp.as_u64() > self.reserving
     }
@@ -129,7 +129,7 @@ impl StampClock {
         self.wall(now).map_or(Duration::ZERO, |wall| stamp.time().since(wall.time()))
     }
 
-    /// What to make durable now, if it is time.
+    /// The next bound to make durable, if one is due.
     pub fn reserve_next(&mut self, now: Time) -> Option<u64> {
         if !self.is_wanted {
             return None;
@@ -145,12 +145,12 @@ impl StampClock {
         Some(self.reserving)
     }
 
-    /// So much is reserved durably.
+    /// Records that a reservation is durable.
     pub fn reserved(&mut self, reserved: u64) {
         self.reserved = reserved;
     }
 
-    /// What the wall clock shows, in seconds since the start of 1970, if it is known.
+    /// The wall clock in seconds since the Unix epoch, if it is known.
     pub fn seconds(&self, now: Time) -> Option<u32> {
         self.wall(now).map(|wall| (wall.time().as_nanos() / 1_000_000_000).min(u32::MAX.into()) as u32)
     }
@@ -171,10 +171,10 @@ impl StampClock {
     }
 }
 
-/// How far ahead stamps are reserved, beyond the greatest drift. A restart begins after them, and waits until the wall
-/// clock has come that far.
+/// How far beyond the maximum drift timestamps are reserved. A restart waits until the wall clock has passed the
+/// reservation.
 const AHEAD: Duration = Duration::from_millis(200);
-/// Four milliseconds, in stamps: so that a clock that was set back still gets on.
+/// The minimum reservation, 4 ms, so that a clock that was set back still makes progress.
 const LEAST_AHEAD: u64 = 4 << 16;
 
 #[cfg(test)]
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stamped_comes_after_all_that_was_seen() {
+    fn a_timestamp_exceeds_all_observed_ones() {
         let (now, wall) = (Time::from_millis(1), Time::from_millis(1_700_000_000_000));
         let mut clock = StampClock::new(0, Duration::from_millis(500));
         clock.tell(now, wall);

@@ -1,6 +1,6 @@
 use super::item::{Symbol, mix};
 
-/// A coded symbol: the sum of the items that fall on it.
+/// A coded symbol: the sum of the items that map to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Cell {
     pub(super) sum: u64,
@@ -8,7 +8,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Adds an item, or takes it away: that is the same.
+    /// Adds or removes an item, which are the same operation.
     pub(super) fn toggle(&mut self, symbol: Symbol) {
         self.sum ^= symbol.0;
         self.check ^= symbol.check();
@@ -30,8 +30,8 @@ impl Cell {
     }
 }
 
-/// On which coded symbols an item falls: the first, and then each with index i with a probability of 1/(1 + i/2), in rising
-/// order and without end (section 4.2 of the paper).
+/// The endless, increasing indexes of the coded symbols that an item maps to: 0, and then each i with a probability of
+/// 1/(1 + i/2) (section 4.2 of the paper).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Places {
     next: u64,
@@ -54,8 +54,8 @@ impl Iterator for Places {
     fn next(&mut self) -> Option<u64> {
         let place = self.next;
         self.state = self.state.wrapping_add(GOLDEN);
-        // Above zero and at most one, in 53 bits. Only roots and quotients of doubles follow, which are exact to the last
-        // bit on every machine.
+        // A 53-bit number in (0, 1]. Only square roots and divisions follow, which give identical results on all
+        // machines.
         let unit = ((mix(self.state) >> 11) + 1) as f64 / (1_u64 << 53) as f64;
         let gap = (place as f64 + 1.5) * (1.0 / unit.sqrt() - 1.0);
         self.next = place.saturating_add((gap.ceil() as u64).max(1));

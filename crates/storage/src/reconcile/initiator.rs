@@ -59,24 +59,24 @@ enum State {
         plan: Plan,
         to: u32,
     },
-    /// All differences are known, and whose they are is being looked up.
+    /// All differences are decoded, and are being assigned to their sides.
     Sorting {
         symbols: BTreeSet<Symbol>,
         found: Found,
     },
-    /// The fingerprints of the ranges are on their way.
+    /// Waits for the fingerprints of the ranges.
     Comparing,
-    /// Lists of ranges are on their way.
+    /// Waits for the lists of the differing ranges.
     Listing(Lists),
     Over,
 }
 
-/// How far to go on with coded symbols.
+/// The budget for coded symbols.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
-    /// So many coded symbols, and listing would have been cheaper.
+    /// Beyond this many coded symbols, listing is cheaper.
     symbols_max: u64,
-    /// Whether the number of differences is known, so that little can be missing if something is.
+    /// Whether the number of differences was estimated, so that few further symbols can be needed.
     estimated: bool,
 }
 
@@ -186,7 +186,7 @@ impl Initiator {
         }
         let estimate = Probe::estimate(self.series.cells(), marks, symbols);
         self.series = Series::kept(ours, symbols);
-        // Where nothing says that coded symbols suffice, they may cost half as much as a list.
+        // Without an estimate, coded symbols may cost up to half as much as a list.
         let listed = coded_most(count).min(most_symbols(ours) as u64);
         let plan = Plan {
             symbols_max: if estimate.is_some() { listed } else { listed / 2 },
@@ -201,7 +201,7 @@ impl Initiator {
             return self.ask(&Message::WantRanges);
         }
         if wanted > self.series.len() as u64 {
-            // Both sides work out others, and so begin anew.
+            // Both sides compute new symbols, so decoding restarts.
             self.series.grow(plan.symbols_max as usize);
             peel = Peel::default();
         }
@@ -210,7 +210,7 @@ impl Initiator {
         self.ask(&Message::Want { from, to })
     }
 
-    /// All that can be found in the coded symbols was.
+    /// Continues after the received symbols are decoded as far as possible.
     fn peeled<K>(
         &mut self,
         ours: &Summary<K>,
@@ -239,7 +239,7 @@ impl Initiator {
         if count > LISTED_MAX {
             return Err(ReconcileError::Inconsistent);
         }
-        // What changes meanwhile may come on top.
+        // Allows for concurrent changes.
         self.state = State::Listing(Lists::new(ranges, 2 * count + CHUNK as u64));
         self.ask(&Message::WantLists { ranges })
     }
@@ -254,7 +254,7 @@ impl Initiator {
     }
 }
 
-/// How many coded symbols to ask for at first: a few more than what so many differences take most of the time.
+/// The size of the first request: slightly more coded symbols than this many differences usually need.
 fn first_symbols(differences: u64) -> u64 {
     differences + differences / 2 + 20
 }

@@ -28,7 +28,7 @@ impl Secret {
         Item { symbol: Symbol(range | (hash.h1 & !RANGE_BITS)), mark: hash.h2 }
     }
 
-    /// Tells apart secrets without giving them away.
+    /// Identifies the secret without revealing it.
     pub(super) fn id(&self) -> u64 {
         let mut hasher = self.hasher();
         hasher.write(b"which secret");
@@ -64,24 +64,24 @@ impl Symbol {
         (self.0 >> (64 - RANGES.trailing_zeros())) as usize
     }
 
-    /// As many bits as name an item to the side that has it; that they may fit another too does no harm.
+    /// Enough bits to identify an item to the side that holds it. A collision is harmless.
     pub(super) const fn prefix(self) -> u32 {
         (self.0 >> 32) as u32
     }
 
-    /// What tells a single item in a coded symbol from several: no linear function, or the sum of several would pass.
+    /// The checksum that shows a coded symbol to hold a single item. It is nonlinear, or a sum of several would pass.
     pub(super) const fn check(self) -> u32 {
         (mix(self.0) >> 32) as u32
     }
 }
 
-/// Spreads 64 bits (the finisher of SplitMix64).
+/// The finalizer of SplitMix64.
 pub(super) const fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)
 }
 
-/// Into how many ranges the ring is cut.
+/// The number of ranges in the hash space.
 pub(super) const RANGES: usize = 64;
 const RANGE_BITS: u64 = !(u64::MAX >> RANGES.trailing_zeros());

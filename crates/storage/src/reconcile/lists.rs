@@ -2,24 +2,24 @@ use std::collections::VecDeque;
 
 use super::{Found, Steps, Summary, Symbol};
 
-/// Compares what the other side lists of some ranges with what this one has there.
+/// Compares the peer's item lists for some ranges with the local items.
 #[derive(Clone, Debug)]
 pub(super) struct Lists {
     ranges: u64,
-    /// What was listed and not yet compared, in rising order.
+    /// Received items that are not compared yet, in increasing order.
     theirs: VecDeque<Symbol>,
-    /// The last that was listed, and the last of our own that was compared.
+    /// The last received item, and the last local item that was compared.
     listed: Option<Symbol>,
     compared: Option<Symbol>,
-    /// Whether no more will be listed.
+    /// Whether the peer's list is complete.
     is_whole: bool,
-    /// How many may still be listed.
+    /// The maximum number of further items.
     room: u64,
     found: Found,
 }
 
 impl Lists {
-    /// For some of the ranges, of which the other side lists so many items at the most.
+    /// Starts a comparison of these ranges, in which the peer may list up to `room` items.
     pub(super) fn new(ranges: u64, room: u64) -> Self {
         Self {
             ranges,
@@ -32,7 +32,7 @@ impl Lists {
         }
     }
 
-    /// Takes the next items. Whether they are such as may follow.
+    /// Adds received items. Returns whether they are a valid continuation.
     pub(super) fn extend(&mut self, symbols: Vec<Symbol>, last: bool) -> bool {
         let Some(room) = self.room.checked_sub(symbols.len() as u64) else { return false };
         let rises = self.listed.as_ref().into_iter().chain(&symbols).is_sorted_by(|one, next| one < next);
@@ -45,12 +45,12 @@ impl Lists {
         true
     }
 
-    /// Whether nothing can be done before more is listed.
+    /// Whether the comparison needs more items from the peer.
     pub(super) fn waits(&self) -> bool {
         self.theirs.is_empty() && !self.is_whole
     }
 
-    /// Compares what there is. What was found, once that is all.
+    /// Compares the received items. Returns the differences once the comparison is complete.
     pub(super) fn go_on<K>(&mut self, ours: &Summary<K>, steps: &mut Steps) -> Option<Found> {
         let mut mine = ours.listed(self.ranges, self.compared).peekable();
         while steps.are_left() && !self.waits() {
@@ -75,5 +75,5 @@ impl Lists {
     }
 }
 
-/// How many steps an item in a list counts.
+/// The cost of one listed item, in steps.
 const LISTED: usize = 4;

@@ -3,35 +3,35 @@ use std::collections::BTreeSet;
 use super::cells::{Cell, Places};
 use super::{ReconcileError, Steps, Symbol};
 
-/// Takes apart the difference of two series of coded symbols into the items that only one side has.
+/// The peeling decoder: recovers the items that only one side has from the difference of two series of coded symbols.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peel {
-    /// Both sides' difference, and then what the other side has told since.
+    /// The difference of both sides' symbols, followed by the peer's symbols that are not subtracted yet.
     cells: Vec<Cell>,
     differences: usize,
-    /// Each item that was found, and the next coded symbol on which it falls.
+    /// Each decoded item, and the next coded symbol that it maps to.
     found: Vec<(Symbol, Places)>,
-    /// How many of those were taken away from all coded symbols.
+    /// How many of those were subtracted from all coded symbols.
     taken: usize,
     seen: BTreeSet<Symbol>,
-    /// How many coded symbols were looked at, and which are to be looked at again.
+    /// How many coded symbols were examined, and which must be examined again.
     looked: usize,
     touched: Vec<usize>,
 }
 
 impl Peel {
-    /// How many coded symbols it has had.
+    /// The number of coded symbols received.
     pub(super) fn len(&self) -> usize {
         self.cells.len()
     }
 
-    /// Takes the next coded symbols of the other side.
+    /// Adds the peer's next coded symbols.
     pub(super) fn extend(&mut self, theirs: &[Cell]) {
         self.cells.extend_from_slice(theirs);
         self.taken = 0;
     }
 
-    /// Finds what it can, against as many of our coded symbols. Whether that was all.
+    /// Decodes against the same number of local symbols. Returns whether no work is left.
     pub(super) fn go_on(&mut self, ours: &[Cell], steps: &mut Steps) -> Result<bool, ReconcileError> {
         while self.differences < self.cells.len() {
             if !steps.are_left() {
@@ -76,7 +76,7 @@ impl Peel {
         Ok(false)
     }
 
-    /// Whether all is found: every item falls on the first coded symbol, so that it is empty then, and only then.
+    /// Whether all differences are decoded. Each item maps to the first symbol, so that is empty exactly then.
     pub(super) fn is_whole(&self) -> bool {
         self.cells.first().is_some_and(|cell| cell.is_empty())
     }

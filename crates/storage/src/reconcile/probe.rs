@@ -1,39 +1,39 @@
 use super::cells::Cell;
 use super::item::mix;
 
-/// Tells how many differences there are, from four bits for each of a few coded symbols.
+/// Estimates the number of differences from four bits for each of a few coded symbols.
 ///
-/// With d differences, the coded symbol of index i is empty, that is equal on both sides, with a probability of about
-/// exp(-2d/i). So the share of equal ones among the symbols of rising index tells d.
+/// With d differences, the symbol of index i is equal on both sides with a probability of about exp(-2d/i). The share
+/// of equal symbols at increasing indexes therefore gives d.
 pub(super) struct Probe;
 
-/// Symbols below each of the places.
+/// The number of symbols sampled per level.
 const EACH: usize = 56;
-/// The lowest place.
+/// The index of the lowest level.
 const FIRST: usize = 128;
 
 impl Probe {
-    /// Which coded symbols are looked at, of `symbols`: some below the last, below half of that, and so on.
+    /// The indexes to sample among `symbols`: some below the last, some below half of that, and so on.
     fn places(symbols: usize) -> impl Iterator<Item = usize> {
         let levels = (0..usize::BITS).map(move |level| symbols >> level).take_while(|end| *end >= FIRST);
         levels.flat_map(|end| end - EACH..end)
     }
 
-    /// Four bits for each symbol that is looked at, two symbols a byte.
+    /// Four bits of each sampled symbol, packed two to a byte.
     pub(super) fn marks(cells: &[Cell]) -> Vec<u8> {
         let marks: Vec<u8> = Self::places(cells.len()).map(|place| mark(cells[place])).collect();
         marks.chunks_exact(2).map(|pair| pair[0] | pair[1] << 4).collect()
     }
 
-    /// Whether so many marks belong to so many symbols.
+    /// Whether the length of the marks matches the number of symbols.
     pub(super) fn fits(symbols: usize, marks: usize) -> bool {
         Self::places(symbols).count() == 2 * marks
     }
 
-    /// The likeliest number of differences, to about a tenth; at least one. `None` if there are more than so many symbols
-    /// can tell.
+    /// The maximum-likelihood number of differences, within about 10% and at least one. `None` if there are too many
+    /// for this number of symbols.
     pub(super) fn estimate(ours: &[Cell], theirs: &[u8], symbols: usize) -> Option<u64> {
-        // The symbols of a level lie so close that one index stands for all: of each level, how many are equal.
+        // Counts the equal symbols per level. A level's indexes are so close that one represents them all.
         let mut levels: Vec<(f64, f64, f64)> = Vec::new();
         let theirs = theirs.iter().flat_map(|pair| [pair & 15, pair >> 4]);
         for (at, (place, mark_there)) in Self::places(symbols).zip(theirs).enumerate() {
@@ -52,7 +52,7 @@ impl Probe {
             };
             levels.iter().map(one).sum()
         };
-        // All sizes, in steps of a twentieth.
+        // Tries all sizes in steps of 5%.
         let sizes = std::iter::successors(Some(1.0), |size| Some(size * 1.05))
             .take_while(|size| *size < 2.0 * symbols as f64);
         let likeliest = sizes

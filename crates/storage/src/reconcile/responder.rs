@@ -11,14 +11,14 @@ pub struct Responder {
     series: Option<Series>,
     /// The most coded symbols that can be asked for.
     coded_max: usize,
-    /// Symbols that were told, coded and in lists.
+    /// The number of coded symbols and listed items sent.
     served: usize,
     telling: Telling,
-    /// How many calls have had no reply to give since the last one.
+    /// The number of calls since the last one that produced a reply.
     silent: u32,
 }
 
-/// What is still to be replied.
+/// The part of a reply that remains to be sent.
 #[derive(Clone, Debug, Default)]
 enum Telling {
     #[default]
@@ -29,7 +29,7 @@ enum Telling {
         from: usize,
         to: usize,
     },
-    /// All items of some ranges that come after one.
+    /// The items of some ranges, after a given item.
     Lists {
         ranges: u64,
         after: Option<Symbol>,
@@ -138,7 +138,7 @@ impl Responder {
         }
     }
 
-    /// Counts what is told, and refuses more than a session can need.
+    /// Counts the symbols sent, and refuses more than a session can need.
     fn serve<K>(&mut self, ours: &Summary<K>, symbols: usize) -> Result<(), ReconcileError> {
         let served = self.served.saturating_add(symbols);
         if served > most_symbols(ours).saturating_mul(SERVED_MAX) {
@@ -163,7 +163,7 @@ impl Responder {
     }
 }
 
-/// How many times the most that one comparison can need a responder tells.
+/// The limit on symbols sent, as a multiple of the most that one comparison can need.
 const SERVED_MAX: usize = 4;
-/// After how many calls without a reply the initiator is told that one is being worked on.
+/// The number of calls without a reply after which a keep-alive is sent.
 const SILENT_MAX: u32 = 16;

@@ -3,13 +3,13 @@ use std::sync::Arc;
 use super::cells::{Cell, Places};
 use super::{Steps, Summary, Symbol};
 
-/// The coded symbols of one side as a session sees them: at first those that are kept, as they were when it began. If they
-/// are too few, as many as the session can need are worked out from all items, once: what changes between two times would
-/// be in some of them only, and nothing could be told from those.
+/// One side's coded symbols in a session. It starts with a snapshot of the maintained ones. If those are too few, it
+/// computes as many as the session can need, in a single pass over the items. With two passes, a concurrent change
+/// would be in only some symbols, which could then not be decoded.
 #[derive(Clone, Debug)]
 pub(super) struct Series {
     cells: Arc<Vec<Cell>>,
-    /// How many count.
+    /// The number of symbols in use.
     len: usize,
     growing: Option<Growing>,
 }
@@ -17,22 +17,22 @@ pub(super) struct Series {
 #[derive(Clone, Debug)]
 struct Growing {
     cells: Vec<Cell>,
-    /// The last item that is in them.
+    /// The last item that was added.
     after: Option<Symbol>,
 }
 
 impl Series {
-    /// The first of those that are kept.
+    /// Starts with a prefix of the maintained symbols.
     pub(super) fn kept<K>(ours: &Summary<K>, len: usize) -> Self {
         Self { cells: ours.cells.clone(), len: len.min(ours.cells.len()), growing: None }
     }
 
-    /// How many there are, or will be.
+    /// The number of symbols, including those being computed.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Those that there are.
+    /// The available symbols.
     pub(super) fn cells(&self) -> &[Cell] {
         &self.cells[..self.len.min(self.cells.len())]
     }
@@ -41,13 +41,13 @@ impl Series {
         self.growing.is_some()
     }
 
-    /// Has so many worked out anew.
+    /// Starts to recompute this many symbols.
     pub(super) fn grow(&mut self, len: usize) {
         (self.cells, self.len) = (Arc::default(), len);
         self.growing = Some(Growing { cells: Vec::with_capacity(len), after: None });
     }
 
-    /// Works on what is missing. Whether all are there.
+    /// Continues the computation. Returns whether it is complete.
     pub(super) fn go_on<K>(&mut self, ours: &Summary<K>, steps: &mut Steps) -> bool {
         let Some(Growing { cells, after }) = &mut self.growing else { return true };
         while cells.len() < self.len {
@@ -73,5 +73,5 @@ impl Series {
     }
 }
 
-/// How many are made room for at once.
+/// The number of symbols allocated at once.
 const BLOCK: usize = 1024;

@@ -20,10 +20,10 @@ pub struct Summary<K> {
     index: BTreeMap<Symbol, K>,
 }
 
-/// All items of a range in one number.
+/// The fingerprint of all items in a range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Range {
-    /// A sum: it knows no order, and what was added can be taken away.
+    /// A sum, so that it is independent of order and items can be removed.
     pub(super) fingerprint: u128,
     pub(super) count: u64,
 }
@@ -90,7 +90,7 @@ impl<K> Summary<K> {
     }
 
     fn toggle(&mut self, symbol: Symbol) {
-        // A session that is under way keeps the symbols as they are.
+        // A running session keeps its snapshot of the symbols.
         let cells = Arc::make_mut(&mut self.cells);
         for place in Places::of(symbol) {
             let Some(cell) = usize::try_from(place).ok().and_then(|place| cells.get_mut(place)) else {
@@ -125,7 +125,7 @@ impl<K> Summary<K> {
         self.ranges.iter().fold(0, |sum, range| sum.wrapping_add(range.fingerprint))
     }
 
-    /// The items of the ranges whose bits are set that come after one, in rising order.
+    /// The items after a given one in the ranges whose bits are set, in increasing order.
     pub(super) fn listed(&self, ranges: u64, after: Option<Symbol>) -> impl Iterator<Item = Symbol> + '_ {
         let set = (after.map_or(0, Symbol::range)..RANGES).filter(move |range| ranges >> range & 1 == 1);
         set.flat_map(move |range| {

@@ -4,38 +4,38 @@ use super::item::RANGES;
 use super::summary::Range;
 use super::{ReconcileError::Malformed, Symbol};
 
-/// What the two sides say to each other. Numbers are little-endian; the first byte says which message it is.
+/// A message of a session. The first byte is its kind, and integers are little-endian.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Message {
-    /// Opens a session: what the initiator holds.
+    /// Opens a session with a summary of the initiator's set.
     Hello { secret: u64, symbols: u32, fingerprint: u128 },
-    /// The other side holds the same.
+    /// The sets are equal.
     Same,
-    /// The other side has another secret.
+    /// The responder has another secret.
     OtherSecret,
-    /// It holds something else: how many items, and a mark for some of the first `symbols` coded symbols.
+    /// The sets differ. Carries the responder's item count, and marks of some of its first `symbols` coded symbols.
     Probe { symbols: u32, count: u64, marks: Vec<u8> },
     /// Asks for the coded symbols `from..to`.
     Want { from: u32, to: u32 },
-    /// Some of those.
+    /// Some of the requested symbols.
     Cells { from: u32, cells: Vec<Cell> },
     /// Asks for the fingerprints of all ranges.
     WantRanges,
-    /// Those.
+    /// The requested fingerprints.
     Ranges(Box<[Range; RANGES]>),
     /// Asks for all items of the ranges whose bits are set.
     WantLists { ranges: u64 },
-    /// Items, in rising order, and whether they are the last.
+    /// Items in increasing order, and whether they are the last.
     List { last: bool, symbols: Vec<Symbol> },
-    /// Asks for the items that begin so.
+    /// Requests the items with these prefixes.
     Fetch { prefixes: Vec<u32> },
-    /// The reply takes a while.
+    /// A keep-alive while a reply is computed.
     Working,
 }
 
-/// Coded symbols, or items, a message.
+/// The maximum coded symbols or items per message.
 pub(super) const CHUNK: usize = 5_000;
-/// Items that are asked for in a message: each has to be looked up.
+/// The maximum items requested per message. Each needs a lookup.
 pub(super) const FETCHED: usize = 1_000;
 
 impl Message {
@@ -98,7 +98,7 @@ impl Message {
         to
     }
 
-    /// Exact: bytes that are left over, or that another encoding would have had, are an error.
+    /// Rejects trailing bytes and non-canonical encodings.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, ReconcileError> {
         let (kind, mut rest) = bytes.split_first().ok_or(Malformed("empty message"))?;
         let message = match kind {
@@ -162,7 +162,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], ReconcileError> {
     Ok(*taken)
 }
 
-/// All that is left, in equal pieces.
+/// Splits the remaining input into elements of equal size.
 fn each<const N: usize, T>(rest: &mut &[u8], piece: impl Fn([u8; N]) -> T) -> Result<Vec<T>, ReconcileError> {
     let pieces = std::mem::take(rest).chunks_exact(N);
     if !pieces.remainder().is_empty() {

@@ -55,7 +55,7 @@ impl SimulatedStorage {
     pub fn crash(&self, kept: usize) {
         let state = &mut *self.state();
         for batch in state.unsynced.drain(..).take(kept) {
-            // A storage in memory doesn't fail.
+            // `MemoryStorage` cannot fail.
             let _ = state.durable.write(&batch);
         }
         state.current = state.durable.clone();
@@ -92,7 +92,7 @@ impl SimulatedStorage {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Every change is a single call, so a panic elsewhere leaves the state whole.
+        // Each change is a single call, so a poisoned lock still holds valid state.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

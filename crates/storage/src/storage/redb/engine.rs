@@ -109,7 +109,7 @@ impl Engine {
     fn part(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, Error> {
         let table = self.records()?;
         let from = (keyspace.get(), from);
-        // No key of the next keyspace comes before the empty one.
+        // The empty key is the lowest key of the next keyspace.
         let end = match keyspace.get().checked_add(1) {
             Some(next) => Bound::Excluded((next, &[][..])),
             None => Bound::Unbounded,
@@ -225,14 +225,14 @@ impl Drop for Engine {
     }
 }
 
-/// Which storage it is: drawn, and durable, when it is first opened. `None` if what stands there is none.
+/// Returns the store ID, which is generated and made durable on the first open. `None` if the stored one is invalid.
 fn identify(
     database: &Database,
     draw: impl FnOnce() -> Result<StoreId, Error>,
 ) -> Result<Option<StoreId>, Error> {
     let transaction = database.begin_write()?;
     let known = {
-        // All tables are there from now on.
+        // Creates all tables.
         transaction.open_table(RECORDS)?;
         transaction.open_table(STATES)?;
         let mut table = transaction.open_table(IDENTITY)?;
@@ -273,7 +273,7 @@ fn failed(doing: &'static str, error: Error) -> StorageError {
 
 type Records = ReadOnlyTable<(u32, &'static [u8]), &'static [u8]>;
 
-/// By keyspace and key, in the order of both.
+/// Sorted by keyspace, then by key.
 pub(super) const RECORDS: TableDefinition<(u32, &[u8]), &[u8]> = TableDefinition::new("records");
 pub(super) const STATES: TableDefinition<u16, &[u8]> = TableDefinition::new("states");
 pub(super) const IDENTITY: TableDefinition<(), &[u8]> = TableDefinition::new("identity");
