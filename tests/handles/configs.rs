@@ -1,12 +1,12 @@
 //! What each config must do.
 
-use quorate_core::CheckConfig;
+use quorate_core::Checkable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Checks what [`check_loading`] does, and that a saved config loads.
-pub(crate) fn check<C: CheckConfig + Serialize + DeserializeOwned>(
+pub(crate) fn check<C: Checkable + Serialize + DeserializeOwned>(
     required: Value,
     field: &str,
     rejected: Value,
@@ -19,7 +19,7 @@ pub(crate) fn check<C: CheckConfig + Serialize + DeserializeOwned>(
 }
 
 /// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
-pub(crate) fn check_loading<C: CheckConfig + DeserializeOwned>(
+pub(crate) fn check_loading<C: Checkable + DeserializeOwned>(
     required: Value,
     field: &str,
     rejected: Value,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_core::{CheckConfig, HasOutcome, Outcome};
+use quorate_core::{Checkable, HasOutcome, Outcome};
 use quorate_driver::handle::Stop;
 use quorate_raft::coordination::{Coordinator, LockError, LockTable};
 use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Node, ProposeError, ReadError};
@@ -151,7 +151,7 @@ fn an_ambiguous_config_is_rejected() {
     assert_eq!(load(json!({})).unwrap_err().to_string(), "missing field `node`");
     assert!(load(json!({ "node": 1, "members": [], "bootstrap": [1] })).is_err());
     let repeated = load(json!({ "node": 1, "members": members(&[(1, "a:1"), (1, "b:1")]) })).unwrap();
-    assert_eq!(CheckConfig::check(&repeated).unwrap_err().field(), "addresses");
+    assert_eq!(Checkable::check(&repeated).unwrap_err().field(), "addresses");
 
     let mut opaque = Config::new(1).bootstrap([1]);
     opaque.bootstrap.as_mut().unwrap().voters.insert(1.into(), "value".into());

@@ -118,7 +118,7 @@ impl Config {
     }
 }
 
-impl quorate_driver::CheckConfig for Config {
+impl quorate_driver::Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         Self::check(self).map_err(Error::into_invalid_config)
     }

@@ -1,9 +1,7 @@
 //! What a [`Balancer`](crate::Balancer) reports through [`Handle`](crate::Handle).
-//!
-//! The trait [`CheckConfig`] is here because the crate's root has the settings of health checks under that name.
 
 pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
-pub use quorate_driver::{CheckConfig, HasOutcome, InvalidConfig};
+pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig};
 
 use crate::BackendState;
 

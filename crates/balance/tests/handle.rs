@@ -79,7 +79,7 @@ async fn a_shutdown_drops_the_stream_and_keeps_the_list() {
 #[tokio::test(start_paused = true)]
 async fn a_client_reports_on_its_balancer() {
     use quorate_balance::client::{Client, ClientConfig};
-    use quorate_balance::handle::CheckConfig;
+    use quorate_balance::handle::Checkable;
 
     let client = Client::builder().backends(["127.0.0.1:1"]).unwrap();
     assert_eq!((client.health(), client.status().backends), (Ok(()), 1));
@@ -88,5 +88,5 @@ async fn a_client_reports_on_its_balancer() {
 
     let mut config = ClientConfig::default();
     config.balancer.checks.rise = 0;
-    assert_eq!(CheckConfig::check(&config).unwrap_err().field(), "balancer.checks.rise");
+    assert_eq!(Checkable::check(&config).unwrap_err().field(), "balancer.checks.rise");
 }

@@ -5,7 +5,7 @@ use core::fmt::Debug;
 use crate::Error;
 
 /// A field, its rejected value and the values that it allows.
-#[cfg_attr(not(feature = "std"), expect(dead_code, reason = "only `CheckConfig` reports the value"))]
+#[cfg_attr(not(feature = "std"), expect(dead_code, reason = "only `Checkable` reports the value"))]
 pub(crate) struct Invalid<'a>(&'static str, &'a dyn Debug, &'static str);
 
 pub(crate) fn require<'a>(
@@ -26,7 +26,7 @@ pub(crate) fn rejected(Invalid(field, _, reason): Invalid<'_>) -> Error {
 macro_rules! check_config {
     ($($config:ty),+) => {$(
         #[cfg(feature = "std")]
-        impl quorate_core::CheckConfig for $config {
+        impl quorate_core::Checkable for $config {
             fn check(&self) -> Result<(), quorate_core::InvalidConfig> {
                 self.validate()
                     .map_err(|Invalid(field, value, allowed)| quorate_core::InvalidConfig::new(field, value, allowed))

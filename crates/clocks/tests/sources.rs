@@ -401,7 +401,7 @@ fn intervals_order_only_what_is_apart() {
 #[test]
 fn check_config_reports_the_field_value_and_range() {
     use quorate_clocks::delivery::CausalConfig;
-    use quorate_core::{CheckConfig, InvalidConfig};
+    use quorate_core::{Checkable, InvalidConfig};
 
     assert_eq!(BoundedConfig::default().check().and(CausalConfig::default().check()), Ok(()));
     let bounded = BoundedConfig { drift_ppm: 100_001, ..BoundedConfig::default() };

@@ -10,14 +10,14 @@ use core::fmt;
 
 /// A config that can be checked before anything is started.
 ///
-/// If a config also has an inherent `check`, write `CheckConfig::check(&config)` to get the shared error.
+/// If a config also has an inherent `check`, write `Checkable::check(&config)` to get the shared error.
 ///
 /// ```
-/// use quorate_core::{CheckConfig, InvalidConfig};
+/// use quorate_core::{Checkable, InvalidConfig};
 ///
 /// struct Pool { size: usize }
 ///
-/// impl CheckConfig for Pool {
+/// impl Checkable for Pool {
 ///     fn check(&self) -> Result<(), InvalidConfig> {
 ///         InvalidConfig::require((1..=64).contains(&self.size), "size", self.size, "1 to 64")
 ///     }
@@ -26,7 +26,7 @@ use core::fmt;
 /// assert_eq!(error.to_string(), "invalid config: `size` is 0; allowed: 1 to 64");
 /// ```
 #[doc(alias("validate"))]
-pub trait CheckConfig {
+pub trait Checkable {
     /// Applies the rules that starting would apply to this config alone.
     ///
     /// # Errors

@@ -35,7 +35,7 @@ pub use backoff::{Backoff, Jitter};
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 #[doc(inline)]
-pub use config::{CheckConfig, InvalidConfig};
+pub use config::{Checkable, InvalidConfig};
 pub use fingerprint::Fingerprint;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("incarnation"))]

@@ -109,7 +109,7 @@ async fn a_shutdown_finishes_the_batch_and_a_drop_cancels_it() {
 #[cfg(all(feature = "jetstream", feature = "serde"))]
 #[test]
 fn the_jetstream_config_loads_and_is_checked() {
-    use quorate_cqrs::handle::CheckConfig;
+    use quorate_cqrs::handle::Checkable;
 
     let load = serde_json::from_str::<quorate_cqrs::store::JetStreamConfig>;
     assert_eq!(load(r#"{ "name": "shop", "timeout": "250ms" }"#).unwrap().check(), Ok(()));

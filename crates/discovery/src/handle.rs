@@ -1,7 +1,7 @@
 //! What a [`Watch`](crate::Watch) and a [`Registration`](crate::Registration) report through [`Handle`](crate::Handle).
 
 pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
-pub use quorate_driver::{CheckConfig, HasOutcome, InvalidConfig};
+pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig};
 
 use crate::{Error, Health, Snapshot};
 

@@ -21,5 +21,5 @@ pub use error::{Error, StopReason};
 pub use handle::Handle;
 pub use host::{Context, Host};
 pub use inbox::Inbox;
-pub use quorate_core::{CheckConfig, Core, HasOutcome, InvalidConfig, Outcome, Time};
+pub use quorate_core::{Checkable, Core, HasOutcome, InvalidConfig, Outcome, Time};
 pub use storage::Storage;

@@ -1,7 +1,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig, Time};
+use quorate_core::{Checkable, InvalidConfig, Time};
 
 use crate::detector::SECOND;
 use crate::monitor::EARLY_PARTS;
@@ -296,7 +296,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.check_rules(|field, value, reason| {
             let allowed =

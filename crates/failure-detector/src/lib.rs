@@ -71,7 +71,7 @@ pub use monitor::Monitor;
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub use observed::Observed;
 pub use quality::{Estimate, Quality};
-pub use quorate_core::{BootId, CheckConfig, Liveness, NodeId, Time};
+pub use quorate_core::{BootId, Checkable, Liveness, NodeId, Time};
 #[cfg(feature = "tokio")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub use quorate_driver::Handle;

@@ -3,7 +3,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 
 use crate::Error;
 
@@ -144,7 +144,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate().map_err(|error| match error {
             Error::Config { field, value, expected } => {

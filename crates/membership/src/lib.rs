@@ -21,6 +21,6 @@ pub use error::{Error, SeedError};
 pub use member::{Event, Member, Members};
 pub use membership::Membership;
 pub use network::PROTOCOL;
-pub use quorate_core::{CheckConfig, Liveness, NodeId, Outcome};
+pub use quorate_core::{Checkable, Liveness, NodeId, Outcome};
 pub use quorate_driver::Handle;
 pub use status::MembershipStatus;

@@ -3,7 +3,7 @@
 use quorate_driver::Handle;
 pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
 use quorate_driver::handle::{Observer, Task};
-pub use quorate_driver::{CheckConfig, HasOutcome, InvalidConfig};
+pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig};
 
 use crate::Error;
 

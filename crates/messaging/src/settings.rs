@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "serde")]
@@ -171,7 +171,7 @@ impl TopicConfig {
     }
 }
 
-impl CheckConfig for TopicConfig {
+impl Checkable for TopicConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.check_ranges().map_err(OutOfRange::into_invalid_config)
     }
@@ -228,7 +228,7 @@ impl GroupConfig {
     }
 }
 
-impl CheckConfig for GroupConfig {
+impl Checkable for GroupConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         let allowed = "up to 16 dot-separated tokens in 255 bytes, without whitespace; \
                        `*` or a final `>` as a whole token";

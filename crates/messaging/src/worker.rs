@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 use quorate_driver::handle::{Publisher, Task};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -156,7 +156,7 @@ impl<T: Payload> Worker<T> {
     }
 }
 
-impl<T: Payload> CheckConfig for Worker<T> {
+impl<T: Payload> Checkable for Worker<T> {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.check_ranges().map_err(OutOfRange::into_invalid_config)
     }

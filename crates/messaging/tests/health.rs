@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt;
-use quorate_messaging::handle::{CheckConfig, Stop, WorkerEvent};
+use quorate_messaging::handle::{Checkable, Stop, WorkerEvent};
 use quorate_messaging::{Embedded, Error, Failure, GroupConfig, Handle, Queue};
 use tokio::time::{Instant, sleep};
 

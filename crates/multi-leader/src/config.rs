@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-pub use quorate_core::{CheckConfig, InvalidConfig};
+pub use quorate_core::{Checkable, InvalidConfig};
 use quorate_storage::internal::config::{Broken, first_broken};
 
 use super::conflicts::Conflicts;
@@ -147,7 +147,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.validate()?)
     }

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
 
 use crate::StartError;
@@ -272,7 +272,7 @@ impl EndpointConfig {
     }
 }
 
-impl CheckConfig for EndpointConfig {
+impl Checkable for EndpointConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.check_rules()?)
     }

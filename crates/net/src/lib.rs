@@ -63,7 +63,7 @@ pub mod resolve {
 pub use config::EndpointConfig;
 pub use endpoint::{Builder, Endpoint};
 pub use error::StartError;
-pub use quorate_core::{BootId, CheckConfig, ClusterId, NodeId, Outcome};
+pub use quorate_core::{BootId, Checkable, ClusterId, NodeId, Outcome};
 pub use quorate_driver::Handle;
 pub use status::EndpointStatus;
 pub use tcp::Tcp;

@@ -16,7 +16,7 @@ use quinn::{
     ConnectionError, Incoming, ServerConfig, TransportConfig, TransportErrorCode, ValidationTokenConfig,
     VarInt,
 };
-use quorate_core::{CheckConfig, InvalidConfig, NodeId, Outcome};
+use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome};
 use quorate_transport::{Mistrust, Refusal};
 use rustls::AlertDescription;
 use rustls::pki_types::CertificateDer;
@@ -170,7 +170,7 @@ impl Quic {
     }
 }
 
-impl CheckConfig for QuicConfig {
+impl Checkable for QuicConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.check_rules()?)
     }

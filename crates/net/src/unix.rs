@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use quorate_core::{CheckConfig, InvalidConfig, NodeId, Outcome};
+use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome};
 use rustix::fs::{FlockOperation, OFlags, flock};
 use socket2::{Domain, SockAddr, Socket, Type};
 use thiserror::Error;
@@ -115,7 +115,7 @@ impl UnixError {
     }
 }
 
-impl CheckConfig for UnixConfig {
+impl Checkable for UnixConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.check_rules()?)
     }

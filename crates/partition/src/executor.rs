@@ -43,7 +43,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, HasOutcome, InvalidConfig, NodeId, Outcome};
+use quorate_core::{Checkable, HasOutcome, InvalidConfig, NodeId, Outcome};
 use tokio::sync::watch;
 
 use crate::catalog::Change;
@@ -151,7 +151,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate().map_err(Error::into_invalid_config)
     }

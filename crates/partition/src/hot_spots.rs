@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig, Rng};
+use quorate_core::{Checkable, InvalidConfig, Rng};
 
 use crate::{Error, Partition, PartitionId};
 
@@ -83,7 +83,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate().map_err(Error::into_invalid_config)
     }

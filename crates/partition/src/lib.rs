@@ -13,7 +13,7 @@ pub mod executor;
 pub mod handle {
     //! The shared types that report a handle's state, an error's outcome and an invalid config.
 
-    pub use quorate_core::{CheckConfig, HasOutcome, InvalidConfig, Outcome};
+    pub use quorate_core::{Checkable, HasOutcome, InvalidConfig, Outcome};
     #[cfg(feature = "tokio")]
     pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
 }

@@ -31,7 +31,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::{Backoff, CheckConfig, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome, Rng};
+use quorate_core::{Backoff, Checkable, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome, Rng};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -84,7 +84,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate().map_err(Error::into_invalid_config)
     }

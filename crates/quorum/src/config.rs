@@ -6,7 +6,7 @@ mod serial;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig, NodeId};
+use quorate_core::{Checkable, InvalidConfig, NodeId};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::config::{Broken, Rule, first_broken};
 
@@ -225,7 +225,7 @@ impl Config {
 }
 
 /// Starting a node also checks the config against the transport and the stored state.
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.validate()?)
     }

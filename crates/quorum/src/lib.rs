@@ -66,7 +66,7 @@ pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias = "consistency level")]
 pub use level::Level;
-pub use quorate_core::{CheckConfig, ClusterId, NodeId};
+pub use quorate_core::{Checkable, ClusterId, NodeId};
 #[cfg(feature = "driver")]
 pub use quorate_driver::Handle;
 pub use quorate_storage as storage;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use quorate_core::NodeId;
-pub use quorate_core::{CheckConfig, InvalidConfig};
+pub use quorate_core::{Checkable, InvalidConfig};
 
 use crate::entry::Membership;
 use crate::error::{ConfigError, SettingError, UnusableAddress};
@@ -343,7 +343,7 @@ impl Config {
 }
 
 /// Applies the same rules as [`Config::check`].
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         check::check(self).map_err(InvalidConfig::from)
     }

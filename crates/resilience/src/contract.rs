@@ -1,4 +1,4 @@
-//! The traits that all quorate crates share: `CheckConfig` for configs and `HasOutcome` for errors.
+//! The traits that all quorate crates share: `Checkable` for configs and `HasOutcome` for errors.
 
 use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 
@@ -10,10 +10,10 @@ impl From<ConfigError> for InvalidConfig {
     }
 }
 
-/// Implements `CheckConfig` through an inherent method. Field names lose `$prefix`.
+/// Implements `Checkable` through an inherent method. Field names lose `$prefix`.
 macro_rules! check_config {
     ($method:ident, $prefix:literal: $($config:ident),+) => {$(
-        impl quorate_core::CheckConfig for crate::$config {
+        impl quorate_core::Checkable for crate::$config {
             #[deny(unconditional_recursion)]
             fn check(&self) -> Result<(), InvalidConfig> {
                 Self::$method(self).map_err(|mut error: ConfigError| {

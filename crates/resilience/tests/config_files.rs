@@ -21,13 +21,13 @@ fn error<T: DeserializeOwned + Debug>(text: &str) -> String {
 
 #[test]
 fn the_shared_check_reports_the_field_value_and_range() {
-    use quorate_core::{CheckConfig as Shared, InvalidConfig};
+    use quorate_core::{Checkable, InvalidConfig};
 
-    assert_eq!(Shared::check(&RetryConfig::default()), Ok(()));
+    assert_eq!(Checkable::check(&RetryConfig::default()), Ok(()));
     let checks = CheckConfig { rise: 0, ..CheckConfig::default() };
-    assert_eq!(Shared::check(&checks), Err(InvalidConfig::new("rise", 0, "1 to 1,000")));
+    assert_eq!(Checkable::check(&checks), Err(InvalidConfig::new("rise", 0, "1 to 1,000")));
     let health = HealthConfig { checks: Some(checks), ..HealthConfig::default() };
-    assert_eq!(Shared::check(&health), Err(InvalidConfig::new("checks.rise", 0, "1 to 1,000")));
+    assert_eq!(Checkable::check(&health), Err(InvalidConfig::new("checks.rise", 0, "1 to 1,000")));
 }
 
 #[test]

@@ -115,7 +115,7 @@ proptest! {
 
 #[test]
 fn check_config_agrees_with_the_constructor() {
-    use quorate_core::CheckConfig;
+    use quorate_core::Checkable;
     use quorate_ring::{Ring, RingConfig};
 
     for (points_per_weight, is_valid) in [(0, false), (1, true), (65_536, true), (65_537, false)] {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-pub use quorate_core::{CheckConfig, InvalidConfig};
+pub use quorate_core::{Checkable, InvalidConfig};
 use quorate_storage::internal::config::{Broken, first_broken};
 
 /// Configuration of one node of a single-leader group.
@@ -149,7 +149,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         Ok(self.validate()?)
     }

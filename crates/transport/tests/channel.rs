@@ -356,7 +356,7 @@ proptest! {
 
 #[test]
 fn check_config_reports_the_field_value_and_range() {
-    use quorate_core::{CheckConfig, ClusterId, InvalidConfig};
+    use quorate_core::{Checkable, ClusterId, InvalidConfig};
 
     let mut config = Config::new(ClusterId::new(1), NodeId::new(1));
     assert_eq!(config.check(), Ok(()));

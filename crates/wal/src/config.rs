@@ -1,6 +1,6 @@
 use std::fmt;
 
-use quorate_core::{CheckConfig, InvalidConfig, StoreId};
+use quorate_core::{Checkable, InvalidConfig, StoreId};
 
 use crate::Error;
 use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
@@ -58,7 +58,7 @@ pub struct Config {
     pub store_id: Option<StoreId>,
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.rules().map_err(|(field, value, allowed)| InvalidConfig::new(field, value, allowed))
     }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_driver::{CheckConfig, InvalidConfig};
+use quorate_driver::{Checkable, InvalidConfig};
 use quorate_resilience::BudgetConfig;
 #[cfg(feature = "serde")]
 use quorate_resilience::deserialize_duration;
@@ -71,9 +71,9 @@ impl ClientConfig {
     }
 }
 
-impl CheckConfig for ClientConfig {
+impl Checkable for ClientConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
-        CheckConfig::check(&self.balancer).map_err(|error| error.within("balancer"))?;
+        Checkable::check(&self.balancer).map_err(|error| error.within("balancer"))?;
         self.budget
             .check()
             .map_err(|error| Error::from_health(error).into_invalid_config().within("budget"))?;

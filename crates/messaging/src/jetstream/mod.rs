@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 
 use self::dead_letters::DeadLetters;
 use self::group::RemoteGroup;
@@ -93,7 +93,7 @@ impl JetStreamConfig {
     }
 }
 
-impl CheckConfig for JetStreamConfig {
+impl Checkable for JetStreamConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         let namespace = &self.namespace;
         InvalidConfig::require(

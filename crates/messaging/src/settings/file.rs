@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::config::duration;
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 use serde::{Deserialize, Serialize};
 
 use super::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
@@ -14,7 +14,7 @@ use super::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 /// [`TopicConfig`] and [`GroupConfig`] have serde's derived form, which needs each field.
 ///
 /// ```
-/// use quorate_messaging::handle::CheckConfig;
+/// use quorate_messaging::handle::Checkable;
 /// use quorate_messaging::settings::QueueConfig;
 ///
 /// let text = r#"{ "topic": { "age_max": "7days" }, "group": { "order": "PerKey", "backoff_min": "250ms" } }"#;
@@ -34,7 +34,7 @@ pub struct QueueConfig {
     pub group: GroupConfig,
 }
 
-impl CheckConfig for QueueConfig {
+impl Checkable for QueueConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.topic.check().map_err(|error| error.within("topic"))?;
         self.group.check().map_err(|error| error.within("group"))

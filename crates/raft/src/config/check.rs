@@ -1,4 +1,4 @@
-//! The rules behind [`Config::check`] and its [`CheckConfig`](quorate_core::CheckConfig) form.
+//! The rules behind [`Config::check`] and its [`Checkable`](quorate_core::Checkable) form.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

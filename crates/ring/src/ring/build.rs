@@ -1,4 +1,4 @@
-use quorate_core::{CheckConfig, InvalidConfig, NodeId};
+use quorate_core::{Checkable, InvalidConfig, NodeId};
 
 use super::lines::Lines;
 use super::{Member, RingConfig, SLOT, Snapshot};
@@ -21,7 +21,7 @@ impl Snapshot {
     }
 }
 
-impl CheckConfig for RingConfig {
+impl Checkable for RingConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         let points = self.points_per_weight;
         InvalidConfig::require(

@@ -3,7 +3,7 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_core::{BootId, CheckConfig, ClusterId, InvalidConfig, NodeId, Outcome};
+use quorate_core::{BootId, Checkable, ClusterId, InvalidConfig, NodeId, Outcome};
 use thiserror::Error;
 
 use crate::BODY_MAX_LEAST;
@@ -78,7 +78,7 @@ impl Config {
     }
 }
 
-impl CheckConfig for Config {
+impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.rules().map_err(|Invalid { field, value, range }| {
             InvalidConfig::new(field, format_args!("{value}"), range)

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_core::{CheckConfig, InvalidConfig};
+use quorate_core::{Checkable, InvalidConfig};
 use quorate_messaging::nats::api::StreamConfig;
 use serde_json::json;
 
@@ -30,7 +30,7 @@ const fn default_timeout() -> Duration {
     Duration::from_secs(30)
 }
 
-impl CheckConfig for JetStreamConfig {
+impl Checkable for JetStreamConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.violation()
             .map_or(Ok(()), |(field, value, allowed)| Err(InvalidConfig::new(field, value, allowed)))
