@@ -19,11 +19,7 @@ pub(crate) fn check<C: Checkable + Serialize + DeserializeOwned>(
 }
 
 /// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
-pub(crate) fn check_loading<C: Checkable + DeserializeOwned>(
-    required: Value,
-    field: &str,
-    rejected: Value,
-) {
+pub(crate) fn check_loading<C: Checkable + DeserializeOwned>(required: Value, field: &str, rejected: Value) {
     let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
     let with = |field: &str, value: Value| {
         let mut fields = required.clone();
