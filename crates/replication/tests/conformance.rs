@@ -1,4 +1,4 @@
-//! The storage kit over the storages in the box.
+//! Runs the conformance kit on the built-in storage engines.
 
 use quorate_core::StoreId;
 use quorate_replication::conformance::{self, Subject};
@@ -21,7 +21,7 @@ impl Subject for InMemory {
 }
 
 #[test]
-fn memory_keeps_the_rules() {
+fn memory_storage_conforms() {
     conformance::storage(|seed| InMemory(StoreId::new(u128::from(seed) + 1)));
 }
 
@@ -48,16 +48,16 @@ impl Subject for Simulated {
 }
 
 #[test]
-fn the_simulated_storage_keeps_the_rules() {
+fn simulated_storage_conforms() {
     conformance::storage(|seed| Simulated {
         storage: SimulatedStorage::new(StoreId::new(u128::from(seed) + 1)),
         kept: seed as usize % 4,
     });
 }
 
-/// A kit that passes everything proves nothing.
+/// Checks that the kit can fail.
 #[test]
-fn a_storage_that_forgets_what_was_synced_is_found_out() {
+fn losing_synced_writes_fails_the_kit() {
     struct Forgetful(SimulatedStorage);
     impl Subject for Forgetful {
         type Storage = SimulatedStorage;
@@ -186,7 +186,7 @@ mod on_disk {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn redb_keeps_the_rules() {
+    fn redb_conforms() {
         conformance::cases(|_| Disk::default());
         conformance::lives(0..30, |_| Disk::default());
     }

@@ -1,4 +1,4 @@
-//! How replicas become alike again: anti-entropy, tombstones, repair that is done once, and hints on their shelf.
+//! Convergence: anti-entropy, tombstones, shared read repair and the hint queue.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ fn read(keyspace: KeyspaceId) -> Action {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn what_an_owner_has_missed_is_brought_to_it_without_a_read() {
+fn anti_entropy_repairs_missed_writes_without_a_read() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, comparing);
@@ -73,7 +73,7 @@ fn what_an_owner_has_missed_is_brought_to_it_without_a_read() {
 }
 
 #[test]
-fn owners_that_agree_say_little() {
+fn converged_replicas_exchange_few_messages() {
     let mut cluster = Cluster::new(3, 1, comparing);
     for at in 0..500 {
         cluster.call(1, &key(LATEST, &at.to_string()), write(LATEST, Some("v"))).expect("up");
@@ -200,9 +200,9 @@ fn a_damaged_record_is_taken_from_the_other_owners() {
     }
 }
 
-/// A client that has read a key before it was deleted, and all trace of it removed, may still write what it has seen.
+/// A client may write with a context that it read before the key was deleted and purged.
 #[test]
-fn a_context_from_before_a_removal_replaces_nothing_new() {
+fn a_context_from_before_a_purge_replaces_nothing_new() {
     let mut cluster = Cluster::new(3, 5, forgetting);
     let key = key(CAUSAL, "k");
     let mut session = Token::new();
@@ -231,7 +231,7 @@ fn a_context_from_before_a_removal_replaces_nothing_new() {
 }
 
 #[test]
-fn reads_that_find_the_same_repair_it_once() {
+fn concurrent_reads_share_one_repair() {
     let mut cluster = Cluster::new(3, 5, |config| {
         plain(config);
         config.repair = Repair::Blocking;
@@ -288,7 +288,7 @@ fn shelf(limits: HintLimits) -> Shelf {
 }
 
 #[test]
-fn a_shelf_keeps_to_its_bytes_and_ages() {
+fn the_hint_queue_enforces_its_size_and_age_limits() {
     let limits = HintLimits { bytes_max: 10_000, life: Duration::from_secs(60), bytes_per_second: 1 << 20 };
     let mut shelf = shelf(limits);
     let (owner, other) = (NodeId::new(1), NodeId::new(2));
@@ -306,7 +306,7 @@ fn a_shelf_keeps_to_its_bytes_and_ages() {
 }
 
 #[test]
-fn a_shelf_sends_one_hint_to_see_whether_its_owner_is_there() {
+fn the_hint_queue_probes_a_target_with_one_hint() {
     let limits = HintLimits { bytes_per_second: 100_000, ..HintLimits::default() };
     let mut shelf = shelf(limits);
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
@@ -347,9 +347,9 @@ fn hints_that_fail_together_are_retried_within_a_second() {
     assert_eq!(shelf.due(now + Duration::from_secs(1), wall).expect("memory").len(), 1);
 }
 
-/// Within a minute all others are there, and when the refused ones fill the shelf, they go first.
+/// The other hints arrive within a minute, and refused hints are evicted first when the queue is full.
 #[test]
-fn a_hint_that_its_owner_refuses_stands_in_nobodys_way() {
+fn a_refused_hint_blocks_no_others() {
     let limits = HintLimits { bytes_max: 20_000, ..HintLimits::default() };
     let mut shelf = shelf(limits);
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
@@ -374,7 +374,7 @@ fn a_hint_that_its_owner_refuses_stands_in_nobodys_way() {
     assert!((20..40).contains(&refused), "each is tried again, after a while: {refused}");
 }
 
-/// One that never gets an answer is, say, too long for the transport.
+/// A hint may never be answered, for example because it is too large for the transport.
 #[test]
 fn a_hint_that_never_arrives_lets_others_pass() {
     let mut shelf = shelf(HintLimits::default());
@@ -423,7 +423,7 @@ fn a_damaged_hint_takes_no_others_with_it() {
     assert!(shelf.is_empty());
 }
 
-/// Or they could outlive deletions.
+/// Otherwise they could outlive tombstones.
 #[test]
 fn hints_that_were_kept_while_the_clock_was_ahead_are_not_younger_than_later_ones() {
     let limits = HintLimits { life: Duration::from_secs(60), ..HintLimits::default() };
@@ -438,9 +438,9 @@ fn hints_that_were_kept_while_the_clock_was_ahead_are_not_younger_than_later_one
     assert_eq!(shelf.len(), 1);
 }
 
-/// A driver looks with every hint that is kept. If that went through all of them, this would take minutes.
+/// A driver polls after each stored hint. If that scanned all hints, this test would take minutes.
 #[test]
-fn looking_for_due_hints_costs_nothing_for_those_that_are_not() {
+fn polling_skips_hints_that_are_not_due() {
     let mut shelf = shelf(HintLimits { bytes_max: u64::MAX, ..HintLimits::default() });
     let (owner, wall, record) = (NodeId::new(1), Time::from_millis(1_000_000), Bytes::from_static(b"record"));
     let mut due = 0;

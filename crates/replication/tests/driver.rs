@@ -63,7 +63,7 @@ fn text(value: &'static str) -> Option<Bytes> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn founders_that_miss_one_ask_for_it_with_pauses_and_answer_in_time() {
+async fn a_bootstrap_with_a_missing_member_backs_off_and_replies_in_time() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let transports = [1, 2].map(|node| Arc::new(network.join(NodeId::new(node))));
     let mut stores = Vec::new();
@@ -78,7 +78,7 @@ async fn founders_that_miss_one_ask_for_it_with_pauses_and_answer_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_nobody_has_founded_says_so() {
+async fn a_cluster_that_was_not_bootstrapped_reports_it() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let mut stores = Vec::new();
     for node in 1..=3 {
@@ -137,7 +137,7 @@ async fn registers_and_locks_are_linearizable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minority_is_told_what_is_known_and_in_time() {
+async fn a_minority_gets_accurate_outcomes_in_time() {
     let cluster = Cluster::of(3).await;
     cluster.network.isolate(NodeId::new(1));
     let names = cluster.store(1).last_writer(NAMES).unwrap().within(Duration::from_secs(1));
@@ -149,7 +149,7 @@ async fn a_minority_is_told_what_is_known_and_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_too_few_trusted_owners_nothing_is_sent() {
+async fn nothing_is_sent_if_too_many_replicas_are_suspected() {
     let cluster = Cluster::of(3).await;
     let store = cluster.store(1);
     store.suspect(NodeId::new(2), true);
@@ -176,7 +176,7 @@ async fn a_session_reads_its_writes_wherever_it_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_forgets_what_all_owners_have() {
+async fn a_session_drops_fully_replicated_versions() {
     let cluster = Cluster::of(3).await;
     let session = cluster.store(1).session();
     let empty = session.token().to_bytes().len();
@@ -195,7 +195,7 @@ async fn a_session_forgets_what_all_owners_have() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_stops_answers_everybody_and_lets_go() {
+async fn a_stopping_store_answers_all_callers_and_releases_its_storage() {
     let cluster = Cluster::of(3).await;
     cluster.network.isolate(NodeId::new(1));
     let store = cluster.store(1).clone();
@@ -211,7 +211,7 @@ async fn a_store_that_stops_answers_everybody_and_lets_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storage_that_fails_ends_the_node_and_says_so() {
+async fn a_storage_failure_stops_the_node_with_its_reason() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let storage = SimulatedStorage::new(StoreId::new(1));
     let transport = Arc::new(network.join(NodeId::new(1)));
@@ -222,7 +222,7 @@ async fn a_storage_that_fails_ends_the_node_and_says_so() {
     assert!(matches!(store.ended().await, StopReason::Storage(_)));
 }
 
-/// The owner of a key is worked out several times in the course of a deletion, also when the storage has told what there is.
+/// A deletion computes the key's replicas several times, including after its storage read.
 #[tokio::test(start_paused = true)]
 async fn a_fault_of_the_core_is_not_blamed_on_the_storage() {
     let mut bugs = 0;
@@ -323,7 +323,7 @@ async fn a_storage_that_blocks_is_kept_off_the_runtime() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_can_not_work_is_refused_at_once() {
+async fn invalid_input_is_rejected_immediately() {
     let cluster = Cluster::of(1).await;
     let store = cluster.store(1);
     assert_eq!(store.causal(KeyspaceId::new(9)).unwrap_err(), KeyspaceError::Unknown(KeyspaceId::new(9)));
@@ -339,7 +339,7 @@ async fn what_can_not_work_is_refused_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_change_from_the_view_that_a_store_tells() {
+async fn members_change_from_the_reported_view() {
     let cluster = Cluster::of(3).await;
     let store = cluster.store(1);
     assert_eq!(store.view().epoch, 1);
@@ -384,10 +384,10 @@ async fn both_sides_of_a_partition_take_causal_writes_at_one_and_lose_none() {
     assert_eq!(read.values.len(), 2);
 }
 
-/// Changes of many clients through all nodes: each comes to its end, and each increment counts once.
+/// Many clients change one key through all nodes. Each change finishes, and each increment counts once.
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn proposers_that_take_turns_on_a_key_all_get_their_changes_in() {
+async fn contending_proposers_all_complete_their_changes() {
     let cluster = Cluster::of(3).await;
     for (keys, clients, turns) in [(20, 12, 100), (1, 24, 10)] {
         let tasks: Vec<_> = (0..clients)

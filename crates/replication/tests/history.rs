@@ -1,4 +1,4 @@
-//! What clients see under faults, judged by the checkers of `quorate-sim`.
+//! Client histories under faults, verified by the checkers of `quorate-sim`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Clients {
         Self { history: History::new(), running: BTreeMap::new(), next: 0, known: BTreeMap::new(), process }
     }
 
-    /// Begins something with each client that does nothing.
+    /// Starts an operation on each idle client.
     fn act(&mut self, cluster: &mut Cluster, key: &Key, nodes: u64) {
         for client in 1..=4 {
             if self.running.contains_key(&client) {
@@ -118,7 +118,7 @@ fn number(read: Option<&Bytes>) -> Option<i64> {
     read.map(|bytes| String::from_utf8_lossy(bytes).parse().expect("a number was written"))
 }
 
-/// Whatever was going on in a crashed node's clients is unknown.
+/// Marks the operations on a crashed node as unknown.
 fn forget(clients: &mut Clients, cluster: &Cluster) {
     let lost: Vec<u64> = clients
         .running
@@ -160,7 +160,7 @@ fn run(keyspace: KeyspaceId, seed: u64, faults: bool) -> History {
                     let host = &cluster.hosts[&quorate_core::NodeId::new(node)];
                     host.node.as_ref().is_some_and(|node| node.status().is_full)
                 });
-                // One storage at a time: a second loss before the first is made good is one too many.
+                // Wipes one disk at a time, because a second loss before state transfer ends may lose data.
                 if all_full && cluster.rng.chance(400_000) {
                     cluster.wipe(node)
                 } else {
@@ -247,7 +247,7 @@ fn plain_quorum_reads_are_not_linearizable() {
 /// At level ONE both sides of a partition answer, and what one has acknowledged the other doesn't read. The picture in the docs
 /// shows it, too.
 #[test]
-fn at_level_one_both_sides_of_a_partition_go_on() {
+fn both_sides_of_a_partition_serve_at_level_one() {
     let mut cluster = Cluster::new(3, 1, plain);
     let key = key(LATEST, "cart");
     let write = |value: &str| Action::Put {
@@ -290,7 +290,7 @@ fn at_level_one_both_sides_of_a_partition_go_on() {
     is_drawn("level_one", "Level ONE: both sides of a partition go on", &history, &all, violation.blocked);
 }
 
-/// Whether the docs have this picture of these operations, of which one has no place in any order.
+/// Checks that the docs hold the figure of these operations, one of which cannot be linearized.
 fn is_drawn(name: &str, title: &str, history: &History, shown: &[OperationId], blocked: OperationId) {
     let shown: Vec<_> = shown.iter().map(|id| (*id, &history.operations()[*id])).collect();
     let drawn = picture::svg(title, &shown, &[], Some(blocked));
@@ -305,7 +305,7 @@ fn is_drawn(name: &str, title: &str, history: &History, shown: &[OperationId], b
 }
 
 #[test]
-fn a_wiped_node_is_filled_while_clients_go_on() {
+fn a_wiped_node_catches_up_under_load() {
     let mut cluster = Cluster::new(3, 11, plain);
     let key = key(REGISTER, "x");
     cluster.call(1, &key, Action::WriteRegister { value: Some(bytes("1")) }).expect("up");

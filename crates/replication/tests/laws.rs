@@ -1,4 +1,4 @@
-//! Laws of levels, against brute force over all subsets; of tokens and contexts; of strategies.
+//! Properties of levels, checked by brute force over all subsets, and of tokens, contexts and strategies.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -63,7 +63,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn intersection_is_what_all_pairs_of_sets_say(shape in a_shape(), read in a_level(), write in a_level()) {
+    fn intersection_matches_brute_force(shape in a_shape(), read in a_level(), write in a_level()) {
         let levels = Levels { shape, read, write };
         for (reader, _) in levels.shape.zones() {
             for (writer, _) in levels.shape.zones() {
@@ -77,14 +77,14 @@ proptest! {
     }
 
     #[test]
-    fn tolerance_is_what_all_failures_say(shape in a_shape(), level in a_level()) {
+    fn fault_tolerance_matches_brute_force(shape in a_shape(), level in a_level()) {
         let levels = Levels { shape: shape.clone(), read: level, write: Level::QUORUM };
         prop_assert_eq!(levels.reads_tolerate(), tolerates_by_force(level, &shape));
         prop_assert_eq!(levels.writes_tolerate(), tolerates_by_force(Level::QUORUM, &shape));
     }
 
     #[test]
-    fn counts_intersect_if_their_sum_is_more_than_all(n in 1u8..8, r in 1u8..8, w in 1u8..8) {
+    fn quorums_intersect_if_r_plus_w_exceeds_n(n in 1u8..8, r in 1u8..8, w in 1u8..8) {
         prop_assume!(r <= n && w <= n);
         let levels = Levels::counts(n, r, w);
         prop_assert_eq!(levels.intersects(), r + w > n);
@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_break_a_token_or_a_context(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_a_token_or_context_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(token) = Token::from_bytes(bytes.clone()) {
             prop_assert_eq!(&token.to_bytes()[..], &bytes[..]);
         }
@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn owners_are_different_members_of_as_many_zones_as_can_be(
+    fn replicas_are_distinct_and_spread_over_zones(
         zones in proptest::collection::vec(0u32..4, 1..12), count in 1usize..6, name in any::<u64>(),
     ) {
         let members: Vec<Member> = zones
@@ -133,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn a_level_that_more_owners_would_have_to_meet_is_never_met_and_misses_nothing() {
+fn a_level_above_the_replica_count_is_unmet_and_intersects_vacuously() {
     let levels = Levels::counts(3, 4, 1);
     assert!(levels.intersects());
     assert_eq!(levels.reads_tolerate(), None);

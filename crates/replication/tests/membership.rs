@@ -1,4 +1,4 @@
-//! Members that come and go, and what their old records may and may not do.
+//! Membership changes, and the records of former replicas.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn member(node: u64) -> Member {
     Member::new(NodeId::new(node))
 }
 
-/// Has every node take over a view, and waits for what comes of it.
+/// Submits a view to all nodes, and waits for its effects.
 fn pass(cluster: &mut Cluster, view: View) {
     cluster.view = view.clone();
     for node in cluster.hosts.keys().copied().collect::<Vec<_>>() {
@@ -29,7 +29,7 @@ fn change(cluster: &mut Cluster, members: &[u64]) {
 }
 
 #[test]
-fn what_was_deleted_while_a_node_owned_nothing_does_not_come_back_with_it() {
+fn a_returning_member_revives_no_deleted_key() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -52,9 +52,9 @@ fn what_was_deleted_while_a_node_owned_nothing_does_not_come_back_with_it() {
     }
 }
 
-/// Nobody has anything yet in a view whose change has been left out.
+/// In a view whose joint step was skipped, no new member has any records yet.
 #[test]
-fn a_view_whose_change_was_left_out_costs_no_data() {
+fn a_view_that_skips_the_joint_step_loses_no_data() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -76,7 +76,7 @@ fn a_view_whose_change_was_left_out_costs_no_data() {
 }
 
 #[test]
-fn a_node_that_has_missed_a_whole_change_takes_it_over() {
+fn a_node_that_missed_a_whole_change_adopts_it() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(4, seed, plain);
@@ -92,7 +92,7 @@ fn a_node_that_has_missed_a_whole_change_takes_it_over() {
     }
 }
 
-/// A node that was founded for itself, and given the addresses of this cluster. It has all that it owns, as it says.
+/// A node that bootstrapped alone is given this cluster's addresses, and claims to have caught up.
 #[test]
 fn a_view_of_another_cluster_costs_no_record() {
     for seed in Cluster::seeds(10) {
@@ -143,9 +143,9 @@ fn a_view_of_another_cluster_costs_no_record() {
     }
 }
 
-/// The old owners remove what they have when the change ends, so it ends only when the new ones have it.
+/// The old replicas delete their records when the change completes, so it waits until the new ones have caught up.
 #[test]
-fn a_change_that_is_ended_at_once_waits_for_those_to_be_filled() {
+fn an_early_completion_waits_for_state_transfer() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);

@@ -13,7 +13,7 @@ const SECRET: Secret = Secret::new(*b"sixteen bytes ok");
 /// Keys and their versions.
 type Pairs = BTreeSet<(u64, u64)>;
 
-/// A session as it went.
+/// The record of a finished session.
 #[derive(Debug)]
 struct Ran {
     found: Found,
@@ -147,7 +147,7 @@ fn few_differences_take_few_bytes_and_round_trips() {
 }
 
 #[test]
-fn the_bytes_go_by_the_differences_and_not_by_the_keys() {
+fn traffic_depends_on_differences_and_not_on_set_size() {
     let (ours, theirs) = changed(1_000, 10, 3);
     let few = differ(&ours, &theirs, 4096).bytes;
     let (ours, theirs) = changed(100_000, 10, 3);
@@ -163,7 +163,7 @@ fn more_differences_than_kept_symbols_are_found() {
 }
 
 #[test]
-fn where_nearly_all_differs_listing_is_taken() {
+fn mostly_different_sets_are_listed() {
     let (ours, theirs) = changed(5_000, 5_000, 5);
     let ran = differ(&ours, &theirs, 1024);
     assert!(ran.bytes < 5_000 * 8 * 5 / 2, "{} bytes for 5,000 keys", ran.bytes);
@@ -203,7 +203,7 @@ fn ranges_that_agree_are_not_listed() {
 }
 
 #[test]
-fn an_item_that_goes_and_comes_leaves_no_trace() {
+fn removing_and_adding_an_item_restores_the_summary() {
     let mut rng = Rng::from_seed(6);
     let mut kept = summary((0..1_000).map(|key| (key, 1)), 512);
     for _ in 0..10_000 {
@@ -218,7 +218,7 @@ fn an_item_that_goes_and_comes_leaves_no_trace() {
 }
 
 #[test]
-fn changes_during_a_session_confuse_nobody() {
+fn concurrent_changes_do_not_break_a_session() {
     let (ours, theirs) = changed(5_000, 150, 7);
     let (mut a, mut b) = (summary(ours.iter().copied(), 1024), summary(theirs.iter().copied(), 1024));
     let mut responder = Responder::new();
@@ -243,14 +243,14 @@ fn changes_during_a_session_confuse_nobody() {
 }
 
 #[test]
-fn sides_with_different_secrets_are_told() {
+fn different_secrets_are_reported() {
     let ours: Summary<u64> = Summary::new(SECRET);
     let theirs = Summary::new(Secret::new([7; 16]));
     assert_eq!(session(&ours, &theirs).unwrap_err(), ReconcileError::OtherSecret);
 }
 
 #[test]
-fn the_same_items_have_the_same_bytes_for_ever() {
+fn the_reconciliation_format_is_frozen() {
     let a = summary((0..300).map(|key| (key, 1)), 64);
     let b = summary((20..320).map(|key| (key, 1)), 64);
     let mut all = Vec::new();
@@ -279,7 +279,7 @@ fn the_same_items_have_the_same_bytes_for_ever() {
 }
 
 #[test]
-fn a_responder_does_not_tell_the_same_for_ever() {
+fn a_responder_limits_repeated_requests() {
     let ours = summary((0..100).map(|key| (key, 1)), 64);
     let mut theirs = Initiator::start(&summary((50..150).map(|key| (key, 1)), 64));
     let mut responder = Responder::new();
@@ -296,7 +296,7 @@ const FROZEN: (usize, u64) = (1081, 2_611_189_914_702_126_087);
 
 proptest! {
     #[test]
-    fn any_two_sets_are_told_apart(
+    fn the_difference_of_any_two_sets_is_found(
         common in 0_u64..400, ours in 0_u64..200, theirs in 0_u64..200, kept in 256_usize..2000, seed in any::<u64>(),
     ) {
         let mut rng = Rng::from_seed(seed);

@@ -15,7 +15,7 @@ fn on_ring(config: &mut Config) {
 }
 
 #[test]
-fn a_ring_says_who_owns_a_key_through_a_change_of_the_members() {
+fn a_ring_places_keys_through_a_membership_change() {
     let mut cluster = Cluster::new(4, 1, on_ring);
     let keys: Vec<Key> = (0..50).map(|at| key(LATEST, &at.to_string())).collect();
     let put = Action::Put { level: Level::ALL, value: Some(bytes("v")), context: Context::default() };

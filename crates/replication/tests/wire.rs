@@ -100,7 +100,7 @@ fn samples() -> Vec<(&'static str, Message)> {
     samples.drain(..).map(|(name, body)| (name, Message { store: StoreId::new(6), epoch, body })).collect()
 }
 
-/// Whoever changes one of these has changed the layout: old and new nodes would not understand each other.
+/// A change to one of these changes the wire format, which breaks mixed-version clusters.
 const FROZEN: [(&str, usize, u64); 26] = [
     ("read", 67, 0x13606186737baf15),
     ("digest", 67, 0xcd899e2ff3c8460b),
@@ -180,7 +180,7 @@ fn only_long_byte_strings_travel_beside_the_head() {
 }
 
 #[test]
-fn every_message_survives_the_layout_and_no_prefix_of_it_does() {
+fn each_message_round_trips_and_no_prefix_decodes() {
     for (name, message) in samples() {
         let whole = wire::encode_whole(&message);
         assert_eq!(wire::decode(whole.clone()), Ok(message), "{name}");
@@ -207,7 +207,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_messages_are_refused_or_mean_one_thing(
+    fn a_corrupt_message_is_rejected_or_canonical(
         which in any::<proptest::sample::Index>(), at in any::<proptest::sample::Index>(), byte in any::<u8>(),
     ) {
         let samples = samples();

@@ -1,4 +1,5 @@
-//! A cluster in one thread: nodes, disks that lose what was not synced, and a network that reorders, loses and doubles.
+//! A single-threaded cluster: nodes, disks that lose unsynced writes, and a network that reorders, drops and
+//! duplicates.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -69,7 +70,7 @@ pub(crate) struct Cluster {
     pub(crate) now: Time,
     pub(crate) rng: Rng,
     pub(crate) hosts: BTreeMap<NodeId, Host>,
-    /// Messages under way.
+    /// Messages in flight.
     pub(crate) mail: Vec<(NodeId, NodeId, Bytes)>,
     pub(crate) replies: BTreeMap<u64, Outcome>,
     /// The tokens of sessions after operations that failed.
@@ -78,17 +79,17 @@ pub(crate) struct Cluster {
     last: u64,
     pub(crate) configure: fn(&mut Config),
     pub(crate) view: View,
-    /// Millionths.
+    /// The loss rate in millionths.
     pub(crate) loss: u32,
     pub(crate) double: u32,
     /// Pairs of nodes that can't talk, in both directions.
     pub(crate) cut: Vec<(u64, u64)>,
     pub(crate) skew: BTreeMap<NodeId, Duration>,
-    /// Kept hints: by whom, for whom, what.
+    /// Stored hints, with their holders and targets.
     pub(crate) hints: Vec<(NodeId, NodeId, Key, Bytes)>,
-    /// What became of those that were handed over.
+    /// The results of replayed hints.
     pub(crate) replayed: Vec<Delivery>,
-    /// A node whose reads of records don't end, and what they have found.
+    /// A node whose record reads are stalled, and their pending results.
     pub(crate) stalled: Option<(NodeId, Vec<Input>)>,
     /// Messages other than protocol extensions.
     pub(crate) sent: u64,
@@ -195,7 +196,7 @@ impl Cluster {
         host.seen = host.durable.clone();
     }
 
-    /// Takes a node's storage away: it has another when it starts again.
+    /// Wipes a node's storage, so that it restarts with a new store ID.
     pub(crate) fn wipe(&mut self, node: u64) {
         self.crash(node);
         let store = StoreId::new(u128::from(self.rng.next_u64()));
@@ -270,7 +271,7 @@ impl Cluster {
         self.cut.contains(&(from.get(), to.get())) || self.cut.contains(&(to.get(), from.get()))
     }
 
-    /// One event: a message arrives, a write is durable, or time passes. False if nothing is left to happen.
+    /// Delivers a message, completes a write or advances time. Returns `false` if no event is left.
     pub(crate) fn step(&mut self) -> bool {
         let disks: Vec<NodeId> = self
             .hosts
@@ -304,7 +305,7 @@ impl Cluster {
         true
     }
 
-    /// On to the next deadline, or a millisecond if something is under way.
+    /// Advances to the next deadline, or by a millisecond if anything is in flight.
     fn pass_time(&mut self) -> bool {
         let deadlines = self.hosts.values().filter_map(|host| host.node.as_ref().and_then(Core::deadline));
         let writing = self.hosts.values().any(|host| host.node.is_some() && !host.writes.is_empty());
@@ -357,7 +358,7 @@ impl Cluster {
         self.last
     }
 
-    /// Until the operation has been answered.
+    /// Runs until the operation has a result.
     pub(crate) fn wait(&mut self, id: u64) -> Outcome {
         for _ in 0..1_000_000 {
             if let Some(outcome) = self.replies.get(&id) {
@@ -394,7 +395,7 @@ impl Cluster {
         outcome
     }
 
-    /// Has all messages from one node to another arrive now.
+    /// Delivers all messages from one node to another.
     pub(crate) fn deliver(&mut self, from: u64, to: u64) {
         let (from, to) = (NodeId::new(from), NodeId::new(to));
         let (now, later) = std::mem::take(&mut self.mail)
@@ -417,14 +418,14 @@ impl Cluster {
         }
     }
 
-    /// Has the reads end that were stalled.
+    /// Completes the stalled reads.
     pub(crate) fn end_stall(&mut self) {
         let (node, reads) = self.stalled.take().expect("a node is stalled");
         assert!(!reads.is_empty(), "nothing has waited");
         reads.into_iter().for_each(|read| self.input(node, read));
     }
 
-    /// Has a bit of a record on a disk turn over.
+    /// Flips a bit of a stored record.
     pub(crate) fn damage(&mut self, node: u64, key: &Key) {
         let host = self.hosts.get_mut(&NodeId::new(node)).expect("the test names nodes that exist");
         for disk in [&mut host.durable, &mut host.seen] {
@@ -435,7 +436,7 @@ impl Cluster {
         }
     }
 
-    /// Hands every kept hint over.
+    /// Replays all stored hints.
     pub(crate) fn replay_hints(&mut self) {
         for (at, (keeper, owner, key, record)) in std::mem::take(&mut self.hints).into_iter().enumerate() {
             let id = quorate_replication::HintId(at as u64);
@@ -451,7 +452,7 @@ impl Cluster {
         self.hosts[&NodeId::new(node)].seen.records.get(key)
     }
 
-    /// The seed of each run of a test that draws, printed for the one that fails.
+    /// The seeds of a randomized test. A failing one is printed.
     pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
         let count =
             std::env::var("QUORATE_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(default);
@@ -471,7 +472,7 @@ pub(crate) const REGISTER: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
 pub(crate) const MERGED: KeyspaceId = KeyspaceId::new(5);
 
-/// All four manners, and a merged keyspace of sorted words.
+/// One keyspace of each mode, and a merged keyspace of sorted words.
 pub(crate) fn plain(config: &mut Config) {
     use quorate_replication::Keyspace;
     config.anti_entropy = None;

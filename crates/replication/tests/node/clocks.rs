@@ -17,7 +17,7 @@ fn skew(cluster: &mut Cluster, node: u64, skew: Duration) {
 }
 
 #[test]
-fn what_a_wrong_clock_has_stamped_hides_nothing_once_it_is_right() {
+fn timestamps_from_a_wrong_clock_hide_nothing_after_its_correction() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -67,9 +67,9 @@ fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
 
 type Change = fn(&mut Config);
 
-/// Those that can't work are refused when the node is built, not found out by a number that overflows.
+/// Unusable durations are rejected at construction instead of overflowing later.
 #[test]
-fn no_length_of_time_in_a_configuration_ends_a_node() {
+fn no_configured_duration_panics_a_node() {
     let refused: [(&str, Change); 2] = [
         ("drift_max", |config| config.drift_max = Duration::MAX),
         ("anti_entropy.every", |config| {
@@ -139,9 +139,9 @@ fn a_write_by_a_clock_that_is_behind_is_not_lost_to_an_earlier_one() {
     }
 }
 
-/// Whoever has read a write may have written since: then the write must not come again.
+/// A reader may have overwritten the write since, so it must not be repeated.
 #[test]
-fn a_write_that_comes_late_to_an_owner_gives_way_to_what_has_followed_it() {
+fn a_delayed_write_loses_to_its_successor() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);

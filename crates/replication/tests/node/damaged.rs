@@ -1,4 +1,4 @@
-//! Numbers in a peer's messages that can't be: a bit has turned over, or somebody has made them up.
+//! Implausible numbers in a peer's messages, from corruption or forgery.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorate_replication::{
 use super::{put, read, values};
 use crate::cluster::{CONSENSUS, Cluster, LATEST, REGISTER, bytes, key, plain};
 
-/// Node 3 says this to node 1.
+/// Sends a message from node 3 to node 1.
 fn say(cluster: &mut Cluster, body: Body) {
     let last = cluster.hosts[&NodeId::new(3)].sent.back().expect("it has said something").clone();
     let message = Message { body, ..last };
@@ -25,12 +25,12 @@ fn prepare(counter: u64) -> Body {
 }
 
 #[test]
-fn no_ballot_uses_up_the_ballots_of_the_others() {
+fn a_huge_ballot_does_not_exhaust_the_counters() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
         cluster.call(1, &key(LATEST, "k"), put("v", Level::ALL)).expect("up");
-        // The greatest that is believed is the time since 1970, in nanoseconds.
+        // The highest plausible counter is the Unix time in nanoseconds.
         let newest = 1_700_000_000_000_000_000;
         for counter in [1 << 56, newest, newest + (1 << 40), 1 << 61, 1 << 62, u64::MAX] {
             say(&mut cluster, prepare(counter));

@@ -42,7 +42,7 @@ fn a_hint_never_counts_to_a_strict_level() {
     assert_eq!(found, [bytes("w")]);
 }
 
-/// As many as there are owners can take it, each of which is on a machine of its own or has another node stand in for it.
+/// Each replica contributes one node: itself on its own host, or a fallback node.
 #[test]
 fn a_sloppy_write_that_too_few_nodes_can_take_is_refused_at_once() {
     let mut cluster = Cluster::new(5, 6, plain);
@@ -94,7 +94,7 @@ fn an_owner_that_was_down_gets_a_hint() {
 }
 
 #[test]
-fn a_hint_for_a_node_that_has_left_goes_to_the_owners_of_today() {
+fn a_hint_for_a_removed_node_goes_to_the_current_replicas() {
     let mut cluster = Cluster::new(3, 6, |config| {
         plain(config);
         config.hand_off = HandOff::After(Duration::from_millis(200));

@@ -40,7 +40,7 @@ fn a_restarted_node_keeps_what_it_has_acknowledged() {
 }
 
 #[test]
-fn a_wiped_node_does_not_count_until_it_is_filled() {
+fn a_wiped_node_does_not_count_until_it_has_caught_up() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -173,7 +173,7 @@ fn an_old_coordinator_is_told_of_the_new_view() {
 }
 
 #[test]
-fn a_former_member_that_comes_back_is_filled_first() {
+fn a_returning_former_member_catches_up_first() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -233,7 +233,7 @@ fn a_view_that_shares_no_owners_with_the_last_one_is_refused() {
 }
 
 #[test]
-fn what_is_pulled_is_durable_before_it_goes_out() {
+fn state_transfer_sends_only_durable_records() {
     let mut cluster = Cluster::new(3, 1, plain);
     cluster.run_for(Duration::from_secs(1));
     let key = key(CAUSAL, "k");

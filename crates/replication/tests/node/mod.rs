@@ -1,4 +1,4 @@
-//! Nodes on a small network: each manner of keyspace, membership, and what failures may and may not do.
+//! Sans-IO nodes on a small network: each consistency mode, membership changes and failures.
 
 mod clocks;
 mod damaged;
@@ -33,7 +33,7 @@ fn put_after(value: &str, context: Context) -> Action {
     Action::Put { level: Level::QUORUM, value: Some(bytes(value)), context }
 }
 
-/// The owners, best first.
+/// The replicas in preference order.
 fn owners_of(cluster: &Cluster, key: &quorate_replication::Key) -> Vec<u64> {
     use quorate_replication::{Strategy, ZonedRendezvous};
     let mut owners = Vec::new();

@@ -57,7 +57,7 @@ fn compare_and_set_compares() {
     assert_eq!(done, Done::Changed { applied: true, value: Some(bytes("c")) });
 }
 
-/// Every increment that was told to have been applied counts once; one of unknown outcome once or not at all.
+/// An increment reported as applied counts once. One with an unknown outcome counts at most once.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn increments_by_compare_and_set_are_exact_under_loss_and_contention() {
@@ -219,9 +219,9 @@ fn a_change_after_a_deletion_by_the_same_node_is_done() {
     }
 }
 
-/// An owner brings another one what was accepted, and knows nothing of the ballot that was promised with it.
+/// Anti-entropy delivers the accepted value without the ballot that was promised with it.
 #[test]
-fn an_acceptance_that_comes_again_still_promises() {
+fn a_repeated_accept_still_promises_the_next_ballot() {
     let mut cluster = Cluster::new(3, 2, plain);
     cluster.run_for(Duration::from_secs(1));
     let key = key(CONSENSUS, "c");

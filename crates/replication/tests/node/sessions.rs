@@ -74,7 +74,7 @@ fn a_session_writes_after_its_write_that_was_not_acknowledged() {
     }
 }
 
-/// What all owners have is not named in the token, but writes that follow it are later all the same.
+/// The token does not track a fully replicated version, but later writes still get later timestamps.
 #[test]
 fn a_session_writes_after_what_it_has_read_at_a_node_that_knows_nothing_of_it() {
     for seed in Cluster::seeds(20) {
@@ -93,9 +93,9 @@ fn a_session_writes_after_what_it_has_read_at_a_node_that_knows_nothing_of_it() 
     }
 }
 
-/// It can't name so many keys, and those that it names no more are on one owner alone, or on two.
+/// The token overflows, and the evicted keys are on only one or two replicas.
 #[test]
-fn a_session_finds_again_what_its_token_has_no_room_for() {
+fn a_session_reads_the_writes_that_its_token_evicted() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -115,7 +115,7 @@ fn a_session_finds_again_what_its_token_has_no_room_for() {
 }
 
 #[test]
-fn a_key_that_is_named_again_still_has_what_was_forgotten_of_it() {
+fn a_key_that_is_tracked_again_keeps_its_evicted_version() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -137,7 +137,7 @@ fn a_key_that_is_named_again_still_has_what_was_forgotten_of_it() {
 
 /// Both have written more than a token can name, and one has read what the other wrote.
 #[test]
-fn sessions_go_on_at_weak_levels_when_an_owner_is_down() {
+fn sessions_continue_at_weak_levels_with_a_replica_down() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -165,7 +165,7 @@ fn sessions_go_on_at_weak_levels_when_an_owner_is_down() {
 
 /// Zones that can't reach each other go on by themselves.
 #[test]
-fn a_session_in_a_zone_that_is_cut_off_goes_on() {
+fn a_session_continues_in_a_partitioned_zone() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::in_zones(6, seed, plain);

@@ -1,4 +1,4 @@
-//! Values: what is written is read, and stays side by side where it was written so.
+//! Reads, writes and siblings.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{owners_of, put, put_after, read, values};
 use crate::cluster::{CAUSAL, CONSENSUS, Cluster, LATEST, MERGED, bytes, key, plain};
 
 #[test]
-fn what_a_quorum_has_written_a_quorum_reads() {
+fn a_quorum_read_sees_a_quorum_write() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(3, seed, plain);
@@ -32,7 +32,7 @@ fn what_a_quorum_has_written_a_quorum_reads() {
 }
 
 #[test]
-fn blind_writes_stay_side_by_side_until_they_are_replaced() {
+fn blind_writes_are_siblings_until_they_are_replaced() {
     let mut cluster = Cluster::new(3, 7, plain);
     let key = key(CAUSAL, "cart");
     cluster.call(1, &key, put("milk", Level::QUORUM)).expect("up");
@@ -62,7 +62,7 @@ fn concurrent_values_of_a_merged_keyspace_become_one() {
     }
 }
 
-/// The function takes text alone, and one value is none.
+/// The merge function accepts only text, and one value is not text.
 #[test]
 fn values_that_can_not_be_merged_are_siblings_until_they_are_replaced() {
     for seed in Cluster::seeds(10) {
@@ -160,7 +160,7 @@ fn reads_repair_owners_that_are_behind() {
 }
 
 #[test]
-fn a_manner_is_not_mixed_with_another() {
+fn consistency_modes_do_not_mix() {
     let mut cluster = Cluster::new(3, 1, plain);
     let error =
         cluster.call(1, &key(CONSENSUS, "c"), put("v", Level::QUORUM)).expect_err("it takes changes alone");
@@ -183,7 +183,7 @@ fn a_later_write_wins_though_the_clock_of_its_node_is_behind() {
     }
 }
 
-/// A node that doesn't own the key has an owner name the write.
+/// A coordinator that is not a replica asks one to assign the dot.
 #[test]
 fn a_causal_write_goes_on_when_the_owner_that_was_asked_first_is_down() {
     for seed in Cluster::seeds(20) {
@@ -218,7 +218,7 @@ fn a_causal_write_counts_once_however_many_messages_are_lost() {
 }
 
 #[test]
-fn whoever_writes_on_from_its_own_write_makes_no_more_siblings() {
+fn writing_with_the_returned_context_adds_no_siblings() {
     let mut cluster = Cluster::new(3, 7, plain);
     let key = key(CAUSAL, "cart");
     cluster.call(1, &key, put("of another", Level::ALL)).expect("up");

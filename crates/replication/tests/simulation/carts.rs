@@ -1,4 +1,5 @@
-//! What causal keys promise: no acknowledged write is lost, and none that was replaced comes back, and sessions see causes before effects.
+//! The invariants of causal keys: no acknowledged write is lost, no replaced one returns, and sessions see causes
+//! before effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -87,7 +88,7 @@ impl Carts {
         }
     }
 
-    /// Notes what was read, and tells all that a context from it has seen.
+    /// Records a read, and returns the values that its context covers.
     pub(crate) fn read(
         &mut self,
         key: u64,
@@ -145,8 +146,8 @@ impl Carts {
         Ok(())
     }
 
-    /// The read must show the write, unless something has replaced it, and nothing that the write replaced. `lost` and `back` name
-    /// the promises that are broken if not.
+    /// The read must show the write, unless it was replaced, and nothing that the write replaced. `lost` and `back`
+    /// name the two invariants.
     fn check_shown(
         &self,
         write: &Write,

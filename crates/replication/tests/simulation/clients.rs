@@ -1,4 +1,4 @@
-//! Clients: each asks a node for something, waits for the answer and asks again; all of it is recorded.
+//! Clients that send one operation at a time, and record the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,10 +23,10 @@ pub(crate) struct Clients {
     operations: u64,
     /// Why the operation that was answered last has failed, if it has.
     pub(crate) error: Option<Error>,
-    /// How many operations are yet to be asked for at leisure, and in a hurry.
+    /// The number of operations left at the normal pace, and in the current burst.
     left: u64,
     hurried: u64,
-    /// The key that all read in this hurry.
+    /// The key that all clients read in this burst.
     watched: Option<u64>,
     /// The partitioned node that gets all operations of this hurry, at level ONE.
     isolated: Option<NodeId>,
@@ -36,7 +36,7 @@ pub(crate) struct Clients {
     pub(crate) mood: Mood,
 }
 
-/// What clients are about.
+/// What the clients are doing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mood {
     Mixed,
@@ -113,7 +113,7 @@ impl Clients {
         self.open.len()
     }
 
-    /// Has some operations follow each other at once, for what is wrong only for a moment.
+    /// Starts a burst of operations, to expose short-lived faults.
     pub(crate) fn hurry(&mut self, now: Time) {
         (self.hurried, self.watched, self.isolated) = (HURRIED, None, None);
         self.clients.iter_mut().filter(|client| client.asked.is_none()).for_each(|client| client.next = now);
@@ -130,7 +130,7 @@ impl Clients {
         self.rng.duration(Duration::from_micros(100)..longest)
     }
 
-    /// Has every client whose time has come ask some node for something.
+    /// Sends an operation for each client that is due.
     pub(crate) fn turn(&mut self, world: &mut World<Host>, options: &Options) {
         for place in 0..self.clients.len() {
             if self.clients[place].next > world.now() {
@@ -146,7 +146,7 @@ impl Clients {
                 *left -= 1;
                 let (node, key) = (nodes[self.rng.index(nodes.len())], self.rng.range(0..options.keys));
                 let node = self.isolated.unwrap_or(node);
-                // Who deletes looks first what there is.
+                // A client reads a key before deleting it.
                 let reads = self.rng.chance(500_000) || self.mood == Mood::Reading;
                 let watched = self.watched.filter(|_| self.hurried > 0);
                 self.ask(world, options, place, node, watched.unwrap_or(key), reads || watched.is_some());
@@ -252,13 +252,13 @@ impl Clients {
         true
     }
 
-    /// Nobody waits any more.
+    /// Abandons all pending operations.
     pub(crate) fn give_up_all(&mut self) {
         self.isolated = None;
         (0..self.clients.len()).for_each(|place| self.give_up(place));
     }
 
-    /// What its node has not answered in time is unknown, and the client is another one from now on.
+    /// Marks a timed-out operation as unknown, and replaces its client.
     fn give_up(&mut self, place: usize) {
         if self.clients[place].asked.take().is_some() {
             self.open.retain(|_, other| *other != place);
@@ -266,7 +266,7 @@ impl Clients {
         }
     }
 
-    /// The client is another one from now on, which has seen nothing.
+    /// Replaces a client with a new one that has seen nothing.
     pub(crate) fn renew(&mut self, place: usize) {
         let client = &mut self.clients[place];
         client.process = self.processes;
@@ -342,7 +342,7 @@ fn number(value: Option<i64>) -> Value {
     value.map_or(Value::Nil, Value::from)
 }
 
-/// How many operations a hurry has.
+/// The number of operations in a burst.
 const HURRIED: u64 = 16;
 /// How long an operation may take.
 const PATIENCE: Duration = Duration::from_millis(800);

@@ -1,4 +1,4 @@
-//! A node with its disk and its shelf of hints, each with delays that a crash can fall into.
+//! A node with its disk and hint queue, each with delays during which it can crash.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -57,7 +57,7 @@ pub(crate) enum Task {
     Synced(WriteId),
     /// The disk has read something.
     Read(Input),
-    /// All that came in meanwhile was one batch: now what the core wants is carried out.
+    /// Handles the core's outputs for the inputs since the last turn.
     Turn,
     /// A message has left through a slow link.
     Sent(NodeId, Message),
@@ -227,7 +227,7 @@ impl Host {
         }
     }
 
-    /// What was read is told at once, or late.
+    /// Delivers the result of a read immediately or after a delay.
     fn read(&mut self, input: Input) {
         if self.options.read_max.is_zero() {
             return self.input(input);

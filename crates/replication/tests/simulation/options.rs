@@ -1,4 +1,4 @@
-//! What a run is made of, drawn from its seed.
+//! The parameters of a run, generated from its seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(crate) const CARTS: KeyspaceId = KeyspaceId::new(2);
 pub(crate) const REGISTER: KeyspaceId = KeyspaceId::new(3);
 pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(4);
 
-/// What clients do in a run, each as often as it is to be drawn.
+/// The workloads, each repeated according to its weight.
 pub(crate) const MODES: &[&str] =
     &["latest", LATEST_DELETES, "carts", "carts", CART_SESSIONS, "register", "register", "consensus"];
 /// Last-writer keys that are also deleted, without sessions.
@@ -28,7 +28,7 @@ pub(crate) const CART_SESSIONS: &str = "cart_sessions";
 pub(crate) struct Options {
     /// All nodes there are, members or not.
     pub(crate) nodes: u64,
-    /// The view that is founded.
+    /// The initial view.
     pub(crate) first: View,
     /// Whether clients have tokens, and mix levels.
     pub(crate) sessions: bool,
@@ -44,7 +44,7 @@ pub(crate) struct Options {
     pub(crate) sync_max: Duration,
     /// How long a read of the disk takes at most.
     pub(crate) read_max: Duration,
-    /// How long a node gathers what comes in before it carries out what comes of it, at most; zero if it does each by itself.
+    /// The longest time for which a node batches inputs; zero for no batching.
     pub(crate) turn_max: Duration,
     /// How many mistakes the operator makes at most, and how likely one is at a restart, in millionths.
     pub(crate) losses: u32,
@@ -88,8 +88,7 @@ pub(crate) struct Options {
     fill_bytes_max: u32,
 }
 
-/// What the store promises to survive: every fault of the network and of nodes, wall clocks that differ by less than its bound, and
-/// disks that are lost one at a time.
+/// The fault model: all network and node faults, clock skew within the bound, and the loss of one disk at a time.
 fn promise(is_prompt: bool) -> Promise {
     let clocks = ClockPromise {
         skew_max: Duration::from_millis(100),
@@ -97,7 +96,7 @@ fn promise(is_prompt: bool) -> Promise {
         jump_max: Duration::from_millis(50),
     };
     let disks = DiskPromise { stalls: true, ..DiskPromise::default() };
-    // Deletions are removed after a time: nothing may be under way for longer.
+    // Tombstones are purged after the grace period, so no message may be delayed for longer.
     Promise { clocks, disks, delay: !is_prompt, ..Promise::default() }
 }
 
@@ -239,5 +238,5 @@ impl Options {
     }
 }
 
-/// A time for which deletions are remembered that runs outlast.
+/// A tombstone grace period that is shorter than a run.
 const HORIZON_SHORT: Duration = Duration::from_millis(3_500);

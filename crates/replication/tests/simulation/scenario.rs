@@ -1,4 +1,4 @@
-//! A run: chaos with clients and changes of the members, then quiet, in which all must come to rest.
+//! A run: clients and membership changes under faults, then a quiet phase in which the cluster must converge.
 
 mod epilogue;
 mod procedures;
@@ -208,7 +208,7 @@ impl Cluster {
         view.joint(members)
     }
 
-    /// Tells some node of the view; the others hear of it from each other.
+    /// Submits the view to one node, which spreads it.
     fn tell(&mut self) {
         let view = self.board.notes().view.clone();
         for node in self.world.nodes().collect::<Vec<_>>() {
@@ -218,7 +218,7 @@ impl Cluster {
         }
     }
 
-    /// Everything that was begun comes to its end, and all owners have the same.
+    /// Waits until all operations and changes have ended and the replicas have converged.
     fn rest(&mut self) -> Result<(), Violation> {
         self.splits = false;
         let limit = self.world.now() + Duration::from_secs(3);
@@ -226,7 +226,7 @@ impl Cluster {
             self.run_until(limit)?;
         }
         self.clients.give_up_all();
-        // A change that was begun is completed, or nobody would ever be done.
+        // A change in progress is completed, or the cluster would not converge.
         if self.options.procedures {
             self.end_changes()?;
         }
@@ -355,7 +355,7 @@ fn owners(view: &View, key: &Key) -> BTreeSet<NodeId> {
     owners.into_iter().collect()
 }
 
-/// Whether all owners of a key have the same record, and nobody else has any.
+/// Whether all replicas of a key have the same record, and no other node has one.
 fn is_alike(world: &World<Host>, view: &View, key: &Key) -> bool {
     let owners = owners(view, key);
     let mut records = BTreeSet::new();
@@ -383,5 +383,5 @@ fn apart(some: &BTreeSet<NodeId>, nodes: u64) -> Partition {
 const FAREWELL: Duration = Duration::from_millis(700);
 /// How often a key is read at a node of a quiet cluster until that must have succeeded.
 const READS_MAX: usize = 8;
-/// How long it may take until all is alike again.
+/// The time limit for convergence.
 const QUIET: Duration = Duration::from_secs(60);

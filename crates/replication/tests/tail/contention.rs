@@ -8,7 +8,7 @@ use quorate_replication::{Action, AskFirst, Change, Input, Key, Message, Operati
 
 use super::world::{CONSENSUS, World};
 
-/// Each way takes as long as this, and up to half as long again.
+/// The one-way delay: between this and 1.5 times as long.
 fn way<const MICROS: u64>(_: &Message, rng: &mut Rng) -> Duration {
     Duration::from_micros(rng.range(MICROS..MICROS * 3 / 2 + 1))
 }
@@ -71,9 +71,9 @@ fn nodes_that_change_one_register_all_get_their_turn() {
     }
 }
 
-/// What is done in turns, and not at the same time, waits for nobody.
+/// Changes that do not overlap cause no backoff.
 #[test]
-fn a_node_that_changes_a_register_after_another_makes_no_pause() {
+fn sequential_proposers_do_not_back_off() {
     let mut world = World::found(3, AskFirst::Everyone, way::<500>);
     for at in 0..100 {
         let (id, key) = (OperationId(at), Key::new(CONSENSUS, "lock"));

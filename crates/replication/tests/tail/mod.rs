@@ -1,4 +1,4 @@
-//! How long reads and writes take when one answer in a hundred stalls, beside what no quorum can beat.
+//! Read and write latency when 1% of replies stall, compared with the lower bound for a quorum.
 
 mod contention;
 mod world;
@@ -21,7 +21,7 @@ fn a_stalled_answer_does_not_stall_a_quorum_that_asks_all() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_read_that_asks_two_has_a_third_stand_in_for_a_stalled_one() {
+fn a_hedged_read_replaces_a_stalled_replica() {
     let took = p99(latencies(AskFirst::Enough { hedge: Hedge::LIVE }, false, COUNT));
     println!("p99 {took:.2} ms");
     assert!(took < 3.0);

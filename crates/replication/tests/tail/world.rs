@@ -1,4 +1,4 @@
-//! Nodes whose messages take as long as a distribution says: latencies without a machine that adds its own.
+//! Nodes whose message delays follow a distribution, in virtual time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub(crate) fn answer_time(rng: &mut Rng) -> Duration {
     Duration::from_secs_f64(0.000_5 - 0.000_3 * unit.ln() + stall)
 }
 
-/// The second-fastest of three: what no quorum of three can beat.
+/// The second-fastest of three replies: the lower bound for a quorum.
 pub(crate) fn second_fastest(count: usize) -> Vec<Duration> {
     let mut rng = Rng::from_seed(7);
     let second = |_| {

@@ -3,11 +3,10 @@ use std::time::Duration;
 use quorate_causality::HybridStamp;
 use quorate_core::Time;
 
-/// A hybrid clock as a plain value: stamps that rise, across restarts too, and stay close to the wall clock.
+/// A sans-IO hybrid logical clock. Its timestamps increase, also across restarts, and stay close to the wall clock.
 ///
-/// The wall clock is told now and then and counted on in between. Stamps are given up to a bound that is durable, as
-/// `HybridClock` does it; that one is shared between threads and reads a clock, which a
-/// core must not.
+/// It extrapolates between readings of the wall clock. Like `HybridClock`, it issues timestamps only up to a durable
+/// bound.
 #[derive(Clone, Debug)]
 pub struct StampClock {
     /// The latest wall-clock reading, with the node's time.
