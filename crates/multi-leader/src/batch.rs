@@ -37,7 +37,7 @@ impl Batch<'_> {
             ReadResult::Records(records) => self.run_jobs(records),
             ReadResult::Page(scanned) => {
                 if let Some(Job::Page { from, page }) = self.jobs.take_batch(0).0.pop() {
-                    self.compare(from, page, scanned);
+                    self.compare(from, *page, scanned);
                 }
             }
         }
@@ -74,7 +74,8 @@ impl Batch<'_> {
                     apply::merge(cx, puller, self.server, from, &key, entry, &record);
                 }
                 (Job::Repair { from, call, key, record }, Some(entry)) => {
-                    if self.repairs.repair(cx, (from, call), &key, entry, record) {
+                    let is_repaired = self.repairs.repair(cx, (from, call), &key, entry, record);
+                    if is_repaired {
                         puller.retry_rejected();
                     }
                 }
@@ -126,7 +127,7 @@ impl Batch<'_> {
             self.puller.reject_reply(from);
         }
         if let Some(end) = end.filter(|end| !is_corrupt && Some(end) != place.cursor.as_ref()) {
-            self.jobs.resume(Job::Page { from, page: Page { from: end, records: later, ..page } });
+            self.jobs.resume(Job::Page { from, page: Box::new(Page { from: end, records: later, ..page }) });
         } else if self.puller.advance_page(self.cx, from, page.place, page.known) {
             self.evictor.reconsider();
         }

@@ -43,6 +43,7 @@ pub(crate) struct Header {
 }
 
 /// [`Message`](super::Message) documents the fields that wire format 1 has too.
+#[expect(clippy::large_enum_variant, reason = "an envelope is converted at once, or boxed")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Payload {
     Pull(Pull),

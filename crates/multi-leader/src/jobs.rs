@@ -26,7 +26,7 @@ pub(crate) enum Job {
     /// Follows the merges of a peer's reply, and moves the link's checkpoint.
     Advance { from: NodeId, progress: Progress },
     /// Compares a range of records with a page of a resynchronization. It runs in a batch of its own.
-    Page { from: NodeId, page: Page },
+    Page { from: NodeId, page: Box<Page> },
     /// Evicts the tombstone of this change.
     Evict { key: Bytes, change: u64 },
 }

@@ -181,7 +181,7 @@ impl Puller {
             link.checkpoint.resync = None;
             cx.event(Event::Comparing { with: from });
         }
-        jobs.push(Job::Page { from, page });
+        jobs.push(Job::Page { from, page: Box::new(page) });
     }
 
     /// Notes that a part of the current reply from `peer` was not applied.
