@@ -8,6 +8,7 @@ mod discovery;
 mod leaders;
 mod messaging;
 mod partition;
+mod quorum;
 mod raft;
 mod recorder;
 mod runtime;
