@@ -19,7 +19,8 @@ use crate::{Error, wire};
 /// [`METADATA_MAX`] bytes; each takes about 50 plus its text.
 ///
 /// The instances of a dead node leave when the membership declares it failed, whatever their TTL. A node that reaches
-/// no other member cannot tell their failure from its own, so it keeps the last good list.
+/// no other member cannot tell their failure from its own, so it keeps the last good list. Once the membership
+/// has stopped, the watches and registrations report a stop through [`Handle`](crate::Handle).
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
@@ -165,6 +166,11 @@ impl Provider for Gossip {
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.0.withdraw(lease)
+    }
+
+    async fn source_stopped(&self) -> Error {
+        let reason = quorate_driver::Handle::stopped(&self.0.membership).await;
+        Error::unavailable(format!("the membership has stopped: {reason}"))
     }
 }
 

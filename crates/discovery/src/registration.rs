@@ -18,7 +18,7 @@ use crate::{Error, Health};
 /// this one stands by until the ID is free.
 ///
 /// As a [`Handle`], it is healthy while its last renewal succeeded, and so not while it stands by. A shutdown removes
-/// the instance.
+/// the instance. It fails if its source [stops for good](Provider::source_stopped).
 #[must_use = "dropping the registration removes the instance"]
 #[derive(Debug)]
 pub struct Registration {
@@ -34,7 +34,7 @@ impl Registration {
         let publisher = Publisher::new(RegistrationStatus { health: lease.instance.health, error: None });
         let observer = publisher.observer();
         let task = Task::spawn(|shutdown| async move {
-            keep_alive(&*provider, lease.clone(), wanted, &publisher, shutdown).await;
+            keep_alive(&*provider, lease.clone(), wanted, &publisher, shutdown).await?;
             retry(|| provider.revoke(&lease)).await
         });
         Ok(Self { health, observer, task })
@@ -99,23 +99,31 @@ impl Handle for Registration {
     }
 }
 
-/// Runs until the shutdown. A call in flight is awaited, so that a put cannot follow the revocation.
+/// Runs until the shutdown or the source's stop. A call in flight is awaited, so that a put cannot follow the revocation.
 async fn keep_alive(
     provider: &dyn Provider,
     mut lease: Lease,
     mut health: watch::Receiver<Health>,
     publisher: &Publisher<RegistrationStatus, SourceEvent>,
     shutdown: ShutdownSignal,
-) {
-    let mut backoff = backoff();
+) -> Result<(), Error> {
+    let (mut backoff, mut source_stopped) = (backoff(), provider.source_stopped());
     let interval = lease.ttl / 3;
     // Instances that start together must not renew together.
     let mut due = Instant::now() + backoff.jittered(interval);
     loop {
         tokio::select! {
             biased;
-            changed = health.changed() => if changed.is_err() { return },
-            () = shutdown.requested() => return,
+            changed = health.changed() => if changed.is_err() { return Ok(()) },
+            () = shutdown.requested() => return Ok(()),
+            error = &mut source_stopped => {
+                let stopped = Some(error.clone());
+                publisher.update_status(|status| {
+                    status.error = stopped;
+                    true
+                });
+                return Err(error);
+            }
             () = sleep_until(due) => {}
         }
         lease.instance.health = *health.borrow_and_update();

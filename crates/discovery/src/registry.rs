@@ -34,7 +34,7 @@ mod table;
 use std::time::Duration;
 
 #[doc(no_inline)]
-pub use quorate_raft::{Config, Log, Memory};
+pub use quorate_raft::{Config, Log, Memory, status::Availability};
 use quorate_transport::ProtocolId;
 
 pub use self::client::Client;

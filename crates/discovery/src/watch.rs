@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use futures_util::stream::{self, Stream, StreamExt};
 use quorate_driver::handle::{self, Events, Handle, Observer, Stop, Task, Unhealthy};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::discovery::backoff;
@@ -50,10 +51,12 @@ impl IntoIterator for Snapshot {
 /// Clones share one subscription, which ends when the last is dropped. A clone starts with the current list.
 ///
 /// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good list still
-/// serves; its status and events report the outage.
+/// serves; its status and events report the outage. If its source [stops for good](Provider::source_stopped), the
+/// handle fails, and the stream stays silent until a shutdown.
 pub struct Watch {
     observer: Observer<WatchStatus, SourceEvent>,
     task: Arc<Task>,
+    is_shut_down: watch::Sender<bool>,
     changes: Pin<Box<dyn Stream<Item = Snapshot> + Send + Sync>>,
 }
 
@@ -64,15 +67,22 @@ impl Watch {
         let task = Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
-                () = shutdown.requested() => {}
-                () = follow(&*provider, &publisher) => {}
+                () = shutdown.requested() => Ok(()),
+                error = provider.source_stopped() => {
+                    publisher.fail(error.clone());
+                    Err(error)
+                }
+                () = follow(&*provider, &publisher) => Ok(()),
             }
-            Ok::<_, Error>(())
         });
-        Self::new(observer, Arc::new(task))
+        Self::new(observer, Arc::new(task), watch::Sender::new(false))
     }
 
-    fn new(observer: Observer<WatchStatus, SourceEvent>, task: Arc<Task>) -> Self {
+    fn new(
+        observer: Observer<WatchStatus, SourceEvent>,
+        task: Arc<Task>,
+        is_shut_down: watch::Sender<bool>,
+    ) -> Self {
         let mut status = observer.receiver().clone();
         status.mark_changed();
         let changes = stream::unfold((status, None::<Snapshot>), |(mut status, last)| async move {
@@ -86,7 +96,15 @@ impl Watch {
                 }
             }
         });
-        Self { observer, task, changes: Box::pin(changes.fuse()) }
+        // To the stream's reader, a stopped source is an outage: the last good list still serves.
+        let (work, mut shutdown) = (Arc::clone(&task), is_shut_down.subscribe());
+        let end = stream::once(async move {
+            if matches!(work.stopped().await, Stop::Failed(_)) {
+                let _ = shutdown.wait_for(|is_shut_down| *is_shut_down).await;
+            }
+        });
+        let changes = changes.chain(end.filter_map(|()| std::future::ready(None)));
+        Self { observer, task, is_shut_down, changes: Box::pin(changes.fuse()) }
     }
 
     /// Waits for the next snapshot, without a time limit. `None` means that the watch has stopped, and
@@ -138,6 +156,7 @@ impl Handle for Watch {
     }
 
     async fn shutdown(&self) -> Stop {
+        self.is_shut_down.send_replace(true);
         self.task.shutdown().await
     }
 
@@ -156,7 +175,7 @@ impl Stream for Watch {
 
 impl Clone for Watch {
     fn clone(&self) -> Self {
-        Self::new(self.observer.clone(), Arc::clone(&self.task))
+        Self::new(self.observer.clone(), Arc::clone(&self.task), self.is_shut_down.clone())
     }
 }
 

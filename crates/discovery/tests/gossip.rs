@@ -3,9 +3,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_discovery::conformance::{self, Fault, Harness};
-use quorate_discovery::{Discovery, Error, Gossip, Instance, Provider};
+use quorate_discovery::handle::Stop;
+use quorate_discovery::{Discovery, Error, Gossip, Handle, Instance, Provider};
 use quorate_membership::{Config, METADATA_MAX, Membership};
 use quorate_transport::MemoryNetwork;
+use tokio::time::timeout;
 
 use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
 
@@ -120,11 +122,9 @@ async fn an_instance_can_move_to_another_node() {
         let moved = Instance::new("same", format!("host-{id}:80"));
         registrations.push(cluster.discovery(id).register("s", moved.clone(), TTL).await.unwrap());
         assert!(
-            tokio::time::timeout(TTL, async {
-                while watch.next().await.unwrap().instances() != [moved.clone()] {}
-            })
-            .await
-            .is_ok()
+            timeout(TTL, async { while watch.next().await.unwrap().instances() != [moved.clone()] {} })
+                .await
+                .is_ok()
         );
         expect_no_change(&mut watch, TTL * 2).await;
     }
@@ -165,7 +165,7 @@ async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
         let moved = Instance::new("a", format!("10.0.0.{id}:80"));
         registrations.push(cluster.discovery(id as usize).register("s", moved.clone(), TTL).await.unwrap());
         let listed = async { while !watch.next().await.unwrap().instances().iter().eq([&moved]) {} };
-        tokio::time::timeout(MINUTE, listed).await.expect("the later registration is listed");
+        timeout(MINUTE, listed).await.expect("the later registration is listed");
         tokio::time::sleep(TTL).await;
     }
 }
@@ -179,4 +179,27 @@ async fn overwritten_metadata_is_advertised_again() {
     cluster.nodes[1].0.set_metadata("mine").unwrap();
     expect(&mut watch, &[]).await;
     expect(&mut watch, &["b"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_and_registrations_stop_with_their_membership() {
+    let cluster = Cluster::start(1).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let registration = cluster.discovery(1).register("s", instance("a"), TTL).await.unwrap();
+    expect(&mut watch, &["a"]).await;
+    Handle::shutdown(&cluster.nodes[0].0).await;
+    let stops = timeout(TTL, async { [watch.stopped().await, registration.stopped().await] });
+    for stop in stops.await.unwrap() {
+        assert!(matches!(stop, Stop::Failed(error) if error.to_string().contains("membership has stopped")));
+    }
+    for health in [watch.health(), registration.health()] {
+        assert!(health.is_err_and(|why| why.is_stopped()));
+    }
+    assert!(watch.error().is_some() && registration.error().is_some());
+    assert!(matches!(registration.deregister().await, Err(Error::Unavailable(_))));
+
+    expect_no_change(&mut watch, MINUTE).await;
+    assert_eq!(ids(&watch.clone().next().await.unwrap()), ["a"]);
+    watch.clone().shutdown().await;
+    assert_eq!(timeout(TTL, watch.next()).await, Ok(None));
 }

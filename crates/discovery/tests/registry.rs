@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use quorate_core::{NodeId, Rng};
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::provider::{Lease, Renewal};
-use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, RegistryEvent, Server};
+use quorate_discovery::registry::{
+    Availability, Client, Config, Log, Memory, REGISTRY_PROTOCOL, RegistryEvent, Server,
+};
 use quorate_discovery::{Discovery, Error, Handle, Provider, Registration, Watch};
 use quorate_raft::RoleKind;
 use quorate_transport::{
@@ -349,4 +351,48 @@ async fn a_server_reports_its_changes_and_is_unhealthy_without_a_majority() {
     sleep(10 * SECOND).await;
     assert!(server.health().is_err_and(|why| !why.is_stopped()));
     assert_eq!(server.status().leader, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_servers_watch_yields_when_it_becomes_healthy() {
+    let mut cluster = Cluster::start().await;
+    let follower = cluster.leader().await % 3 + 1;
+    cluster.crash(follower);
+    cluster.compact().await;
+    cluster.boot(follower).await;
+    let transport = Arc::new(MemoryNetwork::new(2.into()).join(1.into()));
+    let single =
+        Server::start(Config::new(1).members([SERVERS[0]]), Memory::new(9), transport).await.unwrap();
+    let until_ready = async |server: &Server| {
+        let mut changes = server.watch();
+        while changes.next().await.unwrap().availability != Availability::Ready {}
+        assert_eq!(server.health(), Ok(()));
+    };
+    let both = async { tokio::join!(until_ready(&single), until_ready(&cluster.servers[&follower])) };
+    tokio::time::timeout(30 * SECOND, both).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_server_frees_its_transport_while_its_handle_lives() {
+    let (transport, disk) = (Arc::new(MemoryNetwork::new(1.into()).join(1.into())), Memory::new(1));
+    let start = || Server::start(Config::new(1).members([SERVERS[0]]), disk.clone(), transport.clone());
+    let old = start().await.unwrap();
+    Handle::shutdown(&old).await;
+    let new = start().await.unwrap();
+    drop(old);
+    until(|| new.health().is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_failed_start_unlocks_the_log() {
+    struct Occupant;
+    impl Handler for Occupant {}
+
+    let directory = tempfile::tempdir().unwrap();
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let _occupant = transport.register(REGISTRY_PROTOCOL, Arc::new(Occupant)).unwrap();
+    let (config, log) = (Config::new(1).members([SERVERS[0]]), Log::open(directory.path()).unwrap());
+    let error = Server::start(config, log, transport).await.unwrap_err();
+    assert!(matches!(error, quorate_raft::StartError::Transport(_)), "{error}");
+    Log::open(directory.path()).unwrap();
 }

@@ -22,12 +22,11 @@ use crate::{Error, wire};
 /// Raft writes. Renewals stay in the leader's memory, and a new leader starts each lease again.
 ///
 /// As a [`Handle`], it is healthy while its Raft node is. It stops with that node, whose [`StopReason`] is the error of a
-/// failure.
+/// failure. Once it has stopped, another server can start on its transport and storage.
 pub struct Server {
     replica: Arc<Replica>,
     observer: Observer<RegistryStatus, RegistryEvent>,
     task: Task,
-    _network: Network,
 }
 
 pub(super) struct Replica {
@@ -64,12 +63,20 @@ impl Server {
             REGISTRY_PROTOCOL,
             |_, _| Ok(()),
             move |_, call| wire::decode(&call.body).map(|request| respond(weak.clone(), request)),
-        )
-        .map_err(|error| StartError::Transport(error.to_string()))?;
+        );
+        let network = match network {
+            Ok(network) => network,
+            Err(error) => {
+                raft.shutdown().await;
+                return Err(StartError::Transport(error.to_string()));
+            }
+        };
         let observer = publisher.observer();
         let task = Task::spawn(|dropped| async move {
+            // The task owns it, so that the protocol is free again when the stop is reported.
+            let _network = network;
             let work = async {
-                tokio::join!(expiry::run(raft.clone(), table), report_leader(&raft, &publisher));
+                tokio::join!(expiry::run(raft.clone(), table), report_raft(&raft, &publisher));
                 std::future::pending().await
             };
             tokio::select! {
@@ -79,7 +86,7 @@ impl Server {
                 never = work => never,
             }
         });
-        Ok(Self { replica, observer, task, _network: network })
+        Ok(Self { replica, observer, task })
     }
 
     /// A provider for this process, which calls this replica directly.
@@ -209,11 +216,18 @@ async fn respond(replica: Weak<Replica>, request: Request) -> Result<Body, Statu
     }
 }
 
-async fn report_leader(raft: &Node<Machine>, publisher: &Publisher) {
+async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
     let mut statuses = raft.watch();
     loop {
-        let leader = statuses.borrow_and_update().leader;
-        publisher.update_status(|status| std::mem::replace(&mut status.leader, leader) != leader);
+        let latest = {
+            let status = statuses.borrow_and_update();
+            (status.leader, status.availability)
+        };
+        publisher.update_status(|status| {
+            let changed = (status.leader, status.availability) != latest;
+            (status.leader, status.availability) = latest;
+            changed
+        });
         if statuses.changed().await.is_err() {
             return;
         }

@@ -1,15 +1,25 @@
 use quorate_core::NodeId;
 
+use super::Availability;
+
 /// The state of a registry [`Server`](super::Server). [`Server::raft`](super::Server::raft) has that of its log.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RegistryStatus {
     /// The leader, as far as this replica knows.
     pub leader: Option<NodeId>,
+    /// Whether this replica can answer clients.
+    pub availability: Availability,
     /// The number of services that have an instance.
     pub services: usize,
     /// The number of instances in all services.
     pub instances: usize,
+}
+
+impl Default for RegistryStatus {
+    fn default() -> Self {
+        Self { leader: None, availability: Availability::NoLeader, services: 0, instances: 0 }
+    }
 }
 
 /// A change that a registry [`Server`](super::Server) has applied. Installing a snapshot changes only the status.
