@@ -46,6 +46,26 @@ async fn failed_broker_gives_its_error_until_it_is_closed() {
     assert!(matches!(queue.send(3).await, Err(Error::Closed)));
 }
 
+#[cfg(all(feature = "wal", unix))]
+#[tokio::test(start_paused = true)]
+async fn idle_broker_and_its_worker_stop_when_the_directory_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = Embedded::open(directory.path()).await.unwrap();
+    let queue = jobs::<u32>(&broker, GroupConfig::default()).await;
+    let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
+    sleep(21 * SECOND).await;
+    assert_eq!((broker.health(), worker.health()), (Ok(()), Ok(())));
+
+    // File by file, because the log may be creating a spare segment.
+    for file in std::fs::read_dir(directory.path()).unwrap() {
+        let _ = std::fs::remove_file(file.unwrap().path());
+    }
+    sleep(10 * SECOND).await;
+    for health in [broker.health(), worker.health()] {
+        assert!(health.is_err_and(|why| why.is_stopped() && why.to_string().contains("deleted")));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn cancelled_shutdown_follows_the_calls_in_a_full_inbox() {
     let broker = Embedded::memory();

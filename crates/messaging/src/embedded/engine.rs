@@ -134,6 +134,11 @@ impl Engine {
         }
     }
 
+    /// Stops the broker if its store has lost its files.
+    pub(super) fn check_store(&mut self) {
+        let _ = self.attempt(|state| state.store.check());
+    }
+
     pub(super) fn close(mut self) -> Result<()> {
         self.retry_at = 0;
         self.commit();

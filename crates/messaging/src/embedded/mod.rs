@@ -45,7 +45,8 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicCon
 /// error, every call fails with [`Error::Storage`] until the broker is closed and opened again.
 ///
 /// It runs as a task on the current Tokio runtime, until it is [closed](Self::close) or all its handles are dropped.
-/// As a [`Handle`], it is unhealthy while its disk is full, and an I/O error stops it.
+/// As a [`Handle`], it is unhealthy while its disk is full, and an I/O error stops it. An idle broker checks
+/// every 5 s that its files have not been deleted.
 #[derive(Clone, Debug)]
 pub struct Embedded {
     /// `None` asks the task to close.
@@ -69,7 +70,7 @@ impl Embedded {
     pub fn memory() -> Self {
         let engine = Engine::recover(Box::<MemoryStore>::default(), unix_millis())
             .expect("an empty store has nothing to read");
-        Self::start(engine, Steps::Inline)
+        Self::start(engine, Steps::Inline, false)
     }
 
     /// Completes the calls in progress, stops the broker and unlocks its directory. Later calls and waiting
@@ -85,12 +86,12 @@ impl Embedded {
         }
     }
 
-    fn start(engine: Engine, steps: Steps) -> Self {
+    fn start(engine: Engine, steps: Steps, checks_store: bool) -> Self {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let publisher = Publisher::new(BrokerStatus::default());
         let observer = publisher.observer();
         // The inbox carries the shutdown, so that it follows the calls in progress.
-        let task = Task::spawn(|_| run(Box::new(engine), inbox, steps, publisher));
+        let task = Task::spawn(|_| run(Box::new(engine), inbox, steps, checks_store, publisher));
         Self { requests, shared: Arc::new(Shared { task, observer, is_closed: false.into() }) }
     }
 
@@ -324,16 +325,22 @@ async fn run(
     mut engine: Box<Engine>,
     mut inbox: mpsc::Receiver<Option<Request>>,
     steps: Steps,
+    checks_store: bool,
     publisher: Publisher<BrokerStatus, BrokerEvent>,
 ) -> Result<()> {
     let (started, epoch) = (Instant::now(), engine.now());
     let (mut batch, mut is_disk_full) = (Vec::new(), false);
+    let mut check_due = std::pin::pin!(sleep_until(started + CHECK_INTERVAL));
     loop {
         let timer = engine.next_timer();
         // A long wait is cut short, so that no stored time can overflow the clock.
         let due = timer.unwrap_or(0).min(engine.now() + WAIT_MILLIS_MAX).saturating_sub(epoch);
         tokio::select! {
             biased;
+            () = &mut check_due, if checks_store => {
+                check_due.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+                batch.push(Some(Box::new(Engine::check_store) as Request));
+            }
             count = inbox.recv_many(&mut batch, REQUESTS_MAX) => if count == 0 { break },
             () = sleep_until(started + Duration::from_millis(due)), if timer.is_some() => {}
         }
@@ -392,4 +399,5 @@ fn millis(duration: Duration) -> u64 {
 
 /// Further callers wait for room.
 const REQUESTS_MAX: usize = 1024;
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const WAIT_MILLIS_MAX: u64 = 86_400_000;

@@ -40,6 +40,11 @@ pub(super) trait Store: Send {
         Ok(())
     }
 
+    /// Checks that the store still has its files.
+    fn check(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Commits for the last time.
     fn close(&mut self) -> Result<()> {
         Ok(())

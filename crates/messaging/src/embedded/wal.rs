@@ -25,7 +25,7 @@ impl Embedded {
     /// [`salvage`](Self::salvage) recovers a damaged directory.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref().to_owned();
-        Self::start_durable(Config::default(), move |config| Log::open_with(path, config)).await
+        Self::start_durable(Config::default(), true, move |config| Log::open_with(path, config)).await
     }
 
     /// Like [`open`](Self::open), but creates nothing. Use it where an unmounted or wiped volume must not look like
@@ -49,16 +49,18 @@ impl Embedded {
     pub async fn with_disk(disk: impl Disk, config: Config) -> Result<Self> {
         within("record_bytes_max", config.record_bytes_max, 4096..=usize::MAX)?;
         within("state_bytes_max", config.state_bytes_max, 1024..=usize::MAX)?;
-        Self::start_durable(config, move |config| Log::with_disk(disk, config)).await
+        // A simulated disk gets no timer, which would only slow down a paused clock.
+        Self::start_durable(config, disk.concurrent(), move |config| Log::with_disk(disk, config)).await
     }
 
     async fn start_durable<D: Disk>(
         config: Config,
+        checks_store: bool,
         open: impl FnOnce(Config) -> Result<Log<D>, quorate_wal::Error> + Send + 'static,
     ) -> Result<Self> {
         let recover = move || Engine::recover(Box::new(WalStore::open(config, open)?), unix_millis());
         let engine = tokio::task::spawn_blocking(recover).await.map_err(Error::storage)??;
-        Ok(Self::start(engine, super::Steps::Blocking))
+        Ok(Self::start(engine, super::Steps::Blocking, checks_store))
     }
 }
 
@@ -141,6 +143,10 @@ impl<D: Disk> Store for WalStore<D> {
         let committed = self.log.commit().map_err(convert);
         self.is_full = committed.is_err();
         committed
+    }
+
+    fn check(&self) -> Result<()> {
+        self.log.sealed().check().map_err(convert)
     }
 
     fn close(&mut self) -> Result<()> {
