@@ -17,6 +17,8 @@ pub struct ProjectorStatus {
     pub is_stalled: bool,
     /// The error that holds the projection up, if any.
     pub error: Option<Error>,
+    /// Why the event store must be reopened, if it must.
+    pub store_error: Option<Error>,
 }
 
 /// What happened to a [`Projector`](crate::Projector).

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_cqrs::handle::{ProjectorEvent, Stop};
 use quorate_cqrs::{Checkpoint, Commit, Error, EventStore, Handle, MemoryView, Projection, Projector};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::account::{Account, Note, PATIENCE, balances, deposit, stream};
 
@@ -104,6 +104,42 @@ async fn a_shutdown_finishes_the_batch_and_a_drop_cancels_it() {
         sleep(5 * SECOND).await;
         assert_eq!(view.read(|balances| balances.contains_key("alice")), is_shut_down);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_handles_shutdown_cancels_a_batch_after_30_s() {
+    let (store, view) = (EventStore::memory(), balances());
+    deposit(&store, "alice", 1).await;
+    let [bounded, patient] = [(); 2].map(|()| Projector::start(&store, Slow(view.clone(), 100 * SECOND)));
+    sleep(SECOND).await;
+    let started = Instant::now();
+    // The limit holds after the future is dropped, and a repeated shutdown does not extend it.
+    assert!(timeout(10 * SECOND, Handle::shutdown(&bounded)).await.is_err());
+    assert!(timeout(10 * SECOND, Handle::shutdown(&bounded)).await.is_err());
+    assert!(matches!(bounded.stopped().await, Stop::Shutdown));
+    assert_eq!(started.elapsed(), 30 * SECOND);
+    assert!(!view.read(|balances| balances.contains_key("alice")));
+
+    patient.shutdown().await;
+    assert!(view.read(|balances| balances.contains_key("alice")));
+}
+
+#[cfg(feature = "wal")]
+#[tokio::test(start_paused = true)]
+async fn a_projector_is_unhealthy_once_its_store_has_failed_a_write() {
+    let disk = quorate_wal::SimulatedDisk::new(1);
+    let store = crate::wal::open(&disk).unwrap();
+    let projector = Projector::start(&store, balances());
+    deposit(&store, "alice", 1).await;
+    sleep(2 * SECOND).await;
+    assert_eq!(projector.health(), Ok(()));
+
+    disk.fail_next_sync();
+    store.append(&stream("bob"), 0, &[Note("x".into())]).await.unwrap_err();
+    sleep(10 * SECOND).await;
+    assert!(projector.health().is_err_and(|why| why.is_stopped()));
+    assert!(matches!(projector.status().store_error, Some(Error::Storage { .. })));
+    projector.wait_for(1, PATIENCE).await.unwrap();
 }
 
 #[cfg(all(feature = "jetstream", feature = "serde"))]

@@ -8,8 +8,8 @@ use quorate_core::{Backoff, Jitter, Rng};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch,
 };
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout};
 
 use super::Projection;
 use super::versions::Versions;
@@ -22,8 +22,11 @@ use crate::{Error, EventStore};
 /// pauses of up to 5 s.
 ///
 /// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed or a batch has stalled. If the
-/// store is closed first, it stops with [`Error::Closed`]. Write `Handle::shutdown(&projector)` to stop it through a
-/// reference.
+/// store is closed first, it stops with [`Error::Closed`]. If the store must be reopened, as after a failed write,
+/// the health check fails with [`Unhealthy::is_stopped`], while the projector goes on applying what it can read.
+///
+/// Write `Handle::shutdown(&projector)` to stop it through a reference. That gives the current batch 30 s to finish,
+/// and then cancels it.
 #[derive(Debug)]
 #[must_use = "the projection stops when this is dropped"]
 #[doc(alias("subscription", "catch-up subscription"))]
@@ -32,8 +35,8 @@ pub struct Projector {
     observer: Observer<ProjectorStatus, ProjectorEvent>,
     rebuilds: mpsc::Sender<Rebuild>,
     task: Task,
-    /// Dropping it cancels the current batch, which a shutdown lets finish.
-    _cancel: oneshot::Sender<()>,
+    /// Cancels the current batch: at once if it is dropped, or [`SHUTDOWN_MAX`] after a send.
+    cancel: watch::Sender<()>,
 }
 
 type Rebuild = oneshot::Sender<Result<(), Error>>;
@@ -51,7 +54,7 @@ impl Projector {
     pub fn start_named(store: &EventStore, name: &str, projection: impl Projection) -> Self {
         let publisher = Publisher::new(ProjectorStatus::default());
         let observer = publisher.observer();
-        let ((rebuilds, requests), (_cancel, cancelled)) = (mpsc::channel(1), oneshot::channel());
+        let ((rebuilds, requests), (cancel, cancelled)) = (mpsc::channel(1), watch::channel(()));
         let feed = Feed {
             name: name.into(),
             store: store.clone(),
@@ -59,15 +62,16 @@ impl Projector {
             publisher,
             versions: Versions::default(),
             target: None,
+            check_at: Instant::now(),
         };
         let task = Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
-                _ = cancelled => Ok(()),
+                () = cancellation(cancelled) => Ok(()),
                 result = feed.run(requests, shutdown) => result,
             }
         });
-        Self { store: store.clone(), observer, rebuilds, task, _cancel }
+        Self { store: store.clone(), observer, rebuilds, task, cancel }
     }
 
     /// The position of the last applied commit. It is 0 until the checkpoint has been checked against the store.
@@ -117,7 +121,8 @@ impl Projector {
         result.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Lets the current batch finish, then stops the task and drops the projection.
+    /// Lets the current batch finish, then stops the task and drops the projection. Unlike [`Handle::shutdown`], it
+    /// has no time limit.
     pub async fn shutdown(self) {
         self.task.shutdown().await;
     }
@@ -142,6 +147,9 @@ impl Handle for Projector {
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
         let status = self.observer.status();
+        if let Some(error) = status.store_error {
+            return Err(Unhealthy::stopped(format!("the event store must be reopened: {error}")));
+        }
         let problem = match status.error {
             Some(error) => format!("is failing: {error}"),
             None if status.is_stalled => format!("has been in one batch for over {STALL_MIN:?}"),
@@ -152,11 +160,22 @@ impl Handle for Projector {
     }
 
     async fn shutdown(&self) -> Stop {
+        self.cancel.send_replace(());
         self.task.shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
         self.task.stopped().await
+    }
+}
+
+/// Waits until the current batch must be cancelled.
+async fn cancellation(mut signal: watch::Receiver<()>) {
+    if signal.changed().await.is_ok() {
+        let dropped = async { while signal.changed().await.is_ok() {} };
+        if timeout(SHUTDOWN_MAX, dropped).await.is_err() {
+            tracing::warn!("cancelling a projection's batch that outlasted the shutdown by {SHUTDOWN_MAX:?}");
+        }
     }
 }
 
@@ -169,6 +188,8 @@ struct Feed<P> {
     versions: Versions,
     /// The position at which the view has caught up.
     target: Option<u64>,
+    /// When to check the store next.
+    check_at: Instant,
 }
 
 impl<P: Projection> Feed<P> {
@@ -222,7 +243,7 @@ impl<P: Projection> Feed<P> {
     async fn reset(&mut self) -> Result<(), Error> {
         (self.versions, self.target) = (Versions::default(), None);
         self.publisher.update_status(|status| {
-            *status = ProjectorStatus::default();
+            *status = ProjectorStatus { store_error: status.store_error.take(), ..Default::default() };
             true
         });
         self.projection.reset().await.inspect(|()| self.publisher.emit(ProjectorEvent::Reset))
@@ -249,6 +270,7 @@ impl<P: Projection> Feed<P> {
 
     /// Applies one batch and returns its length.
     async fn step(&mut self, limit: usize) -> Result<usize, Error> {
+        self.check_store().await;
         let checkpoint = self.projection.checkpoint().await?;
         let commits = self.store.read_after(checkpoint, limit).await;
         if matches!(commits, Err(Error::Diverged { .. })) {
@@ -273,6 +295,19 @@ impl<P: Projection> Feed<P> {
         Ok(commits.len())
     }
 
+    /// Publishes that the store is unusable. Reads alone may not show it.
+    async fn check_store(&mut self) {
+        let now = Instant::now();
+        if now < self.check_at {
+            return;
+        }
+        self.check_at = now + POLL_INTERVAL;
+        match self.store.check_usable().await {
+            Ok(()) | Err(Error::Closed) => {}
+            Err(error) => self.publisher.update_status(|status| status.store_error.replace(error).is_none()),
+        }
+    }
+
     fn report(&self, position: u64) {
         let is_caught_up = self.target.is_some_and(|target| position >= target);
         self.publisher.update_status(|status| {
@@ -289,5 +324,6 @@ impl<P: Projection> Feed<P> {
 const BATCH_MAX: usize = 128;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STALL_MIN: Duration = Duration::from_secs(30);
+const SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(5);

@@ -207,6 +207,10 @@ impl EventStore {
             .filter(|commit| is_named(commit) && commit.stream() == stream))
     }
 
+    pub(crate) async fn check_usable(&self) -> Result<(), Error> {
+        self.backend()?.check_usable().await
+    }
+
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.backend.changes()
     }
@@ -261,6 +265,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Returns the value of a key.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
+
+    /// Fails if the backend cannot work again until it is reopened. By default, it succeeds.
+    ///
+    /// Each projector calls it about once a second, and reports a failure through its health.
+    async fn check_usable(&self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Releases files, locks and tasks. By default, it does nothing.
     ///

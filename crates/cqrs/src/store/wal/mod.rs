@@ -150,6 +150,10 @@ impl<D: Disk> Backend for Wal<D> {
         self.read(move |state| state.get(&key)).await
     }
 
+    async fn check_usable(&self) -> Result<(), Error> {
+        self.read(State::check).await
+    }
+
     async fn close(&self) -> Result<(), Error> {
         let shared = self.shared.clone();
         let task = spawn_blocking(move || {

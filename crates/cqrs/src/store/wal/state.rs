@@ -103,6 +103,11 @@ impl<D: Disk> State<D> {
         Ok(record.map(|(_, value)| value.to_vec()))
     }
 
+    /// Fails once the log has stopped or lost its files. A full disk does not stop it.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.log.sealed().check().map_err(not_done)
+    }
+
     pub(super) fn close(mut self) -> Result<(), Error> {
         self.log.mark().map_err(|error| convert(Outcome::Unknown, error))
     }
