@@ -147,11 +147,22 @@ impl Config {
             ),
         ])
     }
+
+    /// Checks the rule that applies only to a node without a log.
+    pub(crate) fn validate_start(&self) -> Result<(), Broken> {
+        let is_member = match self.start {
+            Start::Found { leader } => self.members.contains(&leader),
+            Start::Join => true,
+        };
+        first_broken(&[("start", &self.start, is_member, "the initial leader must be in `members`")])
+    }
 }
 
+/// The check assumes empty storage. A node that has a log ignores [`Config::start`].
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.validate()?)
+        self.validate()?;
+        Ok(self.validate_start()?)
     }
 }
 

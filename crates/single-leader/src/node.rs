@@ -73,9 +73,10 @@ impl Node {
         let (owner, log) = (metadata.bind(config.node)?, metadata.log(recovered)?);
         let Metadata { state, sync, group, migration, .. } = metadata;
         let is_new = state.history.get() == 0;
-        if matches!(config.start, Start::Found { leader } if is_new && !config.members.contains(&leader)) {
-            let error = invalid("start", "the initial leader must be in `members`");
-            return Err(error.logged(format_args!("got {:?} and members {:?}", config.start, config.members)));
+        if is_new {
+            config.validate_start().map_err(|Broken { error, value }| {
+                error.logged(format_args!("got {value} and members {:?}", config.members))
+            })?;
         }
         let (store, settings, is_format_2) = (recovered.store, Settings::of(&config), group.is_some());
         let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });
