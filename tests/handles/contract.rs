@@ -51,6 +51,24 @@ pub(crate) async fn check_shutdown(handle: &impl Handle) {
     assert!(soon("the end of late events", events.next()).await.is_none());
 }
 
+/// Checks a handle whose transport `close` shuts down, and then shuts the handle down.
+pub(crate) async fn check_closed_transport(handle: &impl Handle, close: impl AsyncFnOnce()) {
+    until_healthy(handle).await;
+    // Once the status has settled, only the transport can wake the watch.
+    sleep(Duration::from_secs(5)).await;
+    let mut changes = handle.watch();
+    assert!(changes.next().now_or_never().flatten().is_some());
+    soon("the transport's shutdown", close()).await;
+    assert!(changes.next().now_or_never().flatten().is_some(), "a watch yields for the change of health");
+    for _ in 0..2 {
+        let why = handle.health().expect_err("the transport is gone");
+        assert!(why.is_stopped() && why.to_string() == "the transport has shut down", "{why:?}");
+        sleep(PATIENCE).await;
+    }
+    assert!(matches!(soon("the shutdown", handle.shutdown()).await, Stop::Shutdown));
+    while soon("the end of the watch", changes.next()).await.is_some() {}
+}
+
 /// Checks that a reader that falls behind learns how many events it missed. Each `stimulate` must cause an event.
 pub(crate) async fn check_lag(handle: &impl Handle, mut stimulate: impl AsyncFnMut()) {
     until_healthy(handle).await;

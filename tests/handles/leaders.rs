@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{ClusterId, HasOutcome, NodeId, Outcome};
+use quorate_core::{Checkable, ClusterId, HasOutcome, NodeId, Outcome};
 use quorate_driver::Handle;
 use quorate_replication::multi_leader::{self, Conflicts, Scope, Seen, Site};
 use quorate_replication::single_leader::{self, Acknowledge, Promotion, Replica};
@@ -13,8 +13,8 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::configs;
-use super::contract::{check, check_lag};
-use super::recorder::with_metrics;
+use super::contract::{check, check_closed_transport, check_lag};
+use super::recorder::{check_gauges_cleared, with_metrics};
 
 const CLUSTER: ClusterId = ClusterId::new(1);
 
@@ -81,6 +81,51 @@ async fn multi_leader() {
         assert_eq!(HasOutcome::outcome(&site.put("k", "v").await.unwrap_err()), Outcome::NotDone);
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_clears_the_gauges() {
+    let network = MemoryNetwork::new(CLUSTER);
+    check_gauges_cleared("quorate_single_leader_is_leader", replica(&network, 1, &[1])).await;
+    let (transport, storage) = (Arc::new(network.join(2.into())), MemoryStorage::new(2.into()));
+    let site = async { Site::start(transport, storage, multi_leader::Config::new(2).link(3)).await.unwrap() };
+    check_gauges_cleared("quorate_multi_leader_healthy", site).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_needs_a_restart() {
+    let network = MemoryNetwork::new(CLUSTER);
+    let nodes = [replica(&network, 1, &[1, 2]).await, replica(&network, 2, &[1, 2]).await];
+    check_closed_transport(&nodes[0], async || network.crash(1.into())).await;
+
+    // A site without links sends nothing.
+    let (transport, storage) = (Arc::new(network.join(3.into())), MemoryStorage::new(3.into()));
+    let site = Site::start(transport, storage, multi_leader::Config::new(3)).await.unwrap();
+    check_closed_transport(&site, async || network.crash(3.into())).await;
+
+    let (transport, storage) = (Arc::new(network.join(4.into())), MemoryStorage::new(4.into()));
+    let site = Site::start(transport, storage, multi_leader::Config::new(4).link(3)).await.unwrap();
+    network.crash(4.into());
+    sleep(Duration::from_secs(5)).await;
+    assert!(site.put("k", "v").await.is_ok(), "local calls still work");
+}
+
+#[test]
+fn an_initial_leader_must_be_a_member() {
+    let config = single_leader::Config::new(1, [1, 2]).founded_by(9);
+    assert_eq!(config.check().unwrap_err().field(), "start");
+}
+
+#[test]
+fn the_documented_config_files_load() {
+    let file = |page: &'static str| page.split("```").find_map(|block| block.strip_prefix("toml")).unwrap();
+    let page = include_str!("../../crates/single-leader/docs/operations.md");
+    assert_eq!(toml::from_str::<single_leader::Config>(file(page)).unwrap().check(), Ok(()));
+
+    let page = include_str!("../../crates/multi-leader/docs/operations.md");
+    let config: multi_leader::Config = toml::from_str(file(page)).unwrap();
+    assert_eq!(config.check(), Ok(()));
+    assert!(config.links.values().eq(&[Scope::everything(), Scope::prefixes(["eu/", "shared/"])]));
 }
 
 #[test]

@@ -9,8 +9,8 @@ use quorate_transport::MemoryNetwork;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::contract::{check, check_lag};
-use super::recorder::with_metrics;
+use super::contract::{check, check_closed_transport, check_lag};
+use super::recorder::{check_gauges_cleared, with_metrics};
 
 async fn start(network: &MemoryNetwork, node: u64, view: View, start: Start) -> Store {
     let config =
@@ -56,6 +56,19 @@ async fn a_store_is_unhealthy_while_catching_up_misconfigured_or_removed() {
     staying.remove_node(NodeId::new(2)).await.unwrap();
     assert!(reason(&leaving).await.contains("not a member"));
     assert_eq!(reason(&staying).await, "");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_clears_the_gauges() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    check_gauges_cleared("quorate_quorum_caught_up", start(&network, 1, view(1), Start::Found)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_needs_a_restart() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let store = start(&network, 1, view(1), Start::Found).await;
+    check_closed_transport(&store, async || network.crash(1.into())).await;
 }
 
 #[test]

@@ -12,7 +12,7 @@ use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
 use quorate_transport::MemoryNetwork;
 use serde_json::{Value, json};
 
-use super::contract::{check, check_lag};
+use super::contract::{check, check_closed_transport, check_lag};
 use super::recorder::with_metrics;
 
 const TTL: Duration = Duration::from_secs(5);
@@ -73,6 +73,15 @@ async fn a_coordinator_in_format_1_is_unhealthy() {
     coordinator.node().wait(|status| status.applied == status.last.index).await.unwrap();
     assert_eq!(coordinator.node().health(), Ok(()));
     assert!(coordinator.health().is_err_and(|why| !why.is_stopped()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_needs_a_restart() {
+    let network = MemoryNetwork::new(1.into());
+    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    check_closed_transport(&node, async || network.crash(1.into())).await;
+    let node = start(&network, Config::new(2).bootstrap([2]), LockTable::default()).await;
+    check_closed_transport(&Coordinator::new(node), async || network.crash(2.into())).await;
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]

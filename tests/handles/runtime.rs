@@ -13,8 +13,8 @@ use quorate_net::connection::{Accepted, Acceptor, Connector, Stream};
 use quorate_transport::{MemoryNetwork, Transport};
 use tokio::sync::{Mutex, mpsc};
 
-use super::contract::{check, check_lag};
-use super::recorder::with_metrics;
+use super::contract::{check, check_closed_transport, check_lag};
+use super::recorder::{check_gauges_cleared, with_metrics};
 
 const CLUSTER: ClusterId = ClusterId::new(1);
 const TWO: NodeId = NodeId::new(2);
@@ -68,6 +68,27 @@ async fn endpoint() {
         check(&client, toggle_the_peer).await;
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_clears_the_gauges() {
+    let transport = Arc::new(MemoryNetwork::new(CLUSTER).join(1.into()));
+    let gossip = async { Membership::start(transport, quorate_membership::Config::default()).unwrap() };
+    check_gauges_cleared("quorate_membership_members", gossip).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_needs_a_restart() {
+    let network = MemoryNetwork::new(CLUSTER);
+    let config = quorate_membership::Config::default();
+    let gossip = Membership::start(Arc::new(network.join(TWO)), config).unwrap();
+    check_closed_transport(&gossip, async || network.crash(TWO)).await;
+
+    let client = Endpoint::builder(CLUSTER, 1.into()).start_client(Pipe(mpsc::channel(1).0)).unwrap();
+    let client = Arc::new(client);
+    let config = quorate_failure_detector::Config::default();
+    let detector = FailureDetector::start(client.clone(), config).unwrap();
+    check_closed_transport(&detector, async || client.shutdown().await).await;
 }
 
 struct Pipe(mpsc::Sender<Stream>);

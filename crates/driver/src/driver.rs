@@ -1,8 +1,11 @@
 use std::fmt;
+use std::pin::pin;
 
+use futures_util::future::{self, Either};
+use futures_util::stream;
 use tokio::sync::{oneshot, watch};
 
-use crate::handle::{Unhealthy, running};
+use crate::handle::{Unhealthy, Watch, running};
 use crate::{Error, Host, Inbox, StopReason};
 
 /// The handle of a running event loop, from [`Builder::start`](crate::Builder::start).
@@ -72,16 +75,37 @@ impl<H: Host> Driver<H> {
         reason.unwrap_or(StopReason::Runtime)
     }
 
-    /// Checks that the driver accepts requests.
+    /// Yields `status` and then each change. It also yields when the transport shuts down, since that changes the
+    /// [`health`](Self::health).
+    pub fn watch<S: Clone + Send + Sync + 'static>(&self, mut status: watch::Receiver<S>) -> Watch<S> {
+        let mut is_closed = self.inbox.is_transport_closed();
+        status.mark_changed();
+        is_closed.mark_unchanged();
+        Watch::new(stream::unfold((status, is_closed), |(mut status, mut is_closed)| async move {
+            match future::select(pin!(status.changed()), pin!(is_closed.changed())).await {
+                Either::Left((changed, _)) => changed.ok()?,
+                Either::Right((Ok(()), _)) => {}
+                Either::Right((Err(_), changed)) => changed.await.ok()?,
+            }
+            let latest = status.borrow_and_update().clone();
+            Some((latest, (status, is_closed)))
+        }))
+    }
+
+    /// Checks that the driver accepts requests, and that the transport of an attached `Network` is open.
     ///
     /// # Errors
     ///
-    /// It has stopped or is stopping.
+    /// It has stopped or is stopping, or its transport has shut down. The driver keeps running in the last case.
     pub fn health(&self) -> Result<(), Unhealthy>
     where
         H::Error: fmt::Display,
     {
         let reason = self.stopped.borrow().clone();
+        // A host may shut down because of its transport. Any other reason says more.
+        if matches!(reason, None | Some(StopReason::Shutdown)) && *self.inbox.is_transport_closed().borrow() {
+            return Err(Unhealthy::stopped("the transport has shut down"));
+        }
         // `StopReason<E>` is `Display` only if `E` is an `Error`.
         let reason = reason.map(|reason| reason.map(Unhealthy::stopped));
         running(reason.as_ref(), !self.inbox.is_running())

@@ -57,7 +57,7 @@ pub trait Handle: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The reason why it may not. Each handle fails the check once it has stopped.
+    /// The reason why it may not. Each handle fails the check once it has stopped, or its own transport has shut down.
     #[doc(alias("readiness"))]
     fn health(&self) -> Result<(), Unhealthy>;
 
@@ -90,7 +90,7 @@ impl Unhealthy {
         Self { reason: reason.into(), is_stopped: false }
     }
 
-    /// The work has stopped or is stopping.
+    /// The work has stopped, is stopping, or has lost something that it cannot get back, such as its transport.
     pub fn stopped(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string().into(), is_stopped: true }
     }

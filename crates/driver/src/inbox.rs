@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::Core;
+use tokio::sync::watch;
 
 use crate::host::Input;
 use crate::{Error, Host, StopReason};
@@ -22,6 +23,8 @@ struct Queues<H: Host> {
     /// Unlike `waker`, it stays set while the task runs or yields.
     task: Option<Waker>,
     state: State,
+    /// Changes once, if the transport that feeds this inbox shuts down.
+    is_transport_closed: watch::Receiver<bool>,
 }
 
 pub(crate) struct Limits {
@@ -120,6 +123,7 @@ impl<H: Host> Inbox<H> {
             waker: None,
             task: None,
             state: State::Running,
+            is_transport_closed: watch::channel(false).1,
         })))
     }
 
@@ -147,6 +151,15 @@ impl<H: Host> Inbox<H> {
 
     pub(crate) fn is_running(&self) -> bool {
         self.lock().state == State::Running
+    }
+
+    #[cfg(feature = "transport")]
+    pub(crate) fn follow_transport(&self, is_closed: watch::Receiver<bool>) {
+        self.lock().is_transport_closed = is_closed;
+    }
+
+    pub(crate) fn is_transport_closed(&self) -> watch::Receiver<bool> {
+        self.lock().is_transport_closed.clone()
     }
 
     pub(crate) fn shutdown(&self) {

@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Display};
 use std::future::Ready;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use quorate_core::{Core, NodeId};
@@ -11,6 +11,7 @@ use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError, Registration, SendError,
     Status, StatusCode, Transport,
 };
+use tokio::sync::watch;
 
 use crate::{Host, Inbox};
 
@@ -26,22 +27,26 @@ pub struct Network {
     protocol: ProtocolId,
     undecodable: Arc<Counter>,
     oversized: Counter,
+    /// Dropped before the registration, so that unregistering does not look like a shutdown.
+    is_closed: Arc<watch::Sender<bool>>,
     _registration: Registration,
 }
 
 impl Network {
     /// Decodes each one-way message and [delivers](Inbox::deliver) it. A full inbox loses it, as the network may.
+    /// The network is [attached](Self::attach) to the inbox.
     pub fn to_inbox<H: Host, E: Display>(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
         inbox: &Inbox<H>,
         decode: impl Fn(NodeIdentity, Incoming) -> Result<<H::Core as Core>::Input, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
-        let inbox = inbox.clone();
+        let receiver = inbox.clone();
         Self::receive(transport, protocol, move |from, message| {
             let bytes = message.body.len() + MESSAGE_OVERHEAD_BYTES;
-            decode(from, message).map(|input| _ = inbox.deliver(input, bytes))
+            decode(from, message).map(|input| _ = receiver.deliver(input, bytes))
         })
+        .inspect(|network| network.attach(inbox))
     }
 
     /// Passes each one-way message to `on_message`. Calls fail with [`StatusCode::Unsupported`].
@@ -64,15 +69,36 @@ impl Network {
         on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
         let undecodable = Arc::<Counter>::default();
-        let receiver = Receiver { protocol, on_message, on_call, undecodable: Arc::clone(&undecodable) };
+        let is_closed = Arc::new(watch::Sender::new(false));
+        let receiver = Receiver {
+            protocol,
+            on_message,
+            on_call,
+            undecodable: Arc::clone(&undecodable),
+            is_closed: Arc::downgrade(&is_closed),
+        };
         let registration = transport.register(protocol, Arc::new(receiver))?;
         Ok(Self {
             transport,
             protocol,
             undecodable,
             oversized: Counter::default(),
+            is_closed,
             _registration: registration,
         })
+    }
+
+    /// Makes the [`health`](crate::Driver::health) of this inbox's driver fail once the transport has shut down. It
+    /// replaces any network that was attached before.
+    ///
+    /// The shutdown is noticed when the transport drops its handlers, or else at the next [`send`](Self::send).
+    pub fn attach<H: Host>(&self, inbox: &Inbox<H>) {
+        inbox.follow_transport(self.is_closed.subscribe());
+    }
+
+    /// Whether the transport has been [noticed](Self::attach) to have shut down.
+    pub fn is_closed(&self) -> bool {
+        *self.is_closed.borrow()
     }
 
     /// Creates a message of this protocol.
@@ -87,6 +113,9 @@ impl Network {
     /// As for [`Transport::try_send`].
     pub fn send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
         self.transport.try_send(to, message).inspect_err(|error| {
+            if let SendError::Closed(_) = error {
+                set_closed(&self.is_closed);
+            }
             let SendError::TooLarge { message, max } = error else { return };
             if let Some(total) = self.oversized.count() {
                 tracing::error!(
@@ -122,6 +151,16 @@ struct Receiver<M, C> {
     on_message: M,
     on_call: C,
     undecodable: Arc<Counter>,
+    is_closed: Weak<watch::Sender<bool>>,
+}
+
+/// A transport drops a handler that is still registered only when it shuts down.
+impl<M, C> Drop for Receiver<M, C> {
+    fn drop(&mut self) {
+        if let Some(is_closed) = self.is_closed.upgrade() {
+            set_closed(&is_closed);
+        }
+    }
 }
 
 impl<M, C> Receiver<M, C> {
@@ -166,6 +205,10 @@ impl Counter {
     fn count(&self) -> Option<u64> {
         Some(self.0.fetch_add(1, Ordering::Relaxed) + 1).filter(|total| total.is_power_of_two())
     }
+}
+
+fn set_closed(is_closed: &watch::Sender<bool>) {
+    is_closed.send_if_modified(|is_closed| !std::mem::replace(is_closed, true));
 }
 
 fn unsupported(protocol: ProtocolId) -> Ready<Result<Body, Status>> {

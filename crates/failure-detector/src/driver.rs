@@ -105,7 +105,9 @@ impl FailureDetector {
         let network = Network::receive(transport, HEARTBEAT_PROTOCOL, move |from, message| {
             receiver.hear(from, &message.body)
         });
-        let link = Link::new(network.map_err(|error| Error::Transport(error.to_string()))?, interval);
+        let network = network.map_err(|error| Error::Transport(error.to_string()))?;
+        network.attach(builder.inbox());
+        let link = Link::new(network, interval);
         let host = SchedulerHost { shared: shared.clone(), link: link.clone() };
         let driver = builder.start(Scheduler::new(shared.clone()), host, ());
         Ok(Self { shared, driver, link, status })
@@ -232,6 +234,7 @@ impl FailureDetector {
 }
 
 /// The detector is healthy while it runs on an open transport. Suspected peers do not affect its health.
+/// If the transport shuts down, the detector keeps running and comes to suspect its peers.
 ///
 /// The inherent `status` and `watch` take a peer, so write `Handle::status(&detector)` for those below.
 impl Handle for FailureDetector {
@@ -243,7 +246,7 @@ impl Handle for FailureDetector {
     }
 
     fn watch(&self) -> Watch<DetectorStatus> {
-        self.status.clone().into()
+        self.driver.watch(self.status.clone())
     }
 
     fn events(&self) -> handle::Events<Event> {
@@ -251,8 +254,7 @@ impl Handle for FailureDetector {
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
-        self.driver.health()?;
-        self.link.health()
+        self.driver.health()
     }
 
     async fn shutdown(&self) -> Stop {

@@ -12,6 +12,7 @@ mod config;
 mod detector;
 mod error;
 mod event;
+pub mod handle;
 mod heartbeat;
 mod intervals;
 pub mod manual;

@@ -214,6 +214,7 @@ impl Host for SwimHost {
 impl Drop for SwimHost {
     fn drop(&mut self) {
         self.requests.values().chain([&self.refusals]).for_each(JoinHandle::abort);
+        telemetry::stopped(self.id);
     }
 }
 

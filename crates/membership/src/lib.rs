@@ -7,6 +7,7 @@
 
 mod config;
 mod error;
+pub mod handle;
 mod host;
 pub mod manual;
 mod member;

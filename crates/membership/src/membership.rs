@@ -139,7 +139,7 @@ impl Handle for Membership {
     }
 
     fn watch(&self) -> Watch<MembershipStatus> {
-        self.0.published.observer.watch()
+        self.0.driver.watch(self.0.published.observer.receiver().clone())
     }
 
     fn events(&self) -> Events<Event> {

@@ -53,7 +53,9 @@ impl Packets {
                 Ok(response.await.map_err(stopped)?.encode().into())
             })
         };
-        Ok(Self { network: Network::serve(transport, PROTOCOL, on_message, on_call)?, callers })
+        let network = Network::serve(transport, PROTOCOL, on_message, on_call)?;
+        network.attach(inbox);
+        Ok(Self { network, callers })
     }
 
     pub(crate) fn transport(&self) -> &Arc<dyn Transport> {

@@ -7,10 +7,18 @@ use crate::{Event, MembershipStatus};
 
 pub(crate) fn status(node: NodeId, status: &MembershipStatus) {
     #[cfg(feature = "metrics")]
-    for (name, count) in [
-        ("quorate_membership_members", status.members().len()),
-        ("quorate_membership_suspects", status.suspects().count()),
-    ] {
+    set_gauges(node, status.members().len(), status.suspects().count());
+}
+
+pub(crate) fn stopped(node: NodeId) {
+    #[cfg(feature = "metrics")]
+    set_gauges(node, 0, 0);
+}
+
+#[cfg(feature = "metrics")]
+fn set_gauges(node: NodeId, members: usize, suspects: usize) {
+    for (name, count) in [("quorate_membership_members", members), ("quorate_membership_suspects", suspects)]
+    {
         metrics::gauge!(name, "node" => node.to_string()).set(count as f64);
     }
 }

@@ -18,6 +18,7 @@ mod envelope;
 mod epochs;
 mod error;
 mod evict;
+pub mod handle;
 mod horizon;
 mod index;
 mod io;

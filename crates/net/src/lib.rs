@@ -17,6 +17,7 @@ mod endpoint;
 mod error;
 mod frame;
 mod guests;
+pub mod handle;
 mod handshake;
 mod inbound;
 mod link;

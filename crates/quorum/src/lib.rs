@@ -16,6 +16,7 @@
 
 pub mod config;
 pub mod error;
+pub mod handle;
 pub mod hints;
 pub mod keyspace;
 pub mod level;

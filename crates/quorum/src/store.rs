@@ -252,7 +252,7 @@ impl quorate_driver::Handle for Store {
     }
 
     fn watch(&self) -> Watch<Status> {
-        self.0.observer.watch()
+        self.0.driver.watch(self.0.observer.receiver().clone())
     }
 
     fn events(&self) -> Events<Event> {

@@ -25,6 +25,7 @@ pub mod conformance;
 pub mod coordination;
 pub mod engine;
 pub mod error;
+pub mod handle;
 pub mod legacy;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]

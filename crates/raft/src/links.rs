@@ -11,6 +11,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
+use quorate_driver::network::Network;
 
 use crate::config::Config;
 use crate::driver::RaftHost;
@@ -212,11 +213,17 @@ trait Deliver: Send + Sync {
     fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError>;
     /// For rare inputs that must not be dropped.
     fn notify(&self, input: EngineInput);
+    /// Ties the node's health to the transport.
+    fn attach(&self, network: &Network);
 }
 
 impl<S: StateMachine> Deliver for quorate_driver::Inbox<RaftHost<S>> {
     fn notify(&self, input: EngineInput) {
         self.complete(input);
+    }
+
+    fn attach(&self, network: &Network) {
+        network.attach(self);
     }
 
     fn deliver(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {

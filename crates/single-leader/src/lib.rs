@@ -14,6 +14,7 @@ mod envelope;
 mod error;
 mod followers;
 mod format;
+pub mod handle;
 mod handshake;
 mod held;
 mod io;

@@ -2,15 +2,13 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::{Core, NodeId, Time};
-use quorate_driver::handle::Unhealthy;
 use quorate_driver::network::Network;
 use quorate_driver::{Context, Host};
-use quorate_transport::{Lane, SendError};
+use quorate_transport::Lane;
 
 use super::{Shared, encode};
 use crate::Heartbeat;
@@ -93,16 +91,11 @@ pub(super) struct Link(Arc<LinkState>);
 struct LinkState {
     network: Mutex<Option<Network>>,
     interval: Duration,
-    is_transport_closed: AtomicBool,
 }
 
 impl Link {
     pub(super) fn new(network: Network, interval: Duration) -> Self {
-        Self(Arc::new(LinkState {
-            network: Mutex::new(Some(network)),
-            interval,
-            is_transport_closed: false.into(),
-        }))
+        Self(Arc::new(LinkState { network: Mutex::new(Some(network)), interval }))
     }
 
     pub(super) fn close(&self) {
@@ -110,22 +103,11 @@ impl Link {
         drop(network);
     }
 
-    pub(super) fn health(&self) -> Result<(), Unhealthy> {
-        match self.0.is_transport_closed.load(Ordering::Relaxed) {
-            true => Err(Unhealthy::stopped("the transport is shut down")),
-            false => Ok(()),
-        }
-    }
-
     /// Returns whether the heartbeat was queued. One that was not counts as lost.
     fn send(&self, to: NodeId, heartbeat: Heartbeat) -> bool {
         let Some(network) = &*self.lock() else { return false };
         let message = network.message(encode(heartbeat)).on_lane(Lane::Control).within(self.0.interval);
-        let sent = network.send(to, message);
-        if let Err(SendError::Closed(_)) = sent {
-            self.0.is_transport_closed.store(true, Ordering::Relaxed);
-        }
-        sent.is_ok()
+        network.send(to, message).is_ok()
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Network>> {

@@ -62,6 +62,13 @@ impl Metrics {
     }
 }
 
+/// A stopped node must not go on looking caught up.
+impl Drop for Metrics {
+    fn drop(&mut self) {
+        self.gauges.iter().for_each(|gauge| gauge.set(0));
+    }
+}
+
 type Gauged = fn(&Status, &Progress) -> u64;
 type Counted = fn(&Progress) -> u64;
 

@@ -178,6 +178,7 @@ impl Links for TransportLinks {
             )));
         }
         self.groups.0.router.heartbeats.down().into_iter().for_each(|node| inbox.liveness(node, false));
+        inbox.0.attach(&self.groups.0.network);
         inboxes.insert(self.group, inbox);
         self.groups.0.strangers.get_or_init(|| self.groups.0.follow_strangers());
         Ok(())

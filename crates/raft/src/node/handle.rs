@@ -19,7 +19,7 @@ impl<S: StateMachine> Handle for Node<S> {
     }
 
     fn watch(&self) -> Watch<Status> {
-        Node::watch(self).into()
+        self.0.driver.watch(Node::watch(self))
     }
 
     /// Yields the same events as [`Node::events`]. A reader may fall 64 events behind before it misses any.

@@ -108,7 +108,7 @@ impl<C: Hosted> Running<C> {
         let local = *transport.local();
         let node = local.node;
         let builder = super::builder::<WorkHost<C>>(node, requests_max);
-        let telemetry = Telemetry { prefix: C::METRICS, node, protocol };
+        let telemetry = Telemetry { prefix: C::METRICS, node, protocol, is_stopped: false };
         let host = WorkHost {
             network: connect(transport, protocol, builder.inbox(), C::decode)?,
             events: Events::new(node, observer),
@@ -156,7 +156,7 @@ impl<C: Hosted> Handle for Running<C> {
     }
 
     fn watch(&self) -> Watch<C::Status> {
-        self.published.watch()
+        self.driver.watch(self.published.receiver().clone())
     }
 
     fn events(&self) -> handle::Events<C::Event> {
@@ -206,9 +206,19 @@ impl<C: Hosted> WorkHost<C> {
     /// Reports once per tick, to keep the cost off the path of requests.
     fn report(&mut self, core: &C, now: Time) {
         C::gauges(&core.status(), &self.telemetry);
-        self.telemetry.gauge("healthy", None, core.health(now).is_ok().into());
+        let is_healthy = core.health(now).is_ok() && !self.network.is_closed();
+        self.telemetry.gauge("healthy", None, is_healthy.into());
         self.telemetry
             .requests(self.requests - std::mem::replace(&mut self.requests_reported, self.requests));
+    }
+}
+
+/// A stopped node must not go on looking like a leader.
+impl<C: Hosted> Drop for WorkHost<C> {
+    fn drop(&mut self) {
+        self.telemetry.is_stopped = true;
+        C::gauges(&self.publisher.observer().status(), &self.telemetry);
+        self.telemetry.gauge("healthy", None, 0.0);
     }
 }
 
@@ -272,7 +282,6 @@ impl<C: Hosted> Host for WorkHost<C> {
     }
 
     fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
-        self.telemetry.gauge("healthy", None, 0.0);
         StopReason::of(stop.clone()).log(self.events.node);
         async {}
     }

@@ -14,6 +14,8 @@ pub struct Telemetry {
     pub(super) node: NodeId,
     /// Tells apart the nodes that share a transport.
     pub(super) protocol: ProtocolId,
+    /// Whether gauges are set to zero, whatever their value.
+    pub(super) is_stopped: bool,
 }
 
 impl Telemetry {
@@ -22,7 +24,7 @@ impl Telemetry {
         #[cfg(feature = "metrics")]
         {
             let (name, labels) = self.key(name, peer.map(|peer| ("peer", peer.to_string())));
-            metrics::gauge!(name, labels).set(value);
+            metrics::gauge!(name, labels).set(if self.is_stopped { 0.0 } else { value });
         }
     }
 
