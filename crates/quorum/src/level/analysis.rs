@@ -152,6 +152,7 @@ mod tests {
     use quorate_core::NodeId;
 
     use super::*;
+    use crate::view::Member;
     use crate::message::Epoch;
     use crate::tally::Tally;
     use crate::view::Owners;
