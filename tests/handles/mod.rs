@@ -1,5 +1,7 @@
 //! Checks each background handle and each config against the shared contract.
 
+#![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
+
 mod balance;
 mod configs;
 mod contract;
