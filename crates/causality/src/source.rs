@@ -33,17 +33,21 @@ pub trait TimeSource {
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]
 #[derive(Debug)]
-// Cache-padded, to avoid false sharing.
-#[repr(align(128))]
 pub struct WallSource {
-    latest: AtomicU64,
+    latest: CachePadded,
 }
+
+/// Avoids false sharing.
+#[cfg(feature = "std")]
+#[derive(Debug)]
+#[repr(align(128))]
+struct CachePadded(AtomicU64);
 
 #[cfg(feature = "std")]
 impl WallSource {
     /// Creates a source that reads the system's wall clock.
     pub fn new() -> Self {
-        Self { latest: AtomicU64::new(0) }
+        Self { latest: CachePadded(AtomicU64::new(0)) }
     }
 }
 
@@ -58,7 +62,7 @@ impl Default for WallSource {
 impl TimeSource for WallSource {
     fn now(&self) -> Time {
         let nanos = self.reading().as_nanos();
-        Time::from_nanos(self.latest.fetch_max(nanos, core::sync::atomic::Ordering::Relaxed).max(nanos))
+        Time::from_nanos(self.latest.0.fetch_max(nanos, core::sync::atomic::Ordering::Relaxed).max(nanos))
     }
 
     #[inline]
