@@ -152,9 +152,9 @@ mod tests {
     use quorate_core::NodeId;
 
     use super::*;
-    use crate::view::Member;
     use crate::message::Epoch;
     use crate::tally::Tally;
+    use crate::view::Member;
     use crate::view::Owners;
 
     /// Checks each placement of up to five replicas on hosts in two zones, with each set of failures.
