@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{BootId, NodeId};
 use tokio::time::Instant;
 
-use crate::seldom::Seldom;
+use crate::throttle::Throttle;
 
 /// Tracks superseded incarnations of each peer, so that a stale process cannot displace its successor.
 ///
@@ -16,7 +16,7 @@ pub(crate) struct Boots {
     known: Mutex<BTreeMap<NodeId, Known>>,
     nodes_max: usize,
     arrivals: AtomicU64,
-    warnings: Seldom,
+    warnings: Throttle,
     /// When each node's older process was last rejected, and the connections of the newer one. Those are unknown for
     /// the local node.
     clashes: Mutex<BTreeMap<NodeId, Clash>>,
@@ -54,7 +54,7 @@ impl Boots {
             known: Mutex::default(),
             nodes_max,
             arrivals: AtomicU64::new(0),
-            warnings: Seldom::default(),
+            warnings: Throttle::default(),
             clashes: Mutex::default(),
         }
     }

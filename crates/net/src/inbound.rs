@@ -25,8 +25,8 @@ use crate::deadlines::Deadlines;
 use crate::frame::{Assembler, FrameReader, Header, Kind, Line, Outbox, Violation};
 use crate::guests::Visit;
 use crate::handshake::{Class, Hello};
-use crate::seldom::Seldom;
 use crate::telemetry::{self, Direction, Traffic};
+use crate::throttle::Throttle;
 use crate::{EndpointConfig, Stream};
 
 /// State shared by all accepted connections.
@@ -36,7 +36,7 @@ pub(crate) struct Services {
     pub(crate) limits: CallLimits,
     pub(crate) bulk: BulkRegistry,
     /// Rate-limits warnings that any client can trigger.
-    pub(crate) warnings: Arc<Seldom>,
+    pub(crate) warnings: Arc<Throttle>,
 }
 
 /// One task reads, runs handlers that need no waiting, and writes. Handlers that wait get a task each, which
@@ -61,7 +61,7 @@ pub(crate) struct Inbound {
     postponed: Line<Postponed>,
     postponed_bytes: usize,
     /// Whether frame processing is paused because too many control responses are pending.
-    is_deaf: bool,
+    is_paused: bool,
     /// Whether the peer has sent a message, request or stream.
     has_heard: bool,
     /// Whether the peer was told that this node is leaving, and since when there has been nothing left to do.
@@ -145,7 +145,7 @@ impl Inbound {
             stuck: None,
             postponed: Line::default(),
             postponed_bytes: 0,
-            is_deaf: false,
+            is_paused: false,
             has_heard: false,
             is_leaving: false,
             idle_since: None,
@@ -327,7 +327,7 @@ impl Inbound {
             return Ok(false);
         }
         let now;
-        if self.is_deaf || (!self.postponed.is_empty() && self.has_room()) {
+        if self.is_paused || (!self.postponed.is_empty() && self.has_room()) {
             now = Instant::now();
         } else {
             match pin!(self.stream.reader.read_buf(self.reader.room())).poll(cx) {

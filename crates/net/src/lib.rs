@@ -31,11 +31,11 @@ mod peer;
 pub mod quic;
 mod race;
 mod reach;
-mod seldom;
 mod status;
 mod stream;
 mod tcp;
 mod telemetry;
+mod throttle;
 #[cfg(feature = "tls")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
 pub mod tls;

@@ -20,8 +20,8 @@ use crate::endpoint::Shared;
 use crate::guests::Invitation;
 use crate::handshake::Class;
 use crate::inbound::Inbound;
-use crate::seldom::Seldom;
 use crate::status::Reporter;
+use crate::throttle::Throttle;
 use crate::{Accepted, Acceptor};
 
 pub(crate) struct Listener {
@@ -77,7 +77,7 @@ impl Listener {
     ) {
         let mut closing = self.closing.clone();
         let mut failing =
-            Failing { resume: None, warnings: Seldom::default(), reporter: self.shared.reporter.clone() };
+            Failing { resume: None, warnings: Throttle::default(), reporter: self.shared.reporter.clone() };
         loop {
             tokio::select! {
                 biased;
@@ -200,7 +200,7 @@ impl Listener {
 /// Backoff after accept errors, which usually mean that file descriptors are exhausted.
 struct Failing {
     resume: Option<Instant>,
-    warnings: Seldom,
+    warnings: Throttle,
     reporter: Arc<Reporter>,
 }
 

@@ -396,10 +396,10 @@ fn a_disk_that_takes_its_time_is_safe_in_every_order() {
     assert!(explored.reached["a commit"] > 0, "{explored}");
 }
 
-/// What is taken for spent must be: with such messages kept, nodes come into no other states, and say nothing else.
+/// Keeping the messages that the search prunes must lead to no other node state or message.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn what_is_forgotten_brings_nothing_about() {
+fn pruning_spent_messages_hides_no_state() {
     for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
         let scope =
             |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };

@@ -236,7 +236,7 @@ impl Outbox {
             // Avoid tiny fragments.
             if room < whole.min(CRUMB) {
                 // Nothing may be held back without a pong to come.
-                if self.pace.as_ref().is_some_and(Pace::is_deaf) {
+                if self.pace.as_ref().is_some_and(Pace::needs_ping) {
                     self.ping();
                 }
                 return;

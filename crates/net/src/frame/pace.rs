@@ -90,7 +90,7 @@ impl Pace {
     }
 
     /// Whether data is in flight without an outstanding ping, which can happen after the window shrinks.
-    pub(crate) fn is_deaf(&self) -> bool {
+    pub(crate) fn needs_ping(&self) -> bool {
         self.pings.is_empty() && self.sent > self.heard
     }
 

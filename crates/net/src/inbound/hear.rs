@@ -22,8 +22,8 @@ impl Inbound {
             self.resume(cx, now);
         }
         loop {
-            self.is_deaf = !self.may_hear();
-            if self.is_deaf {
+            self.is_paused = !self.may_hear();
+            if self.is_paused {
                 return Ok(());
             }
             let Some(Frame { mut header, mut body }) = self.reader.next()? else { return Ok(()) };

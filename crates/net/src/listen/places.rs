@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::NodeId;
 
 use crate::handshake::Class;
-use crate::seldom::Seldom;
+use crate::throttle::Throttle;
 
 /// Connection slots, one per peer and class. A replacement shares its predecessor's slot, so a restarted peer is
 /// admitted.
@@ -17,7 +17,7 @@ pub(super) struct Places {
 struct State {
     /// How many connections share each place.
     taken: BTreeMap<(NodeId, Class), usize>,
-    warnings: Seldom,
+    warnings: Throttle,
 }
 
 /// A share of a place, given back when this is dropped.

@@ -52,7 +52,7 @@ fn shared(link: Link, count: usize, seconds: f64) -> Outcome {
         };
         let pace = &mut paces[index];
         pace.pong(began + now);
-        while pace.room() >= CRUMB || pace.is_deaf() {
+        while pace.room() >= CRUMB || pace.needs_ping() {
             let len = if pace.room() >= CRUMB { pace.room().min(pace.piece()) } else { 0 };
             taken[index] += len;
             free = free.max(now) + Duration::from_secs_f64(len as f64 / link.bytes_per_second);

@@ -5,9 +5,9 @@ use tokio::time::Instant;
 
 /// Rate-limits a warning that peers can trigger.
 #[derive(Default)]
-pub(crate) struct Seldom(Mutex<Option<Instant>>);
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
 
-impl Seldom {
+impl Throttle {
     /// Whether to warn: not again within ten seconds.
     pub(crate) fn is_due(&self) -> bool {
         let now = Instant::now();
