@@ -61,7 +61,7 @@ pub trait Provider: Send + Sync + 'static {
         Err(Error::ReadOnly)
     }
 
-    /// Waits until the source has stopped for good, and returns the cause. Its watches and registrations then stop
+    /// Waits until the source has stopped permanently, and returns the cause. Its watches and registrations then stop
     /// with that error. The default never returns, which suits a source that can recover.
     async fn source_stopped(&self) -> Error {
         std::future::pending().await

@@ -18,7 +18,7 @@ use crate::{Error, Health};
 /// this one stands by until the ID is free.
 ///
 /// As a [`Handle`], it is healthy while its last renewal succeeded, and so not while it stands by. A shutdown removes
-/// the instance. It fails if its source [stops for good](Provider::source_stopped).
+/// the instance. It fails if its source [stops permanently](Provider::source_stopped).
 #[must_use = "dropping the registration removes the instance"]
 #[derive(Debug)]
 pub struct Registration {

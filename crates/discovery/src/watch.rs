@@ -51,7 +51,7 @@ impl IntoIterator for Snapshot {
 /// Clones share one subscription, which ends when the last is dropped. A clone starts with the current list.
 ///
 /// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good list still
-/// serves; its status and events report the outage. If its source [stops for good](Provider::source_stopped), the
+/// serves; its status and events report the outage. If its source [stops permanently](Provider::source_stopped), the
 /// handle fails, and the stream stays silent until a shutdown.
 pub struct Watch {
     observer: Observer<WatchStatus, SourceEvent>,

@@ -173,7 +173,7 @@ impl Repairs {
             lost.extend(more);
         }
         let is_whole = record.context.descends(&repair.known);
-        // Only this site's writes can be lost for good. Those of other sites reach the peers eventually.
+        // Only this site's writes can be lost permanently. Those of other sites reach the peers eventually.
         let own = repair.known.iter().filter(|(origin, _)| store_tag(*origin) == store_tag(cx.store));
         let own = VersionVector::from_counts(own).unwrap_or_default();
         let mut with_own = record.context.clone();
