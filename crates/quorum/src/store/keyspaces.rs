@@ -257,7 +257,7 @@ impl LastWriter {
 /// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
 ///
 /// A read usually takes one round trip to a quorum, and a write takes two. Contention blocks neither. For
-/// compare-and-set, use [`Consensus`].
+/// compare-and-set, use `Consensus` (feature `consensus`).
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]
