@@ -7,23 +7,22 @@
 //!
 //! It writes `docs/space-time.svg` into the crate. A test compares that file with what this program draws.
 
-use std::fmt::Write;
-
 use quorate_clocks::lamport::LamportStamp;
 use quorate_clocks::{Causality, LamportClock, VectorClock, VersionVector};
+use quorate_core::svg::Svg;
 use quorate_core::{NodeId, StoreId};
 
 /// The events from left to right: the process and, for a receive event, the index of the send event.
 const SCRIPT: [(usize, Option<usize>); 9] = [
-    (0, None),    // a: P1 writes, and tells P2
-    (1, Some(0)), // b: P2 hears of it
-    (2, None),    // c: P3 writes, and tells P2
-    (1, Some(2)), // d: P2 hears of that too
-    (2, None),    // e: P3 writes again, and knows of nobody
-    (0, None),    // f: P1 writes again
-    (1, None),    // g: P2 tells P3
-    (2, Some(6)), // h: P3 hears of everything so far but f
-    (0, None),    // i: P1 writes a last time
+    (0, None),    // a: P1 sends to P2
+    (1, Some(0)), // b: P2 receives a
+    (2, None),    // c: P3 sends to P2
+    (1, Some(2)), // d: P2 receives c
+    (2, None),    // e: a local event on P3
+    (0, None),    // f: a local event on P1
+    (1, None),    // g: P2 sends to P3
+    (2, Some(6)), // h: P3 receives g, and so follows every earlier event except f
+    (0, None),    // i: a local event on P1
 ];
 
 /// Two events whose Lamport times are in order, though neither could have caused the other: c and f.
@@ -73,111 +72,85 @@ pub(crate) fn draw() -> Result<String, Box<dyn std::error::Error>> {
     let events = run()?;
     let (first, second) = (&events[PAIR.0], &events[PAIR.1]);
     assert!(first.lamport.time < second.lamport.time, "the pair must be in order by Lamport time");
-    assert_eq!(first.vector.compare(&second.vector), Causality::Concurrent, "and concurrent in truth");
-    let mut svg = String::new();
+    assert_eq!(first.vector.compare(&second.vector), Causality::Concurrent, "the pair must be concurrent");
     let (width, height) = (x(SCRIPT.len() - 1) + 70, y(PROCESSES as usize - 1) + 110);
-    writeln!(
-        svg,
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" role=\"img\" \
-         aria-label=\"Space-time diagram of three processes\" font-family=\"sans-serif\" font-size=\"13\">"
-    )?;
-    writeln!(svg, "<rect width=\"{width}\" height=\"{height}\" rx=\"8\" fill=\"#ffffff\"/>")?;
+    let mut svg = Svg::new(width as f64, height as f64, ROOT_ATTRIBUTES);
+    svg.shape("rect", format_args!(r##"width="{width}" height="{height}" rx="8" fill="#ffffff""##));
     for process in 0..PROCESSES as usize {
-        let y = y(process);
-        writeln!(
-            svg,
-            "<text x=\"20\" y=\"{}\" font-weight=\"bold\" fill=\"#222222\">P{}</text>",
-            y + 5,
-            process + 1
-        )?;
-        writeln!(svg, "<path d=\"M56 {y}H{}\" stroke=\"#888888\" stroke-width=\"1.5\"/>", width - 24)?;
+        let (y, end, label) = (y(process), width - 24, format!("P{}", process + 1));
+        svg.text(format_args!(r##"x="20" y="{}" font-weight="bold" fill="#222222""##, y + 5), &label);
+        svg.shape("path", format_args!(r##"d="M56 {y}H{end}" stroke="#888888" stroke-width="1.5""##));
     }
-    for (place, event) in events.iter().enumerate() {
+    for (index, event) in events.iter().enumerate() {
         let Some(cause) = event.cause else { continue };
-        arrow(&mut svg, (x(cause), y(events[cause].process)), (x(place), y(event.process)))?;
+        arrow(&mut svg, (x(cause), y(events[cause].process)), (x(index), y(event.process)));
     }
-    for (place, event) in events.iter().enumerate() {
-        dot(&mut svg, place, event, side(&events, place))?;
+    for (index, event) in events.iter().enumerate() {
+        dot(&mut svg, index, event, label_rows(&events, index));
     }
-    let names = (name(PAIR.0), name(PAIR.1));
-    writeln!(
-        svg,
-        "<text x=\"20\" y=\"{}\" fill=\"#b3261e\">{} and {}: Lamport says {} before {}, the vectors say \
-         concurrent.</text>",
-        height - 20,
-        names.0,
-        names.1,
+    let caption = format!(
+        "{} and {}: Lamport says {} before {}, the vectors say concurrent.",
+        name(PAIR.0),
+        name(PAIR.1),
         first.lamport.time,
         second.lamport.time
-    )?;
-    writeln!(svg, "</svg>")?;
-    Ok(svg)
+    );
+    svg.text(format_args!(r##"x="20" y="{}" fill="#b3261e""##, height - 20), &caption);
+    Ok(svg.finish())
 }
 
-fn arrow(svg: &mut String, from: (usize, usize), to: (usize, usize)) -> std::fmt::Result {
+fn arrow(svg: &mut Svg, from: (usize, usize), to: (usize, usize)) {
     let (from_x, from_y, to_x, to_y) = (from.0 as f64, from.1 as f64, to.0 as f64, to.1 as f64);
     let length = (to_x - from_x).hypot(to_y - from_y);
     let (along_x, along_y) = ((to_x - from_x) / length, (to_y - from_y) / length);
-    // From the rim of one dot to the rim of the other, with a head of ten.
+    // From the edge of one dot to the edge of the other. The arrowhead is 10 units long.
     let tip = (to_x - 8.0 * along_x, to_y - 8.0 * along_y);
     let neck = (tip.0 - 10.0 * along_x, tip.1 - 10.0 * along_y);
-    writeln!(
-        svg,
-        "<path d=\"M{:.1} {:.1}L{:.1} {:.1}\" stroke=\"#1565c0\" stroke-width=\"1.5\"/>",
-        from_x + 7.0 * along_x,
-        from_y + 7.0 * along_y,
-        neck.0,
-        neck.1
-    )?;
-    writeln!(
-        svg,
-        "<path d=\"M{:.1} {:.1}L{:.1} {:.1}L{:.1} {:.1}Z\" fill=\"#1565c0\"/>",
-        tip.0,
-        tip.1,
-        neck.0 - 4.0 * along_y,
-        neck.1 + 4.0 * along_x,
-        neck.0 + 4.0 * along_y,
-        neck.1 - 4.0 * along_x
-    )
+    let [tail, left, right, tip, neck] = [
+        (from_x + 7.0 * along_x, from_y + 7.0 * along_y),
+        (neck.0 - 4.0 * along_y, neck.1 + 4.0 * along_x),
+        (neck.0 + 4.0 * along_y, neck.1 - 4.0 * along_x),
+        tip,
+        neck,
+    ]
+    .map(|(x, y)| format!("{x:.1} {y:.1}"));
+    svg.shape("path", format_args!(r##"d="M{tail}L{neck}" stroke="#1565c0" stroke-width="1.5""##));
+    svg.shape("path", format_args!(r##"d="M{tip}L{left}L{right}Z" fill="#1565c0""##));
 }
 
-/// Where the texts stand, away from the event's arrow: above, unless its message comes from or goes to above.
-fn side(events: &[Event], place: usize) -> [usize; 2] {
-    let other = events[place].cause.or(events.iter().position(|event| event.cause == Some(place)));
-    let below = other.is_some_and(|other| events[other].process < events[place].process);
-    let y = y(events[place].process);
+/// The y coordinates of an event's two labels: above the event, unless its arrow is there.
+fn label_rows(events: &[Event], index: usize) -> [usize; 2] {
+    let other = events[index].cause.or(events.iter().position(|event| event.cause == Some(index)));
+    let below = other.is_some_and(|other| events[other].process < events[index].process);
+    let y = y(events[index].process);
     if below { [y + 24, y + 41] } else { [y - 30, y - 13] }
 }
 
-fn dot(svg: &mut String, place: usize, event: &Event, [upper, lower]: [usize; 2]) -> std::fmt::Result {
-    let (x, y) = (x(place), y(event.process));
-    let marked = place == PAIR.0 || place == PAIR.1;
+fn dot(svg: &mut Svg, index: usize, event: &Event, [upper, lower]: [usize; 2]) {
+    let (x, y) = (x(index), y(event.process));
+    let marked = index == PAIR.0 || index == PAIR.1;
     let colour = if marked { "#b3261e" } else { "#222222" };
     let counts: Vec<String> =
         (1..=PROCESSES).map(|process| event.vector.get(StoreId::new(process.into())).to_string()).collect();
-    writeln!(svg, "<circle cx=\"{x}\" cy=\"{y}\" r=\"6\" fill=\"{colour}\"/>")?;
-    writeln!(
-        svg,
-        "<text x=\"{x}\" y=\"{}\" text-anchor=\"middle\" fill=\"{colour}\">{} · {}</text>",
-        upper,
-        name(place),
-        event.lamport.time
-    )?;
-    writeln!(
-        svg,
-        "<text x=\"{x}\" y=\"{}\" text-anchor=\"middle\" font-size=\"12\" fill=\"{colour}\">[{}]</text>",
-        lower,
-        counts.join(" ")
-    )
+    svg.shape("circle", format_args!(r#"cx="{x}" cy="{y}" r="6" fill="{colour}""#));
+    svg.text(
+        format_args!(r#"x="{x}" y="{upper}" text-anchor="middle" fill="{colour}""#),
+        &format!("{} · {}", name(index), event.lamport.time),
+    );
+    svg.text(
+        format_args!(r#"x="{x}" y="{lower}" text-anchor="middle" font-size="12" fill="{colour}""#),
+        &format!("[{}]", counts.join(" ")),
+    );
 }
 
-fn name(place: usize) -> char {
-    char::from(b'a' + place as u8)
+fn name(index: usize) -> char {
+    char::from(b'a' + index as u8)
 }
 
 const PROCESSES: u64 = 3;
+const ROOT_ATTRIBUTES: &str = r#"role="img" aria-label="Space-time diagram of three processes" font-family="sans-serif" font-size="13""#;
 
-/// Where the guide looks for it.
+/// The file that the guide embeds.
 pub(crate) const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/space-time.svg");
 
 #[allow(dead_code, reason = "the test that includes this file draws and does not write")]

@@ -1,26 +1,28 @@
 //! Draws an SVG timeline of the values read at each node.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use quorate_core::Outcome;
+use quorate_core::svg::Svg;
 
 use super::story::Story;
 use super::watch::What;
 use super::{BEFORE, JOINED, LEFT, RIGHT};
 
-/// Both stories, one beneath the other, as SVG.
+/// Draws the Raft run above the quorum run.
 pub(super) fn draw(raft: &Story, quorum: &Story) -> String {
-    let mut svg = String::new();
     let height = TOP + 2.0 * PANEL + 70.0;
-    let _ = write!(
-        svg,
-        r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#22303c">
-<defs><pattern id="silent" width="8" height="8" patternUnits="userSpaceOnUse" patternTransform="rotate(45)"><rect width="8" height="8" fill="#f4f1ee"/><rect width="3" height="8" fill="#d9c9c0"/></pattern></defs>
-<rect width="{WIDTH}" height="{height}" fill="#ffffff"/>
-<text x="{LEFT_EDGE}" y="34" font-size="21" font-weight="bold">One partition, two answers</text>
-<text x="{LEFT_EDGE}" y="56" fill="#5b6b78">Five processes keep one key. A ribbon has the colour of what a client reads at that node; marks are writes.</text>
-"##
+    let attributes = r##"font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#22303c""##;
+    let mut svg = Svg::new(WIDTH, height, attributes);
+    svg.markup(format_args!("{NO_ANSWER_PATTERN}"));
+    svg.shape("rect", format_args!(r##"width="{WIDTH}" height="{height}" fill="#ffffff""##));
+    svg.text(
+        format_args!(r#"x="{LEFT_EDGE}" y="34" font-size="21" font-weight="bold""#),
+        "One partition, two answers",
+    );
+    svg.text(
+        format_args!(r##"x="{LEFT_EDGE}" y="56" fill="#5b6b78""##),
+        "Five processes keep one key. A ribbon has the colour of what a client reads at that node; marks are writes.",
     );
     panel(&mut svg, raft, TOP, "raft: the smaller side refuses, and nothing diverges");
     panel(
@@ -30,11 +32,10 @@ pub(super) fn draw(raft: &Story, quorum: &Story) -> String {
         "quorums at level ONE: both sides answer, diverge, and heal with siblings",
     );
     legend(&mut svg, TOP + 2.0 * PANEL + 22.0);
-    svg.push_str("</svg>\n");
-    svg
+    svg.finish()
 }
 
-fn panel(svg: &mut String, story: &Story, top: f64, title: &str) {
+fn panel(svg: &mut Svg, story: &Story, top: f64, title: &str) {
     let last = story.seen.events.iter().map(|event| event.ended).max().unwrap_or(Duration::from_secs(1));
     let scale = (WIDTH - LEFT_EDGE - RIGHT_EDGE) / last.as_secs_f64();
     let x = |moment: Duration| LEFT_EDGE + moment.as_secs_f64() * scale;
@@ -42,36 +43,28 @@ fn panel(svg: &mut String, story: &Story, top: f64, title: &str) {
     let y =
         |lane: usize| top + 34.0 + lane as f64 * LANE + if lane < story.minority.len() { 0.0 } else { WALL };
     let (from, to, bottom) = (x(story.cut), x(story.healed), y(lanes.len() - 1) + RIBBON + 8.0);
-    let _ = write!(
-        svg,
-        r##"<text x="{LEFT_EDGE}" y="{:.1}" font-size="15" font-weight="bold">{title}</text>
-<rect x="{from:.1}" y="{:.1}" width="{:.1}" height="{:.1}" fill="#eef2f5"/>
-"##,
-        top + 14.0,
-        top + 26.0,
-        to - from,
-        bottom - top - 26.0,
+    svg.text(
+        format_args!(r#"x="{LEFT_EDGE}" y="{:.1}" font-size="15" font-weight="bold""#, top + 14.0),
+        title,
     );
+    rectangle(svg, (from, top + 26.0), (to - from, bottom - top - 26.0), "#eef2f5");
     for (lane, node) in lanes.iter().enumerate() {
-        let _ = writeln!(
-            svg,
-            r##"<text x="{:.1}" y="{:.1}" text-anchor="end">node {node}</text>"##,
-            LEFT_EDGE - 12.0,
-            y(lane) + RIBBON / 2.0 + 4.5
+        let (end, baseline) = (LEFT_EDGE - 12.0, y(lane) + RIBBON / 2.0 + 4.5);
+        svg.text(
+            format_args!(r#"x="{end:.1}" y="{baseline:.1}" text-anchor="end""#),
+            &format!("node {node}"),
         );
         for (begun, ended, values) in stretches(story, *node, last) {
             stretch(svg, x(begun), x(ended) - x(begun), y(lane), values.as_deref());
         }
     }
     let wall = y(story.minority.len()) - (WALL + LANE - RIBBON) / 2.0;
-    let _ = write!(
-        svg,
-        r##"<line x1="{from:.1}" y1="{wall:.1}" x2="{to:.1}" y2="{wall:.1}" stroke="#c0392b" stroke-width="3" stroke-dasharray="9 5"/>
-<text x="{:.1}" y="{:.1}" text-anchor="middle" fill="#c0392b" font-size="12">cut for {:.1} s</text>
-"##,
-        (from + to) / 2.0,
-        wall - 5.0,
-        (story.healed - story.cut).as_secs_f64(),
+    let ends = format!(r#"x1="{from:.1}" y1="{wall:.1}" x2="{to:.1}" y2="{wall:.1}""#);
+    svg.shape("line", format_args!(r##"{ends} stroke="#c0392b" stroke-width="3" stroke-dasharray="9 5""##));
+    let position = format!(r#"x="{:.1}" y="{:.1}""#, (from + to) / 2.0, wall - 5.0);
+    svg.text(
+        format_args!(r##"{position} text-anchor="middle" fill="#c0392b" font-size="12""##),
+        &format!("cut for {:.1} s", (story.healed - story.cut).as_secs_f64()),
     );
     for event in &story.seen.events {
         if let (What::Write(outcome), Some(lane)) =
@@ -82,37 +75,42 @@ fn panel(svg: &mut String, story: &Story, top: f64, title: &str) {
     }
 }
 
-/// A write, where it began.
-fn mark(svg: &mut String, outcome: Outcome, x: f64, y: f64) {
-    let dot =
-        |fill: &str| format!(r##"<circle cx="{x:.1}" cy="{y:.1}" r="6" fill="{fill}" stroke="#22303c"/>"##);
-    let drawn = match outcome {
-        Outcome::Done => dot("#fff"),
+fn rectangle(svg: &mut Svg, (x, y): (f64, f64), (width, height): (f64, f64), fill: &str) {
+    svg.shape(
+        "rect",
+        format_args!(r#"x="{x:.1}" y="{y:.1}" width="{width:.1}" height="{height:.1}" fill="{fill}""#),
+    );
+}
+
+/// Draws the symbol for a write's outcome.
+fn mark(svg: &mut Svg, outcome: Outcome, x: f64, y: f64) {
+    let dot = |fill: &str| format!(r##"cx="{x:.1}" cy="{y:.1}" r="6" fill="{fill}" stroke="#22303c""##);
+    match outcome {
+        Outcome::Done => svg.shape("circle", dot("#fff")),
         Outcome::NotDone => {
             let (left, right, up, down) = (x - 4.5, x + 4.5, y - 4.5, y + 4.5);
-            format!(
-                r##"<path d="M{left:.1} {up:.1}L{right:.1} {down:.1}M{right:.1} {up:.1}L{left:.1} {down:.1}" stroke="#c0392b" stroke-width="3"/>"##
-            )
+            let cross =
+                format!("M{left:.1} {up:.1}L{right:.1} {down:.1}M{right:.1} {up:.1}L{left:.1} {down:.1}");
+            svg.shape("path", format_args!(r##"d="{cross}" stroke="#c0392b" stroke-width="3""##));
         }
         Outcome::Unknown => {
-            let middle = y + 4.0;
-            dot("#f4d9a0")
-                + &format!(
-                    r##"<text x="{x:.1}" y="{middle:.1}" text-anchor="middle" font-size="11">?</text>"##
-                )
+            svg.shape("circle", dot("#f4d9a0"));
+            svg.text(
+                format_args!(r#"x="{x:.1}" y="{:.1}" text-anchor="middle" font-size="11""#, y + 4.0),
+                "?",
+            );
         }
-    };
-    let _ = writeln!(svg, "{drawn}");
+    }
 }
 
 type Stretch = (Duration, Duration, Option<Vec<String>>);
 
-/// What was read at a node, from when to when; `None` where nobody answered.
+/// The values read at a node in each time interval; `None` if the node did not answer.
 fn stretches(story: &Story, node: u64, last: Duration) -> Vec<Stretch> {
     let mut stretches: Vec<Stretch> = Vec::new();
     for event in story.seen.events.iter().filter(|event| event.node == node) {
         let What::Read(values) = &event.what else { continue };
-        // An answer holds from when it came; silence from when the question was asked.
+        // An answered interval starts at the response, an unanswered one at the request.
         let at = if values.is_some() { event.ended } else { event.begun };
         match stretches.last_mut() {
             Some(stretch) if stretch.2 == *values => stretch.1 = event.ended,
@@ -129,15 +127,9 @@ fn stretches(story: &Story, node: u64, last: Duration) -> Vec<Stretch> {
     stretches
 }
 
-/// A ribbon of as many strands as there are values.
-fn stretch(svg: &mut String, x: f64, width: f64, y: f64, values: Option<&[String]>) {
-    let mut strand = |fill: &str, y: f64, height: f64| {
-        let _ = writeln!(
-            svg,
-            r##"<rect x="{x:.1}" y="{y:.1}" width="{:.1}" height="{height:.1}" fill="{fill}"/>"##,
-            width.max(0.5)
-        );
-    };
+/// Draws one interval as a band with one stripe per value.
+fn stretch(svg: &mut Svg, x: f64, width: f64, y: f64, values: Option<&[String]>) {
+    let mut strand = |fill: &str, y: f64, height: f64| rectangle(svg, (x, y), (width.max(0.5), height), fill);
     match values {
         None => strand("url(#silent)", y, RIBBON),
         Some([]) => strand("#e3e7ea", y, RIBBON),
@@ -150,16 +142,12 @@ fn stretch(svg: &mut String, x: f64, width: f64, y: f64, values: Option<&[String
     }
 }
 
-fn legend(svg: &mut String, y: f64) {
+fn legend(svg: &mut Svg, y: f64) {
     let mut x = LEFT_EDGE;
     let values = [BEFORE, LEFT, RIGHT, JOINED].map(|value| (value, colour(value)));
     for (text, fill) in values.into_iter().chain([("no answer", "url(#silent)")]) {
-        let _ = writeln!(
-            svg,
-            r##"<rect x="{x}" y="{y}" width="22" height="14" fill="{fill}"/><text x="{}" y="{}">{text}</text>"##,
-            x + 29.0,
-            y + 12.0
-        );
+        rectangle(svg, (x, y), (22.0, 14.0), fill);
+        svg.text(format_args!(r#"x="{}" y="{}""#, x + 29.0, y + 12.0), text);
         x += 62.0 + 7.5 * text.len() as f64;
     }
     x += 24.0;
@@ -169,7 +157,7 @@ fn legend(svg: &mut String, y: f64) {
         (Outcome::Unknown, "unknown whether done"),
     ] {
         mark(svg, outcome, x, y + 7.0);
-        let _ = writeln!(svg, r##"<text x="{}" y="{}">{text}</text>"##, x + 12.0, y + 12.0);
+        svg.text(format_args!(r#"x="{}" y="{}""#, x + 12.0, y + 12.0), text);
         x += 36.0 + 7.0 * text.len() as f64;
     }
 }
@@ -191,5 +179,6 @@ const TOP: f64 = 84.0;
 const PANEL: f64 = 256.0;
 const LANE: f64 = 32.0;
 const RIBBON: f64 = 24.0;
-/// How much farther the two sides are from each other.
+/// The extra gap between the two sides of the partition.
 const WALL: f64 = 22.0;
+const NO_ANSWER_PATTERN: &str = r##"<defs><pattern id="silent" width="8" height="8" patternUnits="userSpaceOnUse" patternTransform="rotate(45)"><rect width="8" height="8" fill="#f4f1ee"/><rect width="3" height="8" fill="#d9c9c0"/></pattern></defs>"##;
