@@ -31,7 +31,7 @@ use tokio::time::timeout;
 struct Cluster {
     child: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    /// What was said as errors so far.
+    /// The standard error output so far.
     errors: Arc<Mutex<String>>,
     /// Reads the errors to their end.
     reading: JoinHandle<()>,
@@ -46,7 +46,7 @@ impl Cluster {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let (errors, mut stderr) = (Arc::new(Mutex::new(String::new())), child.stderr.take().unwrap());
         let heard = Arc::clone(&errors);
-        // All along: a process whose errors nobody reads stands still once the pipe is full.
+        // Read continuously, because a process blocks once its pipe is full.
         let reading = tokio::spawn(async move {
             let mut bytes = vec![0; 4096];
             loop {
@@ -83,7 +83,7 @@ impl Cluster {
         assert!(signal(name, self.child.id().unwrap()).await);
     }
 
-    /// Waits until every process is gone; the exit code, the last lines, and what was said as errors.
+    /// Waits until all processes have exited. Returns the exit code, the last lines and the standard error output.
     async fn end(mut self) -> (Option<i32>, Vec<String>, String) {
         let mut lines = Vec::new();
         let ended = async {
@@ -119,7 +119,7 @@ fn leader(lines: &[String]) -> usize {
     told.unwrap().0.parse().unwrap()
 }
 
-/// The number behind a name in the table at the end.
+/// A named figure in the final table.
 fn figure(lines: &[String], name: &str) -> u64 {
     let figure = lines.iter().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     figure.unwrap_or_else(|| panic!("no figure for {name:?} in {lines:#?}"))
@@ -144,7 +144,7 @@ async fn ask(port: u16, request: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_tour_loses_and_doubles_nothing() {
+async fn a_tour_loses_and_duplicates_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (code, lines, errors) = Cluster::start(&["--tour", "--short"], dir.path()).end().await;
     let text = lines.join("\n");
@@ -158,7 +158,7 @@ async fn a_tour_loses_and_doubles_nothing() {
 }
 
 #[tokio::test]
-async fn killed_nodes_come_back_with_what_was_acknowledged() {
+async fn killed_nodes_restart_with_all_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let (code, lines, errors) = Cluster::start(&["--cycles", "3", "--seed", "7"], dir.path()).end().await;
     let text = lines.join("\n");
@@ -186,12 +186,12 @@ async fn an_interrupt_ends_every_process() {
 }
 
 #[tokio::test]
-async fn a_second_interrupt_ends_what_hangs() {
+async fn a_second_interrupt_kills_hung_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&[], dir.path());
     let lines = cluster.until("redis-cli -p ").await;
     let pids = pids(&lines);
-    // A node that is stopped doesn't hear that it shall end.
+    // A stopped process cannot handle the shutdown command.
     assert!(signal("STOP", pids[0]).await);
     cluster.signal("INT").await;
     let reply = async {
@@ -235,7 +235,7 @@ async fn a_dead_node_that_is_never_started_again_stays_dead() {
 }
 
 #[tokio::test]
-async fn a_cluster_ends_in_order_and_remembers() {
+async fn a_cluster_shuts_down_gracefully_and_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&[], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
@@ -249,14 +249,14 @@ async fn a_cluster_ends_in_order_and_remembers() {
     let mut cluster = Cluster::start(&[], dir.path());
     let ports = self::ports(&cluster.until("redis-cli -p ").await);
     assert_eq!(ask(ports[2], "STRLEN key").await, ":5");
-    // Without its parent, which can't tell them any more, every node ends as well.
+    // All nodes exit when their supervisor is killed.
     cluster.signal("KILL").await;
     cluster.end().await;
 }
 
-/// Like [`a_cluster_ends_in_order_and_remembers`], and each kind of key does what its name says.
+/// Like [`a_cluster_shuts_down_gracefully_and_keeps_its_data`], and each key prefix selects its consistency mode.
 #[tokio::test]
-async fn a_store_without_a_leader_keeps_each_key_as_its_name_says_and_remembers() {
+async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&["--store", "quorum"], dir.path());
     let ports = ports(&cluster.until("redis-cli -p ").await);
@@ -290,9 +290,9 @@ async fn a_store_without_a_leader_keeps_each_key_as_its_name_says_and_remembers(
     cluster.end().await;
 }
 
-/// Its broken connections tell of it, long before it would be missed for its silence.
+/// Broken connections reveal the death long before the failure detector would.
 #[tokio::test]
-async fn what_needs_a_dead_node_is_refused_and_not_left_open() {
+async fn a_request_that_needs_a_dead_node_is_refused_as_not_done() {
     let dir = tempfile::tempdir().unwrap();
     let options = ["--store", "quorum", "--level", "all", "--restart-after", "never"];
     let mut cluster = Cluster::start(&options, dir.path());
@@ -300,7 +300,7 @@ async fn what_needs_a_dead_node_is_refused_and_not_left_open() {
     assert_eq!(ask(ports(&lines)[0], "SET key value").await, "+OK");
     assert!(signal("KILL", pids(&lines)[2]).await);
     cluster.until("node=").await;
-    // The first may be under way before the others have looked around.
+    // The first request may be sent before the other nodes have noticed.
     let replies =
         [ask(ports(&lines)[0], "SET key other").await, ask(ports(&lines)[0], "SET key other").await];
     assert!(replies[1].starts_with("-CLUSTERDOWN"), "{replies:?}");
@@ -311,7 +311,7 @@ async fn what_needs_a_dead_node_is_refused_and_not_left_open() {
 
 #[tokio::test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_tour_without_a_leader_loses_and_doubles_nothing() {
+async fn a_leaderless_tour_loses_and_duplicates_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&["--store", "quorum", "--tour", "--short"], dir.path());
     let (code, lines, errors) = cluster.end().await;
@@ -334,17 +334,17 @@ async fn a_soak_loses_nothing_and_converges() {
     assert!(figure(&lines, "membership changes") >= 4, "{text}");
 }
 
-/// What is deleted behind the backs of the clients is lost, for all they know.
+/// Keys that are deleted without the clients' knowledge look like lost writes.
 #[tokio::test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_soak_finds_a_planted_loss() {
+async fn a_soak_finds_an_injected_loss() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&SOAK, dir.path());
     let lines = cluster.until("seed=").await;
     let run = lines.last().unwrap().split_once("run=").unwrap().1;
     let keys = (0..32).flat_map(|client| [1, 3].map(|key| format!(" plain:{run}:{client}:{key}")));
     let request = format!("DEL{}\r\n", keys.collect::<String>());
-    // At every fault and through every node, since some are away. Nothing waits for the answers.
+    // Delete at every fault and through every node, because some are down. The replies are ignored.
     let mut open = Vec::new();
     while let Some(line) = timeout(PATIENCE, cluster.lines.next_line()).await.unwrap().unwrap() {
         if line.starts_with("second=") || line == "healing" {

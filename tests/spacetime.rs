@@ -1,6 +1,5 @@
-//! Draws a change of leader: a real raft cluster of five, its leader cut off and crashed, and what the others
-//! make of it. `cargo run --example spacetime [FILE]` writes the picture, as SVG: to `target/spacetime.svg`, unless
-//! a file is named.
+//! Draws a leader change in a simulated Raft cluster of five, whose leader is partitioned and then crashes. `cargo run
+//! --example spacetime [FILE]` writes the SVG, by default to `target/spacetime.svg`.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -23,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The picture, who led first, and who leads in the end.
+/// Returns the picture, the first leader and the last leader.
 pub(crate) fn drawn() -> Result<(String, NodeId, NodeId), Box<dyn Error>> {
     let mut run = Run { seed: SEED, swarm: Swarm::from_seed(SEED), trace: Trace::new(60) };
     let options = calm(Options::draw(&mut run.swarm));
@@ -48,13 +47,13 @@ pub(crate) fn drawn() -> Result<(String, NodeId, NodeId), Box<dyn Error>> {
     Ok((run.trace.picture("A leader is lost, and another elected", 110), deposed, leader))
 }
 
-/// Beside what cargo builds, wherever that is.
+/// A file in Cargo's target directory.
 fn default_file() -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
     target.join("spacetime.svg")
 }
 
-/// Nothing goes wrong but what this program does.
+/// Options without random faults.
 fn calm(mut options: Options) -> Options {
     options.nodes = 5;
     options.faults = Faults::none();
@@ -68,7 +67,7 @@ fn calm(mut options: Options) -> Options {
     options
 }
 
-/// Runs until a node leads that is not this one.
+/// Runs until another node than this one is the leader.
 fn elected(cluster: &mut Cluster, but: Option<NodeId>) -> Result<NodeId, Box<dyn Error>> {
     cluster.world.demand("a leader", Duration::from_secs(5), |world| {
         world.alive().any(|(id, host)| Some(id) != but && host.status().role == RoleKind::Leader)

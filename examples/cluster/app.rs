@@ -74,7 +74,7 @@ fn run_cluster(options: Options) -> ExitCode {
     }
 }
 
-/// How a cluster came to its end.
+/// Why a cluster stopped.
 enum End {
     /// A signal requested a normal shutdown.
     Asked,
@@ -127,7 +127,7 @@ async fn supervise(options: Options, console: &Console) -> Result<End, AppError>
     })
 }
 
-/// What asks the program to end. Asked again, it ends at once.
+/// The signals that request a shutdown. A second signal ends the program immediately.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -152,7 +152,7 @@ impl Signals {
     }
 }
 
-/// What the cluster was started for; without a tour, cycles or a soak it simply runs, for ever.
+/// Runs the tour, the cycles or the soak. Without any, the cluster runs indefinitely.
 async fn work(
     cluster: &Cluster,
     copies: &Copies,
@@ -161,7 +161,7 @@ async fn work(
     seed: u64,
     console: &Console,
 ) -> Result<Option<End>, AppError> {
-    // Keys and values of this run are told from those of earlier ones on the same data.
+    // A run ID separates this run's keys and values from those of earlier runs on the same data.
     let run = format!("{:08x}", getrandom::u32().map_err(|error| AppError::Random(error.to_string()))?);
     if let Some(lasting) = options.soak {
         return Ok(Some(End::Soaked(tour::soak(cluster, copies, lasting, seed, &run, console).await?)));
@@ -178,13 +178,13 @@ async fn work(
     if let Some((_, address)) = view.serving().first() {
         console.line(format_args!("redis-cli -p {}", address.port()));
     }
-    // Only a failure ends it now.
+    // From here on, only a failure ends the run.
     let mut view = cluster.watch();
     let failed = view.wait_for(|view| view.failure.is_some()).await.map_err(|_| ClusterError::Gone)?;
     Err(ClusterError::Failed(failed.failure.clone().unwrap_or_default()).into())
 }
 
-/// In cycles the restart is part of the work, and quick unless something else was asked for. A soak sees to it itself.
+/// Cycles restart nodes quickly by default. A soak restarts them itself.
 fn restart_after(options: &Options) -> RestartAfter {
     match (options.cycles, options.restart_after) {
         _ if options.soak.is_some() => RestartAfter::Never,
@@ -207,26 +207,26 @@ pub(crate) fn start_tracing(default: LevelFilter) {
         .init();
 }
 
-/// Two threads, so that a state machine at a long batch doesn't keep the node from its heartbeats. One thread
-/// is a tenth faster where three nodes share two cores, and would take that risk.
+/// Two threads, so that applying a long batch does not delay heartbeats. One thread is about 10% faster when three
+/// nodes share two cores, but would risk that.
 fn node_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
 
-/// The parent has only waiting to do, and in a tour the clients' part, which one thread can well bear.
+/// One thread is enough for the supervisor, which only waits and runs the tour's clients.
 fn parent_runtime() -> std::io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }
 
 fn fail(why: impl Display) -> ExitCode {
-    // In one piece, because the nodes and their parent share the standard error; and as with every line,
-    // nobody may be reading.
+    // Write once, because the nodes and the supervisor share standard error. Ignore errors, because the pipe may be
+    // closed.
     let line = format!("error: {why}\n");
     let _ = std::io::stderr().write_all(line.as_bytes());
     ExitCode::FAILURE
 }
 
-/// Why the program can't do what it was asked to.
+/// An error that ends the program.
 #[derive(Debug, thiserror::Error)]
 enum AppError {
     #[error(transparent)]

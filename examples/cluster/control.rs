@@ -9,14 +9,14 @@ pub enum Report {
     Ready {
         /// Where other nodes reach it.
         peer: SocketAddr,
-        /// Where Redis clients do.
+        /// Where Redis clients reach it.
         redis: SocketAddr,
     },
     /// The node's role or known leader changed.
     Leader {
         /// The newest term it knows.
         term: u64,
-        /// Who leads, if anyone.
+        /// The leader, if any.
         leader: Option<u64>,
     },
     /// The initial membership is on disk.
@@ -30,7 +30,7 @@ pub enum Report {
 pub enum Order {
     /// Announces a peer's address.
     Peer {
-        /// Which.
+        /// The peer's ID.
         node: u64,
         /// Its address.
         address: SocketAddr,
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn other_lines_are_nothing() {
+    fn other_lines_do_not_parse() {
         for line in [
             "",
             "ready",

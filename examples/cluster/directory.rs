@@ -33,7 +33,7 @@ impl Directory {
     ///
     /// # Errors
     ///
-    /// [`DirectoryError`]; nothing was changed then, but an empty folder may have been made.
+    /// Returns [`DirectoryError`]. Nothing has changed then, except that an empty folder may have been created.
     pub fn open(path: Option<&Path>, wanted: Wanted) -> Result<Self, DirectoryError> {
         let Some(path) = path else {
             let temporary =
@@ -88,7 +88,7 @@ impl Directory {
             "no" => false,
             _ => return Err(damaged()),
         };
-        // Those that were made before there was a choice have neither of these.
+        // Directories from before the store could be chosen lack these two lines.
         let (store, replicas) = match lines.next() {
             None => (StoreKind::Raft, nodes as u8),
             Some("store=raft") => (StoreKind::Raft, nodes as u8),
@@ -98,7 +98,7 @@ impl Directory {
                 (StoreKind::Quorum, replicas.ok_or_else(damaged)?)
             }
         };
-        // Nor have those that were made before it was remembered a level.
+        // Older directories also lack the consistency level.
         let known = match lines.next() {
             None => LevelName::Quorum,
             Some(line) => {
@@ -174,7 +174,7 @@ impl Directory {
         self.save()
     }
 
-    // Under another name first, so that a crash leaves the old file or the new one.
+    // Write under a temporary name first, so that a crash leaves the old file or the new one.
     fn save(&self) -> Result<(), DirectoryError> {
         let founded = if self.founded { "yes" } else { "no" };
         let Self { cluster, nodes, replicas, level, .. } = self;
@@ -221,9 +221,9 @@ pub enum DirectoryError {
     /// A file system operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried to be read or written.
+        /// The path or operation that failed.
         what: String,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// Generating a random cluster ID failed.
@@ -244,25 +244,25 @@ pub enum DirectoryError {
     /// The requested node count differs from the saved one.
     #[error("the cluster has {there} nodes, not {wanted}; omit --nodes or use a new --dir")]
     Nodes {
-        /// How many were asked for.
+        /// The requested count.
         wanted: u64,
-        /// How many there are.
+        /// The saved count.
         there: u64,
     },
     /// The requested store differs from the saved one.
     #[error("the cluster's store is {there}, not {wanted}; omit --store or use a new --dir")]
     Store {
-        /// What was asked for.
+        /// The requested store.
         wanted: StoreKind,
-        /// What keeps it.
+        /// The saved store.
         there: StoreKind,
     },
     /// The requested replication factor differs from the cluster's.
     #[error("the cluster keeps {there} copies of each key, not {wanted}")]
     Replicas {
-        /// How many were asked for.
+        /// The requested factor.
         wanted: u8,
-        /// How many there are.
+        /// The saved factor.
         there: u8,
     },
     /// `--replicas` was given for the Raft store.
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_remembers_how_its_data_is_kept() {
+    fn a_directory_remembers_its_store_kind() {
         let path = TempDir::new().unwrap();
         let quorum = |replicas| Wanted { store: Some(StoreKind::Quorum), replicas, ..Wanted::default() };
         let made = Directory::open(Some(path.path()), quorum(Some(2))).unwrap();
@@ -334,7 +334,7 @@ mod tests {
         assert_eq!(level(None, None), LevelName::One);
         assert_eq!(level(None, Some(LevelName::All)), LevelName::All);
         assert_eq!(level(None, None), LevelName::All);
-        // It was not always written down.
+        // Older directories do not record it.
         let file = path.path().join(FILE);
         let text = fs::read_to_string(&file).unwrap();
         fs::write(&file, text.strip_suffix("level=all\n").unwrap()).unwrap();
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_cluster_is_left_alone() {
+    fn a_directory_with_unrelated_files_is_left_alone() {
         let path = TempDir::new().unwrap();
         fs::write(path.path().join("letter.txt"), "dear").unwrap();
         assert!(matches!(

@@ -5,10 +5,10 @@ use quorate_core::Outcome;
 use quorate_raft::Index;
 use quorate_sim::{Step, World};
 
-/// Nothing acknowledged is lost, nothing is doubled, and an error that says "not done" is right for ever.
+/// No acknowledged write is lost or applied twice, and a write reported as not done is never applied.
 ///
-/// That what was applied stays applied is [state-machine safety](super::state_machine_safety); here it is
-/// held against what clients were told.
+/// [State-machine safety](super::state_machine_safety) checks that applied entries stay applied. This compares them
+/// with the clients' responses.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut applied: BTreeMap<OperationId, Index> = BTreeMap::new();
     let mut refused: BTreeSet<OperationId> = BTreeSet::new();

@@ -4,8 +4,7 @@ use crate::raft::{Host, OperationId, Seen, seen};
 use quorate_core::NodeId;
 use quorate_sim::{Step, StepKind, World};
 
-/// Nothing is answered twice, nothing that was not asked, and nothing by another node than the one that was asked, or
-/// in another of its lives.
+/// Each request is answered at most once, and only by the node and incarnation that received it.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut open: BTreeMap<OperationId, NodeId> = BTreeMap::new();
     move |world, step| {

@@ -10,7 +10,7 @@ use quorate_sim::{Step, World};
 /// Log matching makes it enough to look for the last committed entry.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut terms: BTreeMap<Index, Term> = BTreeMap::new();
-    // By the term in which it was first known to be committed, the last entry.
+    // The last committed entry, by the term in which it was first known to be committed.
     let mut last: BTreeMap<Term, EntryId> = BTreeMap::new();
     move |world, step| {
         let Some(node) = step.node else { return Ok(()) };
@@ -19,7 +19,7 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
         for seen in seen(world, step) {
             match seen {
                 Seen::Told(Event::Committed { index }) => {
-                    // A log that has since been replaced by a snapshot no longer tells.
+                    // Entries that a snapshot has replaced cannot be compared.
                     let Some(term) = log.term(*index) else { continue };
                     let known = *terms.entry(*index).or_insert_with(|| {
                         last.insert(host.status().term, EntryId::new(term, *index));

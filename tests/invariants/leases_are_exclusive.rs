@@ -6,7 +6,7 @@ use crate::raft::{Host, Seen, seen};
 
 /// No node holds a lease, by its own clock, once a later leader has been elected.
 ///
-/// A client sees a breach only if a write and a read both fall into it. This sees each one.
+/// A client sees a violation only if a write and a read both fall into it. This check sees every one.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut newest: Term = 0;
     move |world, step| {

@@ -21,7 +21,7 @@ mod what_was_synced_survives;
 use crate::raft::Host;
 use quorate_sim::World;
 
-/// Has all of them checked.
+/// Registers all invariants.
 pub fn register(world: &mut World<Host>) {
     world.invariant("answers come once", answers_come_once::check());
     world.invariant("what was synced survives", what_was_synced_survives::check());

@@ -2,9 +2,10 @@ use crate::raft::{Host, Seen, seen};
 use quorate_raft::Event;
 use quorate_sim::{Step, World};
 
-/// No node is ever taken for a broken one: what a late, doubled or overtaken message says was once true.
+/// No correct node's message is refused as a protocol violation: a late, duplicated or reordered message was true when
+/// it was sent.
 ///
-/// A node whose disk was lost has broken its promises: what others know of it is no longer so.
+/// A node that lost its disk is exempt, because its peers' view of it is no longer true.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     move |world, step| {
         for seen in seen(world, step) {

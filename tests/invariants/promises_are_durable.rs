@@ -5,13 +5,13 @@ use quorate_core::{NodeId, StoreId};
 use quorate_raft::Term;
 use quorate_sim::{Step, World};
 
-/// A vote and an acknowledgement are sent only once what they promise is durable, and a node votes once a
-/// term, whatever happens to it in between.
+/// Votes and acknowledgements are sent only once they are durable, and a node votes at most once per term, even across
+/// crashes.
 ///
-/// A promise that waited while a newer term became durable is late, and harmless: what it promised held when
-/// the newer term was taken up, as if the message had been under way since then.
+/// A message that waited while a newer term became durable is harmless. It was true when the node adopted that term, so
+/// it is equivalent to a delayed message.
 ///
-/// That durable state then survives crashes is judged by the host itself, at each recovery.
+/// The host itself checks at each recovery that durable state survives crashes.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut votes: BTreeMap<(Term, StoreId), NodeId> = BTreeMap::new();
     move |world, step| {

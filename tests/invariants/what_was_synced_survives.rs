@@ -1,8 +1,7 @@
 use crate::raft::Host;
 use quorate_sim::{Step, StepKind, World};
 
-/// A storage brings back what it was given and had synced, then some of what it had not synced, in order and with
-/// nothing left out in between.
+/// A storage recovers all synced writes, followed by a prefix of the unsynced ones.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     move |world, step| {
         let (StepKind::Started, Some(node)) = (step.kind, step.node) else { return Ok(()) };

@@ -54,13 +54,13 @@ const EXPECTED: &[&str] = &[
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn raft_keeps_its_promises_under_faults() {
+fn raft_keeps_its_invariants_under_faults() {
     check(REPLAY, |run, invariants| simulate(run, invariants), EXPECTED);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn raft_survives_its_operator() {
+fn raft_survives_operator_actions() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     check(replay, |run, invariants| operate(run, invariants), EXPECTED);
     // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade;
@@ -70,17 +70,17 @@ fn raft_survives_its_operator() {
     }
 }
 
-/// Determinism is an invariant too: the same seed, the same trace, twice here and on every machine.
+/// A seed gives the same trace on each run and on every machine.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_thousand_seeds_replay_exactly() {
     Seeds::from_env(0..1_000, REPLAY_TWICE).unwrap().check_twice(scenario);
 }
 
-/// A run from which shrinking takes tasks must not fail for want of them: whatever is left out was never asked.
+/// Removing tasks in shrinking must not make a run fail: a removed request is not in the history.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn healthy_seeds_pass_whatever_is_left_out() {
+fn passing_seeds_also_pass_with_any_tasks_removed() {
     for seed in 0..6 {
         let only = Seeds::exactly(seed..seed + 1, REPLAY);
         let passes_without = |tasks: String| {
@@ -89,7 +89,7 @@ fn healthy_seeds_pass_whatever_is_left_out() {
         };
         passes_without("0-100000".into());
         passes_without("100-100000".into());
-        // The last ones are asked on the quiet cluster: leave out one at a time.
+        // The last requests go to the quiet cluster. Remove them one at a time.
         let tasks = tasks(seed);
         (tasks.saturating_sub(10)..tasks).for_each(|last| passes_without(last.to_string()));
     }
@@ -102,8 +102,7 @@ fn tasks(seed: u64) -> u64 {
     failure.expect_err("it says that it fails").tasks
 }
 
-/// What a run is made of may change, and then these numbers do; a change of them that nobody meant is a run that
-/// took another course, here or on another machine.
+/// These hashes pin the traces. An unintended change means that a run took another course, on this machine or another.
 #[test]
 fn golden_hashes_hold() {
     let hash = |seed| Seeds::exactly(seed..seed + 1, REPLAY).run(scenario).unwrap().hash;

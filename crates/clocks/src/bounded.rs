@@ -281,7 +281,7 @@ impl<S: TimeSource> BoundedClock<S> {
             fence(Ordering::Acquire);
             let again = self.stated.load(Ordering::Acquire);
             if again == stated {
-                // Two nanoseconds more, for the two results of `drift_at` that were rounded down.
+                // Add two nanoseconds, because `drift_at` rounds down twice.
                 let error = (origin as i64).saturating_add_unsigned(self.drift_at(time)).saturating_add(2);
                 return (time, (stated & ERROR_BITS).max(error.max(0) as u64));
             }
@@ -298,7 +298,7 @@ impl<S: TimeSource> BoundedClock<S> {
 }
 
 const MILLION: u64 = 1_000_000;
-// A tenth: a ninth of 64 bits of nanoseconds still fits in 63 bits, so that the line's origin does too.
+// 10%. A ninth of 64 bits of nanoseconds fits in 63 bits, so `origin` does too.
 const DRIFT_PPM_MAX: u32 = 100_000;
 const ERROR_MAX: Duration = Duration::from_secs(86_400);
 // Enough for `ERROR_MAX` in nanoseconds.

@@ -218,8 +218,7 @@ impl SharedLamportClock {
         self.advance(|time| step(time, received.time, self.step_max))
     }
 
-    // Relaxed throughout: all changes of one atomic have one order that every thread sees, and a stamp
-    // guards no other memory.
+    // Relaxed is enough: all threads see one modification order of an atomic, and a stamp guards no other memory.
     fn advance(&self, next: impl Fn(u64) -> Result<u64, Error>) -> Result<LamportStamp, Error> {
         let mut time = self.time.0.load(Ordering::Relaxed);
         loop {

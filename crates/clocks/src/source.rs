@@ -168,7 +168,7 @@ impl TimeSource for ManualSource {
     }
 }
 
-/// Stores the later of the two and returns it. Relaxed, because the one atomic alone must not go back.
+/// Stores and returns the later of the two. Relaxed is enough, because only this atomic must be monotonic.
 fn clamp(latest: &Alone, reading: Time) -> Time {
     let nanos = reading.as_nanos();
     Time::from_nanos(latest.0.fetch_max(nanos, Ordering::Relaxed).max(nanos))

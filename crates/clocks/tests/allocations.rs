@@ -10,7 +10,7 @@ fn actor(number: usize) -> StoreId {
     StoreId::new(number as u128 * 7 + 1)
 }
 
-/// As many actors, from `first` on.
+/// A vector with this many actors, from `first` on.
 fn vector(first: usize, count: usize) -> VersionVector {
     VersionVector::from_counts((first..first + count).map(|number| (actor(number), 5))).expect("few")
 }
@@ -75,16 +75,16 @@ fn vectors_that_have_become_short_allocate_nothing() {
 }
 
 #[test]
-fn a_ninth_actor_is_what_allocates() {
-    // The counter counts, or the tests above would show nothing.
+fn a_ninth_actor_allocates() {
+    // Check that the counter works, or the tests above would prove nothing.
     let mut vector = vector(0, VersionVector::INLINE);
     let counted = measure(|| _ = vector.increment(actor(100)).expect("room"));
     assert!(counted.count_total > 0);
 }
 
 #[test]
-fn values_that_a_set_only_claims_to_have_cost_nothing() {
-    // One actor with as many events and values as can be, and no value behind that.
+fn a_declared_value_count_allocates_nothing() {
+    // One actor with the maximum event and value counts, followed by no value.
     let most = DottedSet::<Vec<u8>>::SIBLINGS_MAX as u64;
     let clock = VersionVector::from_counts([(actor(0), most)]).expect("few");
     let form = [clock.to_bytes(), vec![0xff, 0xff, 0x03]].concat();

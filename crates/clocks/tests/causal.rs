@@ -1,4 +1,4 @@
-//! Causal delivery: in order, once, bounded, and telling what is missing.
+//! Causal delivery is ordered, exactly-once and bounded, and reports missing messages.
 
 use std::collections::BTreeSet;
 
@@ -34,9 +34,9 @@ proptest! {
         let mut rng = Rng::from_seed(seed);
         let nodes = 2 + rng.index(6);
         let mut buffers: Vec<_> = (0..nodes).map(buffer).collect();
-        // What each node has sent or delivered, in order, by dot.
+        // The dots that each node has sent or delivered, in order.
         let mut delivered: Vec<Vec<Dot>> = vec![Vec::new(); nodes];
-        // What had been delivered where a message was sent.
+        // What the sender had delivered when it sent each message.
         let mut causes: Vec<(Dot, BTreeSet<Dot>)> = Vec::new();
         let mut all: Vec<CausalMessage<u64>> = Vec::new();
         let mut flying: Vec<(usize, usize)> = Vec::new();
@@ -49,7 +49,7 @@ proptest! {
                 flying.extend((0..nodes).map(|to| (to, all.len())));
                 all.push(message);
             } else if !flying.is_empty() {
-                // Some arrive twice, some only in the end.
+                // Some messages arrive twice, and some only at the end.
                 let place = rng.index(flying.len());
                 let (to, message) = if rng.chance(200_000) { flying[place] } else { flying.swap_remove(place) };
                 buffers[to].receive(all[message].clone()).expect("room");
@@ -60,7 +60,7 @@ proptest! {
             } else {
                 continue;
             }
-            // Restarted, with what it had polled.
+            // Restart from the polled state.
             if rng.chance(30_000) {
                 let at = rng.index(nodes);
                 let polled = buffers[at].delivered().clone();
@@ -70,7 +70,7 @@ proptest! {
             }
         }
         for (to, buffer) in buffers.iter_mut().enumerate() {
-            // What is missing is exactly what makes the waiting ready.
+            // Delivering exactly the missing messages makes the waiting ones ready.
             while !buffer.missing().is_empty() {
                 for Missing { actor, first, last } in buffer.missing() {
                     for counter in first..=last {
@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn what_comes_in_reverse_waits_and_comes_out_in_order() {
+fn messages_received_in_reverse_are_delivered_in_order() {
     let mut receiver = buffer(1);
     let messages = broadcasts(5);
     for message in messages[1..].iter().rev() {
@@ -111,14 +111,14 @@ fn what_comes_in_reverse_waits_and_comes_out_in_order() {
 }
 
 #[test]
-fn a_chain_through_a_large_group_comes_out_in_order_however_it_came() {
-    // Each has delivered the first broadcasts of all before it, and waits for them one after the other.
+fn a_dependency_chain_is_delivered_in_order_for_any_arrival_order() {
+    // Each node's broadcast depends on the first broadcasts of all nodes before it.
     let chain: Vec<_> =
         (1..=200).map(|last| claim(last, &(1..=last).map(|n| (n, 1)).collect::<Vec<_>>())).collect();
     for seed in 0..4 {
         let mut order: Vec<_> = chain.iter().rev().cloned().collect();
         let mut rng = Rng::from_seed(seed);
-        // The first time as it is, the last first.
+        // The first round delivers in reverse order, without shuffling.
         for place in 0..seed as usize * 100 {
             order.swap(place % 200, rng.index(200));
         }
@@ -130,7 +130,7 @@ fn a_chain_through_a_large_group_comes_out_in_order_however_it_came() {
 }
 
 #[test]
-fn missing_ranges_leave_out_what_is_here() {
+fn missing_ranges_exclude_buffered_messages() {
     let mut receiver = buffer(1);
     let messages = broadcasts(9);
     for place in [3, 4, 8] {
@@ -141,7 +141,7 @@ fn missing_ranges_leave_out_what_is_here() {
 }
 
 #[test]
-fn a_full_buffer_hands_messages_back_and_still_takes_what_it_waits_for() {
+fn a_full_buffer_returns_messages_but_accepts_missing_dependencies() {
     let config = CausalConfig { waiting_max: 2, ..CausalConfig::default() };
     let mut receiver = CausalBuffer::new(actor(1), config).expect("in range");
     let messages = broadcasts(6);
@@ -155,7 +155,7 @@ fn a_full_buffer_hands_messages_back_and_still_takes_what_it_waits_for() {
         "causal buffer full: 2 messages await dependencies; fetch those listed by `missing`, then retry"
     );
     assert_eq!(receiver.receive(messages[0].clone()).expect("ready"), Received::Ready);
-    // Not polled: the next that is ready is refused, since as many are ready as may be.
+    // Nothing was polled, so the ready queue is full and the next ready message is refused.
     let Refused { error, .. } = receiver.receive(messages[3].clone()).expect_err("full");
     assert_eq!(error, Error::TooManyReady { limit: 2 });
     assert_eq!(
@@ -182,7 +182,7 @@ fn a_message_from_too_far_ahead_is_refused() {
 }
 
 #[test]
-fn a_node_that_lost_its_count_is_told_so() {
+fn a_node_that_lost_its_count_gets_an_error() {
     let mut receiver = buffer(1);
     let clock = VersionVector::from_counts([(actor(0), 1), (actor(1), 7)]).expect("few");
     let message = CausalMessage::new(actor(0), clock, 0).expect("counts itself");
@@ -191,7 +191,7 @@ fn a_node_that_lost_its_count_is_told_so() {
 }
 
 #[test]
-fn advancing_gives_up_on_what_is_missing() {
+fn advancing_skips_missing_messages() {
     let mut receiver = buffer(1);
     let messages = broadcasts(6);
     for place in [1, 3, 5] {
@@ -205,7 +205,7 @@ fn advancing_gives_up_on_what_is_missing() {
 }
 
 #[test]
-fn a_resumed_node_goes_on_as_the_same_actor() {
+fn a_resumed_node_continues_as_the_same_actor() {
     let mut sender = buffer(0);
     sender.broadcast(1).expect("room");
     let mut resumed = CausalBuffer::resume(actor(0), sender.delivered().clone(), CausalConfig::default())
@@ -239,7 +239,7 @@ fn vector(counts: &[(usize, u64)]) -> VersionVector {
 }
 
 #[test]
-fn advancing_again_and_again_does_not_fill_the_memory_with_ready_messages() {
+fn repeated_advances_keep_ready_messages_bounded() {
     let config = CausalConfig { waiting_max: 4, ..CausalConfig::default() };
     let mut receiver = CausalBuffer::new(actor(1), config).expect("in range");
     let mut refused = None;
@@ -247,7 +247,7 @@ fn advancing_again_and_again_does_not_fill_the_memory_with_ready_messages() {
         for counter in 2..6 {
             receiver.receive(claim(sender, &[(sender, counter)])).expect("room");
         }
-        // The first of the sender is given up, and the four behind it become ready.
+        // Skipping the sender's first message makes the next four ready.
         if let Err(error) = receiver.advance(&vector(&[(sender, 1)]), &Retired::new()) {
             assert_eq!(error, Error::TooManyReady { limit: 4 });
             assert_eq!((receiver.waiting(), receiver.delivered().get(actor(sender))), (4, 0));
@@ -261,12 +261,12 @@ fn advancing_again_and_again_does_not_fill_the_memory_with_ready_messages() {
 }
 
 #[test]
-fn what_an_advance_covers_leaves_nothing_behind() {
+fn messages_covered_by_an_advance_leave_no_state() {
     let config = CausalConfig { waiting_max: 4, ..CausalConfig::default() };
     let mut receiver = CausalBuffer::new(actor(1), config).expect("in range");
     let mut largest = 0;
     for count in 1..=1_000 {
-        // It lacks what an actor with a smaller number never sends.
+        // The message depends on one that a lower-numbered actor never sends.
         let message = claim(3, &[(2, 9), (3, count)]);
         assert_eq!(receiver.receive(message).expect("room"), Received::Waiting);
         receiver.advance(&vector(&[(3, count)]), &Retired::new()).expect("room");
@@ -277,12 +277,12 @@ fn what_an_advance_covers_leaves_nothing_behind() {
 }
 
 #[test]
-fn an_advance_drops_what_is_ready_and_covered() {
+fn an_advance_drops_ready_messages_that_it_covers() {
     let mut receiver = buffer(1);
     for message in broadcasts(3) {
         receiver.receive(message).expect("room");
     }
-    // The state that was transferred holds the first two: they may not take effect twice.
+    // The transferred state contains the first two, which must not take effect twice.
     receiver.advance(&vector(&[(0, 2)]), &Retired::new()).expect("room");
     assert_eq!(receiver.delivered().get(actor(0)), 2);
     assert_eq!(polled(&mut receiver), [3]);
@@ -297,7 +297,7 @@ fn a_crash_between_ready_and_polled_loses_no_message() {
         assert_eq!(receiver.receive(message.clone()).expect("room"), Received::Ready);
     }
     assert_eq!(receiver.poll().map(|message| message.payload), Some(1));
-    // What the application has made durable; then the process ends.
+    // The application persists this, and then the process crashes.
     let durable = receiver.delivered().clone();
     assert_eq!(durable.get(actor(0)), 1);
     drop(receiver);
@@ -309,7 +309,7 @@ fn a_crash_between_ready_and_polled_loses_no_message() {
 }
 
 #[test]
-fn a_broadcast_comes_after_what_was_polled_and_no_more() {
+fn a_broadcast_depends_only_on_polled_messages() {
     let mut node = buffer(1);
     for message in broadcasts(2) {
         node.receive(message).expect("room");
@@ -320,10 +320,10 @@ fn a_broadcast_comes_after_what_was_polled_and_no_more() {
 }
 
 #[test]
-fn what_waits_keeps_its_room_in_the_vector() {
+fn waiting_messages_reserve_their_entries_in_the_vector() {
     let config = CausalConfig { actors_max: 3, ..CausalConfig::default() };
     let mut receiver = CausalBuffer::new(actor(9), config).expect("in range");
-    // Two new actors wait for each other's first broadcast, and with the vector they are two of three.
+    // Two new actors wait for each other's first broadcast, and take two of the vector's three entries.
     receiver.receive(claim(1, &[(1, 2)])).expect("room");
     receiver.receive(claim(2, &[(2, 2)])).expect("room");
     let error = Error::TooManyActors { limit: 3 };
@@ -334,7 +334,7 @@ fn what_waits_keeps_its_room_in_the_vector() {
     assert_eq!((refused.error, refused.message), (error, 77), "what was to be sent comes back");
     let refused = receiver.receive(claim(5, &[(5, 1)])).expect_err("no room").error;
     assert_eq!((refused, receiver.waiting()), (error, 2));
-    // None of the two is lost.
+    // Neither message is lost.
     receiver.receive(claim(1, &[(1, 1)])).expect("known");
     receiver.receive(claim(2, &[(2, 1)])).expect("known");
     assert_eq!((polled(&mut receiver).len(), receiver.waiting()), (4, 0));
@@ -353,7 +353,7 @@ fn a_message_that_names_more_actors_than_the_group_may_have_is_refused() {
     let refused = receiver.receive(claim(1, &names(1_025))).expect_err("too many").error;
     assert_eq!(refused, Error::TooManyActors { limit: 1_024 });
     assert_eq!(receiver.receive(claim(1, &names(1_024))).expect("at the limit"), Received::Waiting);
-    // Of the sender, one is missing; of the others, two.
+    // One message of the sender is missing, and two of the others.
     let missing = receiver.missing();
     assert_eq!(missing.len(), 1_024);
     assert_eq!(missing[0], Missing { actor: actor(1), first: 1, last: 1 });
@@ -361,7 +361,7 @@ fn a_message_that_names_more_actors_than_the_group_may_have_is_refused() {
 }
 
 #[test]
-fn an_answer_of_what_is_missing_is_bounded() {
+fn the_list_of_missing_messages_is_bounded() {
     let config = CausalConfig { actors_max: VersionVector::ACTORS_MAX, ..CausalConfig::default() };
     let mut receiver = CausalBuffer::new(actor(0), config).expect("in range");
     for sender in 1..=3 {

@@ -1,4 +1,4 @@
-//! The comparison of stamps is true causality, on random executions.
+//! In random executions, comparing stamps gives the true causal order.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ proptest! {
     #![proptest_config(config(64))]
 
     #[test]
-    fn vector_clocks_tell_causality_exactly(seed: u64) {
+    fn vector_clocks_capture_causality_exactly(seed: u64) {
         let (processes, events) = execution(seed);
         let stamps = vector_stamps(processes, &events);
         for (a, stamp) in events.iter().zip(&stamps) {
@@ -75,7 +75,7 @@ proptest! {
     }
 
     #[test]
-    fn interval_tree_clocks_tell_causality_exactly(seed: u64) {
+    fn interval_tree_clocks_capture_causality_exactly(seed: u64) {
         let (processes, events) = execution(seed);
         let mut clocks = vec![IntervalTreeClock::seed()];
         while clocks.len() < processes {
@@ -140,7 +140,7 @@ proptest! {
                 }
             }
         }
-        // Whatever was forked comes together again as the whole.
+        // Joining all forks restores the whole identity.
         let (mut whole, _) = clocks.remove(0);
         for (mut clock, _) in clocks {
             whole.join(&mut clock).expect("no overlap");
@@ -204,7 +204,7 @@ proptest! {
                     Causality::Before => prop_assert!(stamp < other && stamp.time < other.time),
                     Causality::After => prop_assert!(stamp > other),
                     Causality::Equal => prop_assert_eq!(stamp, other),
-                    // Total: no two events have the same place.
+                    // The order is total: no two events have equal stamps.
                     _ => prop_assert_ne!(stamp, other),
                 }
             }
@@ -217,7 +217,7 @@ proptest! {
         let mut rng = Rng::from_seed(!seed);
         let start = Time::from_millis(1_000_000);
         let sources: Vec<_> = (0..processes).map(|_| ManualSource::new(start)).collect();
-        // Walls stay within 200 ms of each other's range, so that no message is refused.
+        // The wall clocks stay within 200 ms of each other, so that no message is refused.
         let mut clocks: Vec<_> = sources.iter().map(|source| (HybridClock::new(source, HybridConfig::default()), source)).collect();
         let jump = |source: &ManualSource, rng: &mut Rng| source.set(start + rng.duration(Duration::ZERO..Duration::from_millis(200)));
         let jump_again = jump;
@@ -248,7 +248,7 @@ proptest! {
 
 #[test]
 fn lamport_order_is_not_causality() {
-    // What the guide shows: there are concurrent events that Lamport time orders, in most executions.
+    // As the guide shows, Lamport time orders some concurrent events in most executions.
     let ordered = (0..50).filter(|seed| {
         let (processes, events) = execution(*seed);
         let mut clocks: Vec<_> =

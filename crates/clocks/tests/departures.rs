@@ -30,7 +30,7 @@ fn vector(counts: &[(usize, u64)]) -> VersionVector {
 }
 
 #[test]
-fn an_actor_that_left_is_dropped_once_all_have_delivered_the_same_of_it() {
+fn a_departed_actor_is_dropped_once_all_agree_on_its_count() {
     let (gone, mut a, mut b) = (actor(0), buffer(1), buffer(2));
     let last = broadcasts(2);
     a.receive(last[0].clone()).expect("room");
@@ -39,7 +39,7 @@ fn an_actor_that_left_is_dropped_once_all_have_delivered_the_same_of_it() {
     b.receive(last[0].clone()).expect("room");
     assert_eq!(polled(&mut b), [1]);
     assert_eq!((a.retire(gone), b.retire(gone)), (Ok(2), Ok(1)));
-    // A message that names the last broadcast, and is under way for long.
+    // A message that depends on the last broadcast, and is delayed for long.
     let late = a.broadcast(7).expect("room");
     let mut retired = Retired::new();
     assert_eq!(retired.settle([a.delivered(), b.delivered()]), Ok(0), "one lacks the last");
@@ -49,19 +49,20 @@ fn an_actor_that_left_is_dropped_once_all_have_delivered_the_same_of_it() {
     assert_eq!(retired.settle([a.delivered(), b.delivered()]), Ok(1));
     assert_eq!((a.compact(&retired), b.compact(&retired)), (Ok(1), Ok(1)));
     assert!(a.delivered().get(gone) == 0 && a.retired().contains(gone) && a.delivered().len() == 1);
-    // What names it finds it met; what it sent comes no more; what knows it as alive is too old.
+    // A dependency on the dropped actor counts as met, its own messages are not delivered again, and a vector that has
+    // it as active is too old.
     assert_eq!(b.receive(late).expect("room"), Received::Ready);
     assert_eq!(polled(&mut b), [7]);
     let refused = b.receive(last[1].clone()).expect_err("dropped").error;
     assert_eq!(refused, Error::Retired { actor: gone });
     assert_eq!(b.advance(&vector(&[(0, 2), (1, 5)]), &Retired::new()), Err(Error::Retired { actor: gone }));
     assert_eq!(b.delivered().get(actor(1)), 1);
-    // After a restart it is told again.
+    // After a restart, the buffer gets the list again.
     let mut resumed = CausalBuffer::<u64>::resume(actor(2), b.delivered().clone(), CausalConfig::default())
         .expect("in range");
     assert_eq!(resumed.compact(&retired), Ok(0));
     assert!(resumed.receive(last[0].clone()).is_err());
-    // The one that left, and its list: it broadcasts no more.
+    // The actor that left cannot broadcast once it has the list.
     let mut left =
         CausalBuffer::<u64>::resume(gone, vector(&[(0, 2)]), CausalConfig::default()).expect("in range");
     left.retire(gone).expect("room");
@@ -71,7 +72,7 @@ fn an_actor_that_left_is_dropped_once_all_have_delivered_the_same_of_it() {
 }
 
 #[test]
-fn the_state_of_a_peer_comes_with_those_it_has_retired_and_dropped() {
+fn a_state_transfer_includes_retired_and_dropped_actors() {
     let (gone, mut a, mut b) = (actor(0), buffer(1), buffer(2));
     for member in [&mut a, &mut b] {
         member.receive(broadcasts(1)[0].clone()).expect("room");
@@ -81,13 +82,13 @@ fn the_state_of_a_peer_comes_with_those_it_has_retired_and_dropped() {
     let mut retired = Retired::new();
     assert_eq!(retired.settle([a.delivered(), b.delivered()]), Ok(1));
     assert_eq!((a.compact(&retired), a.retire(actor(3))), (Ok(1), Ok(0)));
-    // Without the list, the new node waits for what nobody has any more.
+    // Without the list, the new node waits for messages that no member has any more.
     for (listed, received) in [(true, Received::Ready), (false, Received::Waiting)] {
         let (mut new, none) = (buffer(4), Retired::new());
         new.advance(a.delivered(), if listed { a.retired() } else { &none }).expect("room");
         assert_eq!(new.receive(late.clone()).expect("room"), received);
     }
-    // One that was retired meanwhile learns of it.
+    // An actor that was retired meanwhile learns of it.
     let mut left = buffer(3);
     left.advance(a.delivered(), a.retired()).expect("room");
     assert_eq!(left.broadcast(1).map_err(Error::from), Err(Error::Retired { actor: actor(3) }));
@@ -109,7 +110,7 @@ fn an_actor_is_dropped_only_when_its_ready_messages_were_polled() {
 }
 
 #[test]
-fn dropping_an_actor_wakes_what_a_forged_clock_held_up() {
+fn dropping_an_actor_releases_messages_blocked_by_a_forged_clock() {
     let (gone, mut receiver) = (actor(0), buffer(1));
     receiver.retire(gone).expect("room");
     let mut retired = Retired::new();
@@ -122,9 +123,9 @@ fn dropping_an_actor_wakes_what_a_forged_clock_held_up() {
     assert!(receiver.missing().is_empty());
 }
 
-/// Its second broadcast was lost with it, and the third has come to one member.
+/// Its second broadcast was lost in the crash, and the third reached one member.
 #[test]
-fn what_waits_of_a_crashed_member_does_not_keep_it_in_the_group() {
+fn waiting_messages_do_not_keep_a_crashed_member_in_the_group() {
     let (gone, mut a, mut b) = (actor(0), buffer(1), buffer(2));
     let messages = broadcasts(3);
     for member in [&mut a, &mut b] {
@@ -137,9 +138,9 @@ fn what_waits_of_a_crashed_member_does_not_keep_it_in_the_group() {
     assert_eq!((a.compact(&retired), b.compact(&retired), b.waiting()), (Ok(1), Ok(1), 0));
 }
 
-/// Its last broadcast comes to one member when all have handed in what they had of it.
+/// Its last broadcast reaches one member after all have reported their counts for it.
 #[test]
-fn a_frozen_member_takes_nothing_more_of_those_that_left() {
+fn a_frozen_member_rejects_messages_of_departed_actors() {
     let (gone, mut a, mut b) = (actor(0), buffer(1), buffer(2));
     let messages = broadcasts(2);
     for member in [&mut a, &mut b] {
@@ -151,24 +152,24 @@ fn a_frozen_member_takes_nothing_more_of_those_that_left() {
     let refused = Error::Retired { actor: gone };
     assert_eq!(b.receive(messages[1].clone()).map_err(|refused| refused.error), Err(refused));
     assert_eq!(b.advance(&vector(&[(0, 2)]), &Retired::new()), Err(refused));
-    // Others go on, and what they had delivered of it is waited for.
+    // Other actors continue, and their dependencies on it are still awaited.
     let other = buffer(3).broadcast(7).expect("room");
     assert_eq!(b.receive(other).expect("room"), Received::Ready);
-    // The list without it: some had more, and it is taken again.
+    // The list omits the actor, because some members had more. Its messages are accepted again.
     assert_eq!(a.compact(&Retired::new()), Ok(0));
     assert_eq!(a.receive(messages[1].clone()).expect("thawed"), Received::Ready);
     assert_eq!(b.compact(&retired), Ok(1));
 }
 
 #[test]
-fn a_member_that_was_away_takes_over_the_state_of_a_peer() {
+fn a_returning_member_adopts_the_state_of_a_peer() {
     let (gone, mut a, mut b, mut away) = (actor(0), buffer(1), buffer(2), buffer(3));
     let messages = broadcasts(5);
     for (member, count) in [(&mut a, 5), (&mut b, 5), (&mut away, 3)] {
         messages[..count].iter().for_each(|message| _ = member.receive(message.clone()).expect("room"));
         assert_eq!(polled(member).len(), count);
     }
-    // It has sent something that has not come yet, and holds the last broadcast of the one that left.
+    // This member has a broadcast in flight, and holds the last broadcast of the one that left.
     let own = away.broadcast(9).expect("room");
     assert_eq!(away.receive(messages[4].clone()).expect("room"), Received::Waiting);
     a.retire(gone).expect("room");
@@ -182,7 +183,7 @@ fn a_member_that_was_away_takes_over_the_state_of_a_peer() {
     assert_eq!((away.waiting(), away.delivered().get(gone), away.retired()), (0, 0, &retired));
     assert_eq!(away.receive(late).expect("room"), Received::Ready);
     assert!(away.broadcast(10).expect("room").dot() > own.dot());
-    // One that has delivered what the others never will can't follow them.
+    // A member that has delivered a message that the others never will cannot adopt their state.
     let mut beyond = buffer(4);
     beyond.advance(&vector(&[(0, 6)]), &Retired::new()).expect("room");
     assert_eq!(beyond.advance(a.delivered(), a.retired()), Err(Error::Retired { actor: gone }));
@@ -190,13 +191,13 @@ fn a_member_that_was_away_takes_over_the_state_of_a_peer() {
 
 struct Member {
     buffer: CausalBuffer<u64>,
-    // In order, and what came with the state of another.
+    // The delivered dots in order, including those from a state transfer.
     delivered: Vec<Dot>,
     given: BTreeSet<Dot>,
     round: Round,
 }
 
-/// How far a member is in dropping those who left.
+/// A member's progress in dropping departed actors.
 enum Round {
     Running,
     Frozen(Box<VersionVector>),
@@ -229,7 +230,7 @@ impl Member {
     }
 }
 
-/// Members crash, and their last broadcasts come late, to some or to nobody.
+/// Members crash, and their last broadcasts arrive late, at some members or at none.
 struct Group {
     members: BTreeMap<usize, Member>,
     left: Vec<usize>,
@@ -284,7 +285,7 @@ impl Group {
         self.left.iter().for_each(|left| _ = member.buffer.retire(actor(*left)).expect("room"));
     }
 
-    /// Somebody tells a member all that it has delivered.
+    /// Transfers one member's delivered state to another.
     fn bring(&mut self, at: usize, from: usize) {
         let has = self.members[&from].has();
         let member = self.members.get_mut(&at).expect("a member");
@@ -302,7 +303,7 @@ impl Group {
         self.next += 1;
     }
 
-    /// Takes a member one step further in the round that drops those who left.
+    /// Advances a member by one step in the round that drops departed actors.
     fn round(&mut self, at: usize) {
         let member = self.members.get_mut(&at).expect("a member");
         match (&member.round, &self.list) {
@@ -332,14 +333,14 @@ impl Group {
 }
 
 #[test]
-fn members_agree_on_what_was_delivered_whoever_crashes() {
+fn members_agree_on_deliveries_under_any_crashes() {
     let mut dropped = 0;
     for seed in 0..100 {
         println!("seed {seed}");
         let mut rng = Rng::from_seed(seed);
         let mut group = Group::new(3 + rng.index(3));
         (0..600).for_each(|_| group.step(&mut rng));
-        // Nothing is under way any more; all hear of all.
+        // Drop the messages in flight, and synchronize all members.
         group.flying.clear();
         let members: Vec<usize> = group.members.keys().copied().collect();
         for _ in 0..6 {

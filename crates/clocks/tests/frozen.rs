@@ -104,7 +104,7 @@ impl Frozen {
         self.0.next().expect("a line for each value")
     }
 
-    /// The next line is the form of `value`, and is read as it.
+    /// Checks that the next line is the encoding of `value`, and decodes to it.
     fn bytes<T: Debug + PartialEq>(
         &mut self,
         value: &T,
@@ -116,7 +116,7 @@ impl Frozen {
         assert_eq!(decode(&unhex(line)).as_ref(), Ok(value));
     }
 
-    /// The same for the text that JSON has of it, and the bytes of bincode behind that.
+    /// Like `bytes`, for the JSON text followed by the bincode bytes.
     fn serde<T: Debug + PartialEq + Serialize + DeserializeOwned>(&mut self, value: &T) {
         let config = bincode::config::legacy().with_big_endian();
         let (text, bytes) = self.line().rsplit_once(' ').expect("text and bytes");
@@ -169,7 +169,7 @@ fn serde_forms_are_frozen_and_read_back() {
     frozen.serde(&BoundedConfig::default());
     frozen.serde(&CausalConfig::default());
     assert_eq!(frozen.0.next(), None);
-    // What a configuration leaves out is as by default, and what is misspelt is no default.
+    // Omitted config fields get their defaults, and misspelt ones are errors.
     assert_eq!(serde_json::from_str::<HybridConfig>("{}").expect("empty"), HybridConfig::default());
     assert!(serde_json::from_str::<HybridConfig>("{\"drift\":0}").is_err());
 }
@@ -200,7 +200,7 @@ fn sizes_are_as_documented() {
 }
 
 #[test]
-fn a_shared_clock_is_kept_as_a_single_one() {
+fn a_shared_clock_is_serialized_like_a_plain_one() {
     let shared = SharedLamportClock::from(lamport());
     let next = shared.tick().expect("room");
     assert_eq!(next, LamportStamp { time: 259, node: NodeId::new(3) });

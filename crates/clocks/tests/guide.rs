@@ -12,7 +12,7 @@ fn the_diagram_of_the_guide_is_what_the_program_draws() {
 }
 
 #[test]
-fn what_the_guide_says_of_the_diagram_holds() {
+fn the_guides_text_matches_the_diagram() {
     let (drawn, guide) = (space_time::draw().expect("the script runs"), include_str!("../docs/guide.md"));
     for shown in ["a · 1", "b · 2", "c · 1", "f · 2", "[0 0 1]", "[2 0 0]", "[1 3 3]"] {
         assert!(drawn.contains(&format!(">{shown}<")), "{shown} is not in the diagram");

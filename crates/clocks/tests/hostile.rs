@@ -1,4 +1,4 @@
-//! Nothing that a peer or a file can hold panics, or makes a clock that isn't one.
+//! No input from a peer or a file causes a panic or produces an invalid clock.
 
 use std::fmt::Debug;
 
@@ -14,11 +14,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 fn bytes() -> impl Strategy<Value = Vec<u8>> {
-    // Small numbers often, since those are what counts and flags look like.
+    // Prefer small numbers, because counts and flags are small.
     vec(prop_oneof![0..4u8, any::<u8>()], 0..120)
 }
 
-/// What decodes encodes to the same bytes: there is one form only.
+/// The encoding is canonical: whatever decodes encodes to the same bytes.
 fn canonical<T: Debug>(
     bytes: &[u8],
     decode: impl Fn(&[u8]) -> Result<T, Error>,
@@ -45,7 +45,7 @@ fn extend(payload: &Vec<u8>, out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// Everything that takes a foreign value, given this one.
+/// Passes this value to every method that takes untrusted input.
 fn exercise(bytes: &[u8]) {
     let vector = canonical(bytes, VersionVector::from_bytes, VersionVector::to_bytes);
     if let Some(vector) = &vector {
@@ -72,7 +72,7 @@ fn exercise(bytes: &[u8]) {
         let mut own = IntervalTreeClock::seed();
         let merged = own.merge(&clock);
         assert!(own.descends(&clock) || matches!(merged, Err(Error::StepTooFar { .. })));
-        // Whatever came, it can go on.
+        // After any input, the clock can still record an event.
         own.event().expect("room");
         assert!(merged.is_err() || own.compare(&clock) == Causality::After);
         let mut foreign = clock.clone();
@@ -111,7 +111,7 @@ fn exercise(bytes: &[u8]) {
     }
 }
 
-/// The same by way of serde, in a binary format and in one for people.
+/// The same through serde, in a binary format and in a human-readable one.
 fn exercise_serde<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
     let config = bincode::config::standard().with_limit::<65_536>();
     if let Ok((value, _)) = bincode::serde::decode_from_slice::<T, _>(bytes, config) {
@@ -217,7 +217,7 @@ proptest! {
 
 #[test]
 fn claimed_counts_cost_nothing() {
-    // A count of 65,535 actors, values or bytes without any behind it; a set of values without size.
+    // A count of 65,535 actors, values or bytes with nothing after it, and a set of zero-sized values.
     for form in [&[0xff, 0xff, 0x03][..], &[0xff; 10], &[0, 0xff, 0xff, 0xff, 0xff]] {
         exercise(form);
     }
@@ -230,7 +230,7 @@ fn claimed_counts_cost_nothing() {
     }
     let text = format!("{{\"clock\":\"{hex}\",\"held\":[1],\"values\":[null]}}");
     assert_eq!(serde_json::from_str::<DottedSet<()>>(&text).expect("valid").len(), 1);
-    // The clock of no actors, no values of it, and then a claim of 2⁶⁴ - 1 values without size.
+    // An empty clock, followed by a claim of 2⁶⁴ - 1 zero-sized values.
     let decode = |bytes: &[u8]| {
         bincode::serde::decode_from_slice::<DottedSet<()>, _>(bytes, bincode::config::standard())
     };
@@ -266,10 +266,10 @@ fn chains_of_forks_end_with_an_error_and_still_work() {
     clock.fork().expect("whole again");
 }
 
-/// Writes the history of so many leaves, with `events` everywhere and one more in places.
+/// Writes a history with this many leaves, each with `events` or one more.
 fn write_history(bits: &mut String, leaves: usize, events: usize) {
     bits.push_str(if leaves == 1 { "0" } else { "1" });
-    // Zero, or one in Elias' gamma code behind a one.
+    // Zero, or a one followed by the Elias gamma code of one.
     bits.push_str(["0", "11"][events]);
     if leaves > 1 {
         write_history(bits, leaves.div_ceil(2), 0);
@@ -277,8 +277,8 @@ fn write_history(bits: &mut String, leaves: usize, events: usize) {
     }
 }
 
-/// The bits of an identity, and a history with nothing in the left half of the interval and so many leaves in the right
-/// one, which are one node less than twice as many.
+/// A clock with these identity bits, whose history is empty in the left half and has this many leaves in the right. `n`
+/// leaves take `2n - 1` nodes.
 fn crowd(identity: &str, leaves: usize) -> Result<IntervalTreeClock, Error> {
     let mut bits = identity.to_owned() + "10" + "00";
     write_history(&mut bits, leaves, 1);
@@ -294,7 +294,7 @@ const ALL: &str = "01";
 const QUARTER: &str = "11010000";
 
 #[test]
-fn no_history_is_so_large_that_its_receiver_can_make_no_events() {
+fn no_received_history_leaves_a_clock_without_room_for_events() {
     let crowd = |leaves| crowd(NOBODY, leaves).expect("a history");
     let limit = Error::TreeTooLarge { limit: 65_536 };
     for levels in [2, 3, 40, 256] {
@@ -313,7 +313,7 @@ fn no_history_is_so_large_that_its_receiver_can_make_no_events() {
         // A fork of it would need more nodes for its own events.
         let before = owner.clone();
         assert!(owner.fork().is_err() && owner == before);
-        // Whoever owns the crowded half clears it with an event, and all others by hearing of that.
+        // The owner of the crowded half collapses it with an event, and the others by merging that.
         let cleaner = &mut forks[0];
         cleaner.merge(&owner.peek()).expect("it owns the crowd's place");
         cleaner.event().expect("room");
@@ -323,16 +323,16 @@ fn no_history_is_so_large_that_its_receiver_can_make_no_events() {
 }
 
 #[test]
-fn a_clock_without_room_for_an_event_is_not_read() {
+fn a_clock_without_room_for_an_event_does_not_decode() {
     assert!(matches!(crowd(QUARTER, 32_767), Err(Error::Malformed { reason: "no room for an event", .. })));
     crowd(QUARTER, 32_766).expect("room").event().expect("room");
-    // Who has the whole interval needs no node for it.
+    // The owner of the whole interval needs no new node.
     let mut owner = crowd(ALL, 32_767).expect("room");
     owner.event().expect("room");
     assert_eq!(owner.to_string(), "1; 15");
 }
 
-/// Everything that goes down a tree, at its greatest depth.
+/// Runs each recursive operation at the maximum depth.
 #[test]
 fn the_deepest_trees_need_no_more_stack_than_is_documented() {
     let deepest = || {

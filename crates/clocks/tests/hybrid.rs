@@ -55,7 +55,7 @@ fn at(millis: u64) -> ManualSource {
 }
 
 #[test]
-fn the_least_drift_takes_a_peer_of_the_same_millisecond() {
+fn the_minimum_drift_accepts_a_stamp_of_the_same_millisecond() {
     for drift_max in [Duration::ZERO, Duration::from_micros(900), Duration::from_millis(1)] {
         let clock = HybridClock::new(at(5_000), HybridConfig { drift_max, ..HybridConfig::default() });
         assert_eq!(clock.receive(stamp(5_000, 7)), Ok(stamp(5_000, 8)));
@@ -67,7 +67,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(128) })]
 
     #[test]
-    fn it_is_the_clock_of_the_paper_while_the_wall_clock_jumps_both_ways(seed: u64) {
+    fn the_clock_matches_the_paper_while_the_wall_clock_jumps(seed: u64) {
         let mut rng = Rng::from_seed(seed);
         let source = at(1_000);
         let drift = rng.range(1..100);
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn forms_sort_as_the_stamps_do(a: u64, b: u64, near in 0..0x2_0000u64) {
+    fn encodings_sort_like_the_stamps(a: u64, b: u64, near in 0..0x2_0000u64) {
         for b in [b, a.saturating_add(near), a] {
             let (a, b) = (HybridStamp::from_u64(a), HybridStamp::from_u64(b));
             prop_assert_eq!(a.cmp(&b), a.as_u64().cmp(&b.as_u64()));
@@ -113,7 +113,7 @@ proptest! {
     }
 
     #[test]
-    fn restarts_repeat_no_stamp_wherever_they_come(seed: u64) {
+    fn no_stamp_repeats_after_a_restart_at_any_point(seed: u64) {
         let mut rng = Rng::from_seed(seed);
         let source = at(10_000);
         let mut persisted = None;
@@ -157,7 +157,7 @@ fn the_counter_carries_into_time() {
 }
 
 #[test]
-fn a_stamp_at_the_end_of_the_drift_may_not_carry_beyond_it() {
+fn a_stamp_at_the_drift_limit_may_not_carry_beyond_it() {
     let clock = HybridClock::new(
         at(1_000),
         HybridConfig { drift_max: Duration::from_millis(500), ..HybridConfig::default() },
@@ -170,8 +170,8 @@ fn a_stamp_at_the_end_of_the_drift_may_not_carry_beyond_it() {
 }
 
 #[test]
-fn a_stamp_that_moves_nothing_is_taken_however_far_ahead_the_clock_is() {
-    // The wall clock was an hour ahead, gave stamps, and was set back: its own stamps come back to it.
+fn a_stamp_that_does_not_advance_the_clock_is_always_accepted() {
+    // The wall clock was an hour ahead and was then corrected. The node receives its own earlier stamps.
     let source = at(3_600_000);
     let clock = HybridClock::new(&source, HybridConfig::default());
     let own = clock.now().expect("no bound");
@@ -180,7 +180,7 @@ fn a_stamp_that_moves_nothing_is_taken_however_far_ahead_the_clock_is() {
 }
 
 #[test]
-fn a_durable_clock_gives_nothing_before_its_bound_is_durable() {
+fn a_durable_clock_issues_no_stamp_before_its_bound_is_durable() {
     let clock = HybridClock::durable(at(1_000), HybridConfig::default(), None);
     let refused = Error::BoundReached { wanted: stamp(1_000, 0), bound: HybridStamp::ZERO };
     assert_eq!(clock.now(), Err(refused));
@@ -193,7 +193,7 @@ fn a_durable_clock_gives_nothing_before_its_bound_is_durable() {
 
 /// Ten seconds ahead, and restarts at any time: the lead stays below what one bound allows.
 #[test]
-fn restarts_over_a_wall_clock_that_only_moves_forward_do_not_add_up() {
+fn restarts_do_not_accumulate_a_lead_over_the_wall_clock() {
     const AHEAD: Duration = Duration::from_secs(10);
     let config = HybridConfig::default;
     let lead_max = AHEAD + config().drift_max + Duration::from_millis(4);
@@ -216,7 +216,8 @@ fn restarts_over_a_wall_clock_that_only_moves_forward_do_not_add_up() {
         let pause = if rng.chance(900_000) { rng.range(4..50) } else { rng.range(4..20_000) };
         source.advance(Duration::from_millis(pause));
     }
-    // Who has waited for the lead is not refused, by however strict a peer, and can go on for as long as it asked for.
+    // After waiting out the lead, the node is accepted by the strictest peer and can issue stamps for the requested
+    // time.
     let clock = HybridClock::durable(&source, config(), persisted);
     source.advance(clock.lead() + Duration::from_millis(1));
     assert_eq!(clock.lead(), Duration::ZERO);
@@ -232,7 +233,7 @@ fn restarts_over_a_wall_clock_that_only_moves_forward_do_not_add_up() {
 }
 
 #[test]
-fn a_proposal_allows_for_stamps_even_where_the_clock_leads() {
+fn a_proposed_bound_leaves_room_even_if_the_clock_leads() {
     let source = at(10_000);
     let clock = HybridClock::durable(&source, HybridConfig::default(), Some(stamp(90_000, 0)));
     assert_eq!(clock.lead(), Duration::from_secs(80));
@@ -240,7 +241,7 @@ fn a_proposal_allows_for_stamps_even_where_the_clock_leads() {
     assert_eq!(proposal.stamp(), stamp(90_004, 0));
     clock.confirm(proposal);
     assert_eq!(clock.now(), Ok(stamp(90_000, 1)));
-    // At the end of time too.
+    // This also holds at the maximum timestamp.
     let clock = HybridClock::durable(&source, HybridConfig::default(), Some(HybridStamp::MAX));
     assert_eq!(
         clock.propose_bound(Duration::MAX).expect("no leap").stamp(),
@@ -250,7 +251,7 @@ fn a_proposal_allows_for_stamps_even_where_the_clock_leads() {
 }
 
 #[test]
-fn a_glitch_of_the_wall_clock_that_is_set_right_leaves_no_trace_in_a_cached_one() {
+fn a_corrected_wall_clock_glitch_does_not_persist_in_a_cached_source() {
     let wall = at(1_000);
     let cached = CachedSource::new(&wall);
     for millis in [86_400_000, 2_000] {
@@ -291,11 +292,11 @@ fn a_wall_clock_that_jumps_forward_is_not_followed_beyond_the_bound() {
 }
 
 #[test]
-fn a_bound_is_not_proposed_while_the_wall_clock_is_far_ahead_unless_the_caller_knows_why() {
+fn no_bound_is_proposed_after_a_large_jump_unless_the_caller_allows_it() {
     let source = at(1_000);
     let config = HybridConfig { leap_max: Duration::from_secs(60), ..HybridConfig::default() };
     let clock = HybridClock::durable(&source, config.clone(), None);
-    // The first bound of all has nothing to be compared with.
+    // The first bound has no predecessor to be checked against.
     let proposal = clock.propose_bound(Duration::ZERO).expect("no bound yet");
     let bound = proposal.stamp();
     clock.confirm(proposal);
@@ -305,14 +306,14 @@ fn a_bound_is_not_proposed_while_the_wall_clock_is_far_ahead_unless_the_caller_k
     source.set(Time::from_millis(61_501));
     let wall = stamp(61_501, 0);
     assert_eq!(clock.propose_bound(Duration::ZERO), Err(Error::Leap { wall, bound }));
-    // The same after a restart: nobody but the caller can tell a jump from a pause.
+    // The same holds after a restart, where only the caller can distinguish a jump from a pause.
     let clock = HybridClock::durable(&source, config, Some(bound));
     assert_eq!(clock.propose_bound(Duration::ZERO), Err(Error::Leap { wall, bound }));
     clock.confirm(clock.propose_leap(Duration::ZERO));
     assert_eq!(clock.now(), Ok(wall));
 }
 
-/// What the docs warn of: stamps go on, but the messages of healthy peers are refused until the clock is set right.
+/// As documented, the clock keeps issuing stamps but refuses healthy peers until it is corrected.
 #[test]
 fn a_wall_clock_that_is_far_behind_refuses_healthy_peers() {
     let (source, right) = (at(10_000), at(10_000));
@@ -329,7 +330,7 @@ fn a_wall_clock_that_is_far_behind_refuses_healthy_peers() {
 }
 
 #[test]
-fn the_last_stamp_is_an_error_and_no_wrap() {
+fn stamp_overflow_is_an_error() {
     let source = ManualSource::new(Time::ZERO);
     let clock =
         HybridClock::new(&source, HybridConfig { drift_max: Duration::MAX, ..HybridConfig::default() });

@@ -48,7 +48,7 @@ fn hash(value: &impl Hash) -> u64 {
     fingerprint.finish()
 }
 
-/// Whether nothing of `a` is missing in `b`, actor by actor.
+/// Whether `a` is at most `b` for each actor.
 fn within(a: &Model, b: &Model) -> bool {
     a.iter().all(|(actor, (count, retired))| {
         let (other, other_retired) = b.get(actor).copied().unwrap_or_default();
@@ -56,8 +56,8 @@ fn within(a: &Model, b: &Model) -> bool {
     })
 }
 
-/// A vector, and a copy of it in which few entries were raised, retired or have another actor, on either side:
-/// what nearly all comparisons are of. As many actors as end each of the loops that go by blocks.
+/// A vector and a copy in which a few entries on either side are raised, retired or replaced, as in most real
+/// comparisons. The sizes hit the boundaries of the block-wise loops.
 fn near() -> impl Strategy<Value = (Model, Model)> {
     let sizes = vec![1, 3, 4, 5, 8, 9, 15, 16, 17, 18, 79, 80, 81, 82, 128, 200];
     (select(sizes), any::<u64>()).prop_map(|(actors, seed)| {
@@ -69,7 +69,7 @@ fn near() -> impl Strategy<Value = (Model, Model)> {
             left.insert(u128::from(rng.next_u64()) << 64, (rng.range(1..1_000), retired));
         }
         let mut right = left.clone();
-        // On one side alone in half of the cases, so that all four relations are common.
+        // In half of the cases only one side changes, so that all four relations are common.
         let sides = [rng.chance(750_000), rng.chance(750_000)];
         for (model, changed) in [&mut left, &mut right].into_iter().zip(sides) {
             for _ in 0..if changed { rng.index(5) } else { 0 } {
@@ -102,7 +102,7 @@ fn entries(vector: &VersionVector) -> Model {
     vector.iter().map(|(actor, count)| (actor.get(), (count, vector.is_retired(actor)))).collect()
 }
 
-/// The same vector, which was once long.
+/// An equal vector that used to be long.
 fn shrunk(vector: &VersionVector) -> VersionVector {
     let (mut long, mut gone) = (vector.clone(), VersionVector::new());
     for actor in 0..20 {
@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn zeros_are_as_absent_ones(model in model()) {
+    fn zero_entries_equal_absent_ones(model in model()) {
         let without: Model = model.iter().filter(|(_, entry)| **entry != (0, false)).map(|(a, e)| (*a, *e)).collect();
         let (with, without) = (build(&model), build(&without));
         prop_assert_eq!(&with, &without);
@@ -222,7 +222,7 @@ proptest! {
     }
 
     #[test]
-    fn a_delta_is_all_that_the_other_lacks(a in vector(), b in vector()) {
+    fn a_delta_is_exactly_what_the_other_lacks(a in vector(), b in vector()) {
         let delta = a.delta_since(&b);
         prop_assert_eq!(merged(&b, &delta), merged(&b, &a));
         prop_assert_eq!(delta.is_empty(), b.descends(&a));
@@ -230,7 +230,7 @@ proptest! {
     }
 
     #[test]
-    fn increments_are_after_all_before(a in vector(), actor in 0..600u128) {
+    fn an_increment_follows_all_earlier_events(a in vector(), actor in 0..600u128) {
         let actor = StoreId::new(actor);
         let mut later = a.clone();
         match later.increment(actor) {
@@ -247,7 +247,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_retired_stays_retired(a in vector(), b in vector()) {
+    fn retirement_is_permanent(a in vector(), b in vector()) {
         let both = merged(&a, &b);
         for (actor, _) in both.iter() {
             prop_assert_eq!(both.is_retired(actor), a.is_retired(actor) || b.is_retired(actor));
@@ -255,8 +255,8 @@ proptest! {
     }
 
     #[test]
-    fn dropping_what_is_settled_keeps_the_order(a in vector(), b in vector()) {
-        // Two copies that have met settle what is retired; whatever both learn afterwards compares as before.
+    fn dropping_settled_actors_keeps_the_order(a in vector(), b in vector()) {
+        // Two merged copies settle their retired actors. Their later updates compare as before.
         let both = merged(&a, &b);
         let mut retired = Retired::new();
         retired.settle([&both, &both.clone()]).expect("few");
@@ -268,7 +268,7 @@ proptest! {
             retired.compact(&mut x_short).expect("settled");
             retired.compact(&mut y_short).expect("settled");
             prop_assert_eq!(x_short.compare(&y_short), x.compare(y));
-            // Only a count that nobody reaches stays.
+            // Only an entry with an unreachable count is kept.
             let dropped = |(actor, count)| !x_short.is_retired(actor) || count == VersionVector::COUNT_MAX;
             prop_assert!(x_short.iter().all(dropped));
         }
@@ -371,7 +371,7 @@ proptest! {
         for _ in 0..30 {
             let (at, from) = (rng.index(3), rng.index(3));
             let context = sets[from].context().clone();
-            // A context from elsewhere never knows more of a replica than the replica itself.
+            // A context never has a higher count for a replica than the replica itself.
             sets[at].put(&context, StoreId::new(at as u128), rng.next_u64()).expect("room");
             if rng.chance(300_000) {
                 let other = sets[from].clone();

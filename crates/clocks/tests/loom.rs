@@ -11,7 +11,7 @@ use quorate_clocks::{
 };
 use quorate_core::{NodeId, Time};
 
-/// A wall clock that stands still, so that only the counter can tell stamps apart.
+/// A stopped wall clock, so that only the counter distinguishes stamps.
 #[derive(Clone, Copy)]
 struct Still;
 
@@ -33,7 +33,7 @@ fn distinct(mut stamps: Vec<HybridStamp>) {
 }
 
 #[test]
-fn no_stamp_is_given_twice() {
+fn no_stamp_is_issued_twice() {
     loom::model(|| {
         let clock = Arc::new(clock());
         let other = clock.clone();
@@ -47,7 +47,7 @@ fn no_stamp_is_given_twice() {
 }
 
 #[test]
-fn receipts_are_after_what_was_received_and_unlike_any_other() {
+fn receive_stamps_are_unique_and_follow_the_received_stamp() {
     loom::model(|| {
         let clock = Arc::new(clock());
         let other = clock.clone();
@@ -149,7 +149,7 @@ fn advances_of_several_threads_add_up() {
 }
 
 #[test]
-fn a_thread_that_was_held_up_takes_no_start_back() {
+fn a_delayed_thread_does_not_lower_the_earliest_bound() {
     loom::model(|| {
         let source = std::sync::Arc::new(ManualSource::new(Time::from_millis(1_000)));
         let config =
@@ -171,10 +171,9 @@ fn a_thread_that_was_held_up_takes_no_start_back() {
 }
 
 #[test]
-fn a_step_of_the_source_and_its_new_error_are_taken_together() {
+fn a_step_of_the_source_and_its_new_error_apply_atomically() {
     loom::model(|| {
-        // The true time is 1,000 ms.
-        // A source behind std's pointer, since the crate knows no other.
+        // The true time is 1,000 ms. The source is in a std `Arc`, because the crate supports no other.
         let source = std::sync::Arc::new(ManualSource::new(Time::from_millis(1_008)));
         let config = BoundedConfig { error: Duration::from_millis(10), ..BoundedConfig::default() };
         let clock = Arc::new(BoundedClock::new(source.clone(), config).expect("in range"));
@@ -190,7 +189,7 @@ fn a_step_of_the_source_and_its_new_error_are_taken_together() {
 }
 
 #[test]
-fn a_smaller_error_is_not_told_with_a_reading_from_before_it() {
+fn a_smaller_error_is_not_paired_with_an_earlier_reading() {
     loom::model(|| {
         let (truth, ms) = (Time::from_millis(1_000_000), Duration::from_millis);
         let source = std::sync::Arc::new(ManualSource::new(truth + ms(600_000)));

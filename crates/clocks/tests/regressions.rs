@@ -1,4 +1,4 @@
-//! What went wrong in other clocks, and does not here. Each test is named for the mistake.
+//! Regression tests for bugs that other clock implementations have had.
 
 use std::time::Duration;
 
@@ -86,7 +86,7 @@ fn explicit_zeros_do_not_break_the_order() {
 
 /// CockroachDB 42570: a laptop wakes up, its wall clock jumps, and its peers are "too far ahead" or it is.
 #[test]
-fn a_clock_that_slept_goes_on() {
+fn a_clock_continues_after_a_suspend() {
     let (source, peer) = (at(START), at(START));
     let (clock, awake) = (
         HybridClock::new(&source, HybridConfig::default()),
@@ -105,10 +105,10 @@ fn a_clock_that_slept_goes_on() {
     assert!(clock.now().is_ok());
 }
 
-/// CockroachDB 74909 and 124065: a jump of the own wall clock ends the node, or is followed for good.
-/// YugabyteDB 10628: the jump is persisted and can't be taken back.
+/// CockroachDB 74909 and 124065: a jump of the local wall clock stops the node, or is followed permanently. YugabyteDB
+/// 10628: the jump is persisted and cannot be undone.
 #[test]
-fn a_jump_of_the_own_wall_clock_is_neither_followed_nor_persisted() {
+fn a_local_wall_clock_jump_is_neither_followed_nor_persisted() {
     let source = at(START);
     let clock = HybridClock::durable(&source, HybridConfig::default(), None);
     clock.confirm(clock.propose_bound(Duration::from_secs(10)).expect("no leap"));
@@ -116,7 +116,7 @@ fn a_jump_of_the_own_wall_clock_is_neither_followed_nor_persisted() {
     source.set(Time::from_millis(START + 365 * 24 * HOUR));
     let Err(Error::BoundReached { wanted, bound }) = clock.now() else { panic!("it followed the jump") };
     assert!(wanted.millis() - bound.millis() > 300 * 24 * HOUR, "the caller can see how far it is");
-    // Whoever asks for the next bound just then gets none to store.
+    // No new bound is proposed during the jump.
     let refused = clock.propose_bound(Duration::from_secs(10));
     assert_eq!(refused, Err(Error::Leap { wall: wanted, bound }));
     source.set(Time::from_millis(START + 1));
@@ -124,9 +124,9 @@ fn a_jump_of_the_own_wall_clock_is_neither_followed_nor_persisted() {
     assert!(after > before && after.millis() == START + 1);
 }
 
-/// calimero 2662: the counter of a received stamp is dropped, and the receipt is not after the sending.
+/// calimero 2662: the counter of a received stamp is dropped, so the receive event is not after the send.
 #[test]
-fn a_receipt_is_after_the_sending_within_one_millisecond() {
+fn a_receive_follows_its_send_within_one_millisecond() {
     let clock = HybridClock::new(at(START), HybridConfig::default());
     let received = stamp(START, 40);
     assert!(clock.receive(received).is_ok_and(|given| given > received && given.counter() == 41));
@@ -143,7 +143,7 @@ fn the_drift_bound_can_be_turned_off_for_devices_that_wake_up_in_1970() {
 
 /// hlclock 22: the drift check takes the absolute value, and refuses stamps from the past.
 #[test]
-fn stamps_from_the_past_are_welcome() {
+fn stamps_from_the_past_are_accepted() {
     let clock = HybridClock::new(at(START), HybridConfig::default());
     assert_eq!(clock.receive(stamp(START - 1_000 * HOUR, 3)), Ok(stamp(START, 0)));
     assert_eq!(clock.receive(HybridStamp::ZERO), Ok(stamp(START, 1)));
@@ -164,7 +164,7 @@ fn a_restart_repeats_no_stamp() {
     assert!(clock.now().is_ok_and(|given| given > before));
 }
 
-/// uhlc: a clock before 1970 panics, and the one that is taken without an operating system is always zero.
+/// uhlc: a clock before 1970 panics, and the default clock without an operating system is always zero.
 #[test]
 fn a_clock_before_1970_reads_zero_and_the_source_is_always_named() {
     let clock = HybridClock::new(at(0), HybridConfig::default());
@@ -183,7 +183,7 @@ fn dropping_retired_actors_makes_no_siblings() {
     let (mut a, mut b) = (vector(&[(1, 5), (2, 1)]), vector(&[(1, 3)]));
     a.retire(gone).expect("known");
     let mut retired = Retired::new();
-    // One copy has not heard of it: nothing may be dropped yet.
+    // One copy has not seen the retirement, so nothing may be dropped yet.
     assert_eq!(retired.settle([&a, &b]), Ok(0));
     assert_eq!(retired.compact(&mut a), Ok(0));
     assert_eq!(b.compare(&a), Causality::Before);
@@ -196,7 +196,7 @@ fn dropping_retired_actors_makes_no_siblings() {
     assert_eq!(retired.admit(&stale), Err(Error::Retired { actor: gone }));
 }
 
-/// A node was away between the retirement and its settlement, and knows less of the actor than all others do.
+/// A node was offline between the retirement and its settlement, and has a lower count for the actor than the others.
 #[test]
 fn a_vector_from_before_the_settlement_is_refused_though_it_knows_of_the_retirement() {
     let gone = StoreId::new(1);
@@ -211,17 +211,17 @@ fn a_vector_from_before_the_settlement_is_refused_though_it_knows_of_the_retirem
     assert_eq!(retired.settle([&settled, &settled.clone()]), Ok(1));
     assert_eq!(retired.iter().collect::<Vec<_>>(), [(gone, Some(5))]);
     assert_eq!(retired.compact(&mut settled), Ok(1));
-    // Without its entry it would be after the settled one, and overwrite the last two events.
+    // Without its entry, the vector would follow the settled one and overwrite the last two events.
     let refused = Error::Retired { actor: gone };
     assert_eq!((retired.admit(&away), retired.compact(&mut away)), (Err(refused), Err(refused)));
     assert_eq!(away.len(), 3);
-    // Nor may two lists disagree.
+    // Two lists must not disagree either.
     let mut other = Retired::new();
     assert_eq!(other.settle([&early]), Ok(1));
     assert_eq!((retired.merge(&other), retired.len()), (Err(refused), 1));
 }
 
-/// All that were asked knew of no event of the actor, and one that was away knows of five.
+/// The nodes that were asked had no event of the actor, but an offline one has five.
 #[test]
 fn an_actor_that_was_settled_without_an_event_has_none() {
     let gone = StoreId::new(1);
@@ -256,16 +256,16 @@ fn lists_of_sets_and_of_vectors_do_not_mix() {
         assert_eq!((list.clone().merge(list), list.clone().merge(&Retired::new())), (Ok(0), Ok(0)));
         assert_eq!(Retired::from_bytes(&list.to_bytes()).as_ref(), Ok(list));
     }
-    // Nor by way of their bytes.
+    // They do not mix through their encodings either.
     let mixed = [&[2][..], &of_sets.to_bytes()[1..], &of_vectors.to_bytes()[1..]].concat();
     assert!(matches!(Retired::from_bytes(&mixed), Err(Error::Malformed { .. })));
-    // A count that can't be told from the mark of a set is never settled.
+    // A count that equals a set's marker is never settled.
     let mut most = VersionVector::from_counts([(one, VersionVector::COUNT_MAX)]).expect("few");
     most.retire(one).expect("known");
     assert_eq!(Retired::new().settle([&most]), Ok(0));
 }
 
-/// One node has dropped an entry and writes anew, and another one has not dropped it yet.
+/// One node has dropped an entry and writes again, while another has not dropped it yet.
 #[test]
 fn nothing_looks_concurrent_while_entries_are_dropped_if_the_list_went_first() {
     let (gone, writer) = (StoreId::new(1), StoreId::new(2));
@@ -280,17 +280,17 @@ fn nothing_looks_concurrent_while_entries_are_dropped_if_the_list_went_first() {
     };
     let mut new = old.clone();
     new.increment(writer).expect("room");
-    // The first step: the writer has the list and sends all entries, to one that has none.
+    // Step one: the writer has the list and sends all entries to a node without it.
     assert_eq!(old.compare(&new), Causality::Before);
-    // The second: whatever was dropped or not, who has the list sees the order.
+    // Step two: a node with the list sees the order, whichever entries were dropped.
     for (mine, theirs) in [(&old, &passed(&new)), (&passed(&old), &new), (&old, &new)] {
         assert_eq!(passed(mine).compare(&passed(theirs)), Causality::Before);
     }
-    // Without the list it is lost, which is why there are two steps.
+    // Without the list the order is lost, which is why there are two steps.
     assert_eq!(old.compare(&passed(&new)), Causality::Concurrent);
 }
 
-/// The same within a set: its actors can be retired and dropped, and what was removed doesn't come back.
+/// A set's actors can be retired and dropped too, and removed values do not return.
 #[test]
 fn dropping_retired_actors_of_a_set_brings_no_value_back() {
     let (gone, stays) = (StoreId::new(1), StoreId::new(2));
@@ -304,22 +304,22 @@ fn dropping_retired_actors_of_a_set_brings_no_value_back() {
     assert_eq!(a.retire(gone), Ok(1));
     assert_eq!(a.put(&VersionVector::new(), gone, "late").err(), Some(Error::Retired { actor: gone }));
     let mut retired = Retired::new();
-    // The other copy has not heard of it.
+    // The other copy has not seen the retirement.
     assert_eq!(retired.settle_sets([&a, &b]), Ok(0));
     b.sync(&a).expect("room");
     assert_eq!((retired.settle_sets([&a, &b]), retired.contains(gone)), (Ok(1), true));
     assert_eq!((a.compact(&retired), b.compact(&retired)), (Ok(1), Ok(1)));
     assert_eq!((a.context().len(), a.compare(&b)), (1, Causality::Equal));
-    // What is from before, a copy or a client's context, is refused instead of looking new.
+    // An outdated copy or client context is refused instead of looking new.
     let (mut copy, mut context) = (backup, seen);
     assert_eq!(copy.compact(&retired), Err(Error::Retired { actor: gone }));
     assert_eq!(retired.compact(&mut context), Err(Error::Retired { actor: gone }));
     assert_eq!(a.values().collect::<Vec<_>>(), [&"new"]);
 }
 
-/// A copy of the set was away between the retirement and its settlement: what it holds is judged by its own dots.
+/// A copy of the set was offline between the retirement and its settlement. Its values are checked by their own dots.
 #[test]
-fn a_set_from_before_the_settlement_that_knows_of_the_retirement_brings_only_what_is_new() {
+fn a_set_from_before_the_settlement_adds_only_new_values() {
     let (gone, stays, away) = (StoreId::new(1), StoreId::new(2), StoreId::new(3));
     let mut early = DottedSet::new();
     early.put(&VersionVector::new(), stays, "old").expect("room");
@@ -339,7 +339,7 @@ fn a_set_from_before_the_settlement_that_knows_of_the_retirement_brings_only_wha
     assert_eq!(other.values().collect::<Vec<_>>(), [&"new"]);
 }
 
-/// The clocks of two copies agree, and one still holds a value: to drop the actor would let that value come back.
+/// The clocks of two copies agree, but one still holds a value, which would return if the actor were dropped.
 #[test]
 fn an_actor_with_a_value_in_any_copy_is_not_settled() {
     let gone = StoreId::new(1);
@@ -361,7 +361,7 @@ fn an_actor_with_a_value_in_any_copy_is_not_settled() {
 
 /// The same: an old copy brings a removed actor back.
 #[test]
-fn a_retired_actor_does_not_rise_again() {
+fn a_retired_actor_is_not_resurrected() {
     let gone = StoreId::new(1);
     let old = vector(&[(1, 3), (2, 2)]);
     let mut vector = old.clone();
@@ -371,7 +371,7 @@ fn a_retired_actor_does_not_rise_again() {
     assert_eq!(vector.increment(gone).err(), Some(Error::Retired { actor: gone }));
     let mut clock = VectorClock::resume(gone, old.clone());
     assert_eq!(clock.receive(&vector).err(), Some(Error::Retired { actor: gone }));
-    // Nor once its entry is dropped: then the list keeps it out.
+    // After its entry is dropped, the list keeps the actor out.
     let mut peer = VectorClock::resume(StoreId::new(2), old.clone());
     assert_eq!(peer.retire(gone), Ok(3));
     let mut retired = Retired::new();
@@ -396,14 +396,14 @@ fn an_actor_that_lost_its_count_may_not_write() {
     let refused = lost.put(&seen, replica, 9);
     assert_eq!(refused.err(), Some(Error::ActorReused { actor: replica, known: 0, claimed: 5 }));
     assert!(lost.is_empty() && lost.context().is_empty());
-    // Before it takes over what others have, it can ask the same.
+    // A replica can run the same check before it merges its peers' state.
     assert_eq!(lost.context().vouch(replica, set.context()), refused.map(|_| ()));
     assert_eq!(set.context().vouch(replica, lost.context()), Ok(()));
 }
 
 /// Akka 23008: counts are kept in memory only and start again with the process.
 #[test]
-fn an_actor_that_was_restarted_without_its_state_is_told_so() {
+fn an_actor_restarted_without_its_state_gets_an_error() {
     let actor = StoreId::new(7);
     let mut before = VectorClock::new(actor);
     before.tick().expect("room");
@@ -421,9 +421,9 @@ fn an_actor_that_was_restarted_without_its_state_is_told_so() {
     assert!(VectorClock::new(StoreId::new(9)).receive(peer.stamp()).is_ok());
 }
 
-/// The number of counts is no number of actors.
+/// The limit applies to distinct actors, not to the number of counts.
 #[test]
-fn a_vector_is_built_of_any_number_of_counts_and_at_most_so_many_actors() {
+fn the_size_limit_of_a_vector_counts_distinct_actors() {
     let actors = VersionVector::ACTORS_MAX as u128;
     let repeated = (0..4 * actors).map(|number| (StoreId::new(number % 100), 1));
     assert_eq!(VersionVector::from_counts(repeated).expect("few").len(), 100);
@@ -432,10 +432,10 @@ fn a_vector_is_built_of_any_number_of_counts_and_at_most_so_many_actors() {
     assert_eq!(more.err(), Some(Error::TooManyActors { limit }));
 }
 
-/// A tree of a leaf with so many events, which belongs to nobody: what anybody can send.
+/// A single-leaf tree with this many events and no identity, which any peer can send.
 fn leaf(events: u64) -> IntervalTreeClock {
     let log = events.ilog2() as usize;
-    // No identity, a leaf, and the number in Elias' gamma code behind a one.
+    // No identity, a leaf, and a one followed by the number's Elias gamma code.
     let bits = format!("0001{}{events:b}", "0".repeat(log));
     let byte = |bits: &[u8]| {
         bits.iter().enumerate().fold(0, |byte, (place, bit)| byte | (bit - b'0') << (7 - place))
@@ -455,7 +455,7 @@ fn no_message_uses_up_the_events_of_an_interval_tree_clock() {
     assert_eq!(clock, before);
     assert_eq!((clock.merge(&leaf(limit)), clock.event()), (Ok(()), Ok(())));
     assert!(clock.descends(&leaf(limit)) && !leaf(limit).descends(&clock));
-    // However many, there is room for one more event in the end.
+    // After any number of such messages, there is still room for an event.
     let mut nearly = leaf(most - IntervalTreeClock::STEP_MAX);
     assert_eq!(nearly.merge(&leaf(most)), Err(Error::StepTooFar { received: most, limit: most - 1 }));
     assert_eq!(nearly.merge(&leaf(most - 1)), Ok(()));

@@ -17,7 +17,7 @@ use quorate_core::{Outcome, Rng, Time};
 
 const MS: Duration = Duration::from_millis(1);
 
-/// Polls until the future is ready; `None` if it waits for something that no poll brings.
+/// Polls until the future is ready. Returns `None` if polling alone cannot complete it.
 fn run<F: Future>(future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
@@ -30,7 +30,7 @@ fn run<F: Future>(future: F) -> Option<F::Output> {
 }
 
 #[test]
-fn a_source_that_is_set_back_stands_still() {
+fn a_monotonic_source_holds_its_time_when_it_is_set_back() {
     let source = ManualSource::new(Time::from_millis(10));
     source.set(Time::from_millis(3));
     assert_eq!((source.now(), source.reading()), (Time::from_millis(10), Time::from_millis(3)));
@@ -52,7 +52,7 @@ fn a_cached_source_changes_only_when_refreshed_and_never_back() {
 }
 
 #[test]
-fn a_cached_source_reads_what_its_clock_reads_also_backwards() {
+fn a_cached_source_follows_its_clock_backwards() {
     let wall = ManualSource::new(Time::from_millis(10));
     let cached = CachedSource::new(&wall);
     wall.set(Time::from_millis(86_400_000));
@@ -60,7 +60,7 @@ fn a_cached_source_reads_what_its_clock_reads_also_backwards() {
     wall.set(Time::from_millis(20));
     assert_eq!(cached.refresh(&wall), Time::from_millis(86_400_000));
     assert_eq!((cached.reading(), cached.now()), (Time::from_millis(20), Time::from_millis(86_400_000)));
-    // Made from a clock that stands still, since it was set back: the same.
+    // The same holds for a cache of a clock that was set back and is being held.
     assert_eq!(CachedSource::new(&wall).reading(), Time::from_millis(20));
 }
 
@@ -88,7 +88,7 @@ fn the_systems_sources_do_not_go_back() {
         assert!(now.0 >= last.0 && now.1 >= last.1);
         last = now;
     }
-    // Sources behind pointers are sources.
+    // A pointer to a source is a source too.
     let boxed: Box<dyn TimeSource> = Box::new(&wall);
     assert!(boxed.now() >= last.0 && boxed.reading() > Time::from_millis(1_600_000_000_000));
 }
@@ -107,7 +107,7 @@ proptest! {
         let drift_ppm = rng.range(0..100_001) as u32;
         let mut truth = rng.range(1 << 40..1 << 62);
         let mut error = Duration::from_nanos(rng.range(0..1 << 30));
-        // The source is off by at most the error, and runs off by at most the drift.
+        // The source's offset is within the error, and its rate within the drift.
         let off = |rng: &mut Rng, error: Duration, truth: u64| {
             let error = error.as_nanos() as u64;
             truth - error + rng.range(0..2 * error + 1)
@@ -120,7 +120,7 @@ proptest! {
             prop_assert!(interval.contains(Time::from_nanos(truth)), "{interval:?} without {truth}");
             prop_assert!(interval.earliest() >= earliest);
             earliest = interval.earliest();
-            // What is surely past is past, and stays so.
+            // A time that is definitely past stays so.
             let moment = Time::from_nanos(truth - rng.range(0..1 << 31));
             if clock.after(moment) {
                 prop_assert!(moment < Time::from_nanos(truth));
@@ -133,7 +133,7 @@ proptest! {
             truth += step;
             source.advance(Duration::from_nanos(if rng.chance(500_000) { step + slip as u64 } else { step - slip as u64 }));
             if rng.chance(100_000) {
-                // Set to near the true time, forwards or back.
+                // Step the source forwards or back to near the true time.
                 error = Duration::from_nanos(rng.range(0..1 << 30));
                 source.set(Time::from_nanos(off(&mut rng, error, truth)));
                 clock.synchronized(error);
@@ -143,7 +143,7 @@ proptest! {
 }
 
 #[test]
-fn the_interval_holds_the_true_time_however_long_the_source_runs_off() {
+fn the_interval_holds_the_true_time_after_any_period_of_drift() {
     for (drift_ppm, hour) in [(100_000, 3_240), (100_000, 3_960), (200, 3_600)] {
         let (start, source) = (Time::from_millis(1_000_000), ManualSource::new(Time::from_millis(1_000_000)));
         let clock = clock(&source, Duration::ZERO, drift_ppm);
@@ -151,7 +151,7 @@ fn the_interval_holds_the_true_time_however_long_the_source_runs_off() {
         source.advance(Duration::from_secs(hour));
         let (interval, truth) = (clock.now(), start + Duration::from_secs(3_600));
         assert!(interval.contains(truth), "{interval:?} without {truth}");
-        // It says exactly when the end of the interval is past.
+        // `until_after` returns the exact wait until the interval's end is past.
         let wait = clock.until_after(interval.latest()).expect("still to come");
         source.advance(wait - Duration::from_nanos(10));
         assert!(!clock.after(interval.latest()));
@@ -161,7 +161,7 @@ fn the_interval_holds_the_true_time_however_long_the_source_runs_off() {
 }
 
 #[test]
-fn commit_wait_ends_when_the_time_is_surely_past() {
+fn commit_wait_ends_when_the_time_is_definitely_past() {
     let source = ManualSource::new(Time::from_millis(1_000));
     let clock = clock(&source, 4 * MS, 100);
     let stamp = clock.now().latest();
@@ -173,7 +173,7 @@ fn commit_wait_ends_when_the_time_is_surely_past() {
     };
     assert_eq!(run(clock.commit_wait(stamp, sleep)), Some(Ok(())));
     assert!(clock.after(stamp));
-    // Twice the error, and next to nothing for the drift.
+    // The wait is twice the error, plus a little for drift.
     assert!(slept.get() >= 8 * MS && slept.get() < 8 * MS + MS / 100, "{:?}", slept.get());
     assert_eq!(run(clock.commit_wait(stamp, |_| pending())), Some(Ok(())), "no wait for what is past");
 }
@@ -197,7 +197,7 @@ fn commit_wait_never_waits_for_ever() {
     assert!(matches!(far, Some(Err(Error::WaitTooLong { .. }))));
     let stalled = run(clock.commit_wait(clock.now().latest(), |_| ready(())));
     assert_eq!(stalled, Some(Err(Error::Stalled)));
-    // The write that was to be held back is done, perhaps: it may not be repeated blindly.
+    // The write that was waiting may have taken effect, so it must not be retried blindly.
     for given_up in [far, stalled] {
         assert_eq!(given_up.and_then(Result::err).map(|error| error.outcome()), Some(Outcome::Unknown));
     }
@@ -219,7 +219,7 @@ fn the_interval_holds_the_true_time_after_a_step_back() {
 }
 
 #[test]
-fn a_source_that_was_far_ahead_once_and_set_right_leaves_nothing_behind() {
+fn a_corrected_forward_jump_does_not_persist() {
     let truth = Time::from_millis(2_000_000_000);
     let source = ManualSource::new(truth);
     let clock = clock(&source, 10 * MS, 200);
@@ -229,7 +229,7 @@ fn a_source_that_was_far_ahead_once_and_set_right_leaves_nothing_behind() {
     clock.synchronized(10 * MS);
     let interval = clock.now();
     assert!(interval.contains(truth) && interval.width() < 21 * MS, "{interval:?}");
-    // Ten minutes ahead is not past, and the own stamp soon is.
+    // A stamp ten minutes ahead is not past, but the local stamp soon is.
     let sleep = |wait| {
         source.advance(wait);
         ready(())
@@ -250,13 +250,13 @@ fn the_interval_of_a_source_that_was_set_back_is_no_narrower_than_was_stated() {
         source.set(reading);
         let interval = clock.now();
         assert_eq!(interval.latest(), reading + 10 * MS);
-        // What was told stays, unless this reading rules it out.
+        // An earlier lower bound is kept, unless this reading contradicts it.
         let low = Time::from_nanos((reading.as_nanos()) - 10_000_000);
         assert_eq!(interval.earliest(), if back == MS { start } else { low });
     }
 }
 
-/// While it is read, it is set wrong, synchronised, set right and synchronised again.
+/// A source that is set wrong, synchronised, corrected and synchronised again during one read.
 struct Restless {
     source: ManualSource,
     reads: AtomicU32,
@@ -280,7 +280,7 @@ impl TimeSource for Restless {
 }
 
 #[test]
-fn a_reading_between_two_synchronisations_is_not_told_with_the_error_of_another() {
+fn a_reading_is_paired_with_the_error_of_its_own_synchronisation() {
     let truth = Time::from_millis(1_000);
     let source = Restless { source: ManualSource::new(truth), reads: AtomicU32::new(0) };
     let config = BoundedConfig { error: 10 * MS, drift_ppm: 0, ..BoundedConfig::default() };
@@ -289,7 +289,7 @@ fn a_reading_between_two_synchronisations_is_not_told_with_the_error_of_another(
 }
 
 #[test]
-fn commit_wait_over_a_source_that_stands_still_ends_however_short_the_first_sleep() {
+fn commit_wait_on_a_stopped_source_ends_for_any_first_sleep() {
     let source = ManualSource::new(Time::from_millis(1_000));
     let config = BoundedConfig { drift_ppm: 0, wait_max: 86_400_000 * MS, ..BoundedConfig::default() };
     let clock = BoundedClock::new(&source, config).expect("in range");
@@ -307,7 +307,7 @@ fn commit_wait_over_a_source_that_stands_still_ends_however_short_the_first_slee
 }
 
 #[test]
-fn a_wait_is_as_long_as_it_takes_after_the_error_has_grown() {
+fn the_wait_accounts_for_a_grown_error() {
     for (drift_ppm, grown) in [(0, 10_000 * MS), (200, 10 * MS), (100_000, 10 * MS)] {
         let source = ManualSource::new(Time::from_millis(1_000_000));
         let clock = clock(&source, MS, drift_ppm);
@@ -320,7 +320,7 @@ fn a_wait_is_as_long_as_it_takes_after_the_error_has_grown() {
         source.advance(Duration::from_nanos(10));
         assert!(clock.after(moment), "{wait:?} is too short");
     }
-    // Also where the error reaches back beyond the source's start.
+    // This also holds if the error extends to before the source's start.
     let source = ManualSource::new(Time::ZERO);
     let clock = clock(&source, 10 * MS, 0);
     source.advance(clock.until_after(Time::ZERO).expect("still to come"));
@@ -328,7 +328,7 @@ fn a_wait_is_as_long_as_it_takes_after_the_error_has_grown() {
 }
 
 #[test]
-fn commit_wait_knows_beforehand_what_a_grown_error_costs() {
+fn commit_wait_predicts_the_cost_of_a_grown_error() {
     let source = ManualSource::new(Time::from_millis(1_000_000));
     let clock = clock(&source, MS, 200);
     let told = clock.now().earliest();
@@ -349,7 +349,7 @@ fn commit_wait_knows_beforehand_what_a_grown_error_costs() {
 }
 
 #[test]
-fn commit_wait_sleeps_no_longer_than_it_may_in_all() {
+fn commit_wait_respects_its_total_sleep_limit() {
     let source = ManualSource::new(Time::from_millis(1_000_000));
     let clock = clock(&source, MS, 0);
     let slept = Cell::new(Duration::ZERO);
@@ -376,7 +376,7 @@ fn bounded_configurations_out_of_range_are_refused() {
 }
 
 #[test]
-fn the_ends_of_time_do_no_harm() {
+fn extreme_times_do_not_overflow() {
     for time in [Time::ZERO, Time::from_nanos(1), Time::MAX] {
         let source = ManualSource::new(time);
         let clock = clock(&source, Duration::from_secs(86_400), 100_000);
@@ -389,7 +389,7 @@ fn the_ends_of_time_do_no_harm() {
 }
 
 #[test]
-fn intervals_order_only_what_is_apart() {
+fn only_disjoint_intervals_are_ordered() {
     let interval = |from, to| Interval::new(Time::from_nanos(from), Time::from_nanos(to)).expect("in order");
     assert!(interval(1, 2).is_before(interval(3, 4)));
     assert!(!interval(1, 3).is_before(interval(3, 4)) && !interval(3, 4).is_before(interval(1, 3)));

@@ -105,10 +105,10 @@ fn row(method: Method, level: f64, score: Score) {
     );
 }
 
-/// The level at which a detector is mostly run, for a peer that sends each so many seconds.
+/// A detector's usual threshold for this heartbeat interval, in seconds.
 fn usual(method: Method, interval: f64) -> f64 {
     match method {
-        // One mistake an hour.
+        // One false positive per hour.
         Method::Adaptive => (3_600.0 / interval).log10().clamp(0.5, 8.0),
         Method::Fixed => 5.0 * interval,
         Method::Phi | Method::Exponential => 8.0,

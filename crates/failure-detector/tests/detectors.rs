@@ -1,4 +1,4 @@
-//! What every detector keeps to, and where each agrees with those that people come from.
+//! Properties of all detectors, and their agreement with Akka and Cassandra.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorate_failure_detector::{Beat, Detector, Method, Model, Phi, PhiConfig};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
-/// Beats with jitter, losses and a pause now and then.
+/// Heartbeats with jitter, losses and occasional pauses.
 fn beats(seed: u64, count: u64) -> Vec<Beat> {
     let mut rng = Rng::from_seed(seed);
     let mut beats: Vec<Beat> = Vec::new();
@@ -64,7 +64,7 @@ proptest! {
     }
 
     #[test]
-    fn suspicion_never_falls_while_it_is_silent(seed: u64, count in 1u64..300) {
+    fn suspicion_never_falls_during_silence(seed: u64, count in 1u64..300) {
         for method in Method::ALL {
             let mut detector = method.build(INTERVAL, 3.0);
             let mut now = Time::ZERO;
@@ -125,7 +125,7 @@ fn the_deadline_of_phi_is_exact_to_the_nanosecond_in_every_model() {
 }
 
 #[test]
-fn heartbeats_that_all_came_at_one_moment_leave_a_number() {
+fn simultaneous_heartbeats_do_not_produce_nan() {
     for method in Method::ALL {
         let mut detector = method.build(INTERVAL, 3.0);
         (0..50).for_each(|seq| detector.heartbeat(Beat::new(Time::from_millis(5), seq)));
@@ -135,8 +135,8 @@ fn heartbeats_that_all_came_at_one_moment_leave_a_number() {
 }
 
 #[test]
-fn a_window_of_equal_intervals_has_no_deviation_left_over() {
-    // A window of floats would end up with a small negative variance here, and with NaN for a root.
+fn a_window_of_equal_intervals_has_zero_deviation() {
+    // A floating-point window would get a small negative variance here, whose square root is NaN.
     let config = PhiConfig {
         window: 16,
         deviation_min: Duration::from_nanos(1),
@@ -213,7 +213,7 @@ fn a_catch_up_burst_does_not_shrink_the_window() {
 }
 
 #[test]
-fn the_first_estimate_is_stated_and_leaves() {
+fn the_initial_estimate_is_used_and_then_dropped() {
     let mut detector = Phi::new(PhiConfig { first_interval: Duration::from_secs(5), ..PhiConfig::default() });
     detector.heartbeat(Beat::new(Time::ZERO, 0));
     assert_eq!(detector.mean(), Duration::from_secs(5));
@@ -221,7 +221,7 @@ fn the_first_estimate_is_stated_and_leaves() {
         detector.heartbeat(Beat::new(Time::from_millis(seq * 100), seq));
     }
     assert_eq!((detector.mean(), detector.deviation()), (INTERVAL, Duration::from_millis(1)));
-    // At the first real interval, at the soonest.
+    // The initial estimate is dropped no earlier than the first real interval.
     for first_until in [0, 1] {
         let mut detector = Phi::new(PhiConfig { first_until, ..PhiConfig::default() });
         detector.heartbeat(Beat::new(Time::ZERO, 0));
@@ -231,7 +231,7 @@ fn the_first_estimate_is_stated_and_leaves() {
 }
 
 #[test]
-fn a_local_pause_is_taken_off_the_silence_by_every_detector() {
+fn every_detector_subtracts_a_local_pause_from_the_silence() {
     for method in Method::ALL {
         let level = levels(method)[1];
         let mut detector = method.build(INTERVAL, level);
@@ -242,7 +242,7 @@ fn a_local_pause_is_taken_off_the_silence_by_every_detector() {
         detector.skip(Duration::from_secs(60));
         let after = detector.deadline(level).expect("beats came");
         assert_eq!(after.since(before).as_millis(), 60_000, "{method}");
-        // What waited meanwhile comes at once, and then all goes on as before.
+        // The delayed heartbeats arrive in a burst, and then the normal rate resumes.
         for seq in 5_001..=5_600_u64 {
             let at = Time::from_millis(560_000).max(Time::from_millis(seq * 100 + seq % 3));
             detector.heartbeat(Beat::new(at + Duration::from_nanos(seq), seq));
@@ -275,14 +275,14 @@ fn a_local_pause_before_the_first_beat_changes_nothing() {
 }
 
 #[test]
-fn a_burst_after_a_gap_that_is_left_out_is_left_out_as_well() {
+fn a_burst_after_an_ignored_gap_is_ignored_too() {
     for config in [PhiConfig::akka(), PhiConfig::cassandra()] {
         let mut detector = Phi::new(config);
         for seq in 1..=200_u64 {
             detector.heartbeat(Beat::new(Time::from_millis(seq * 1_000), seq));
         }
         let before = (detector.mean(), detector.deviation());
-        // Ten seconds of silence, longer than either takes into its window, then ten beats at once.
+        // A ten-second gap, too long for either detector to sample, then a burst of ten heartbeats.
         for seq in 201..=210_u64 {
             detector.heartbeat(Beat::new(Time::from_millis(210_000) + Duration::from_micros(seq), seq));
         }
@@ -304,19 +304,19 @@ fn adaptive_waits_for_ten_intervals_however_long_they_are() {
 }
 
 #[test]
-fn adaptive_allows_for_the_pause_it_imagines_and_no_more_before_it_has_learned_an_interval() {
+fn adaptive_tolerates_only_its_prior_pause_before_the_first_sample() {
     let mut detector = Method::Adaptive.build(INTERVAL, 3.0);
     for seq in 1..=1_000_u64 {
         let at = Time::from_millis(seq * 150);
         detector.heartbeat(Beat::new(at, seq));
         assert_eq!(detector.deadline(3.0), Some(at + INTERVAL * 11), "beat {seq}");
-        // A process that is busy all the time hears all heartbeats late, and learns from none.
+        // A process that is always busy receives every heartbeat late, and samples none.
         detector.skip(INTERVAL);
     }
 }
 
 #[test]
-fn beats_that_waited_for_a_local_pause_do_not_widen_bertier_s_margin() {
+fn heartbeats_delayed_by_a_local_pause_do_not_widen_bertiers_margin() {
     let mut detector = Method::Bertier.build(INTERVAL, 4.0);
     for seq in 1..=1_000_u64 {
         detector.heartbeat(Beat::new(Time::from_millis(seq * 100 + seq % 3), seq));
@@ -332,8 +332,8 @@ fn beats_that_waited_for_a_local_pause_do_not_widen_bertier_s_margin() {
 }
 
 #[test]
-fn heartbeats_that_keep_their_time_are_suspected_no_more_often_than_allowed() {
-    // Seconds of an interval, microseconds by which heartbeats are late, mistakes allowed an hour, hours.
+fn punctual_heartbeats_meet_the_false_positive_target() {
+    // The interval in seconds, the maximum jitter in microseconds, the false positives allowed per hour, and the hours.
     for (seconds, late_max, allowed, hours) in
         [(1, 0, 1, 72), (1, 40, 1, 72), (1, 100, 60, 24), (10, 500, 10, 240), (60, 3_000, 1, 1_000)]
     {

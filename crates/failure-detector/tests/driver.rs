@@ -1,4 +1,4 @@
-//! The driver over the network in memory, with tokio's clock paused.
+//! The driver on the in-memory network, with Tokio's clock paused.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -60,7 +60,7 @@ async fn a_crash_is_suspected_within_the_bound_and_a_restart_trusted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_was_never_heard_is_suspected_after_the_first_wait() {
+async fn a_peer_that_never_sends_is_suspected_after_the_initial_timeout() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (one, _transport) = start(&network, ONE);
     one.watch(TWO).expect("there is room");
@@ -76,7 +76,7 @@ async fn a_peer_that_was_never_heard_is_suspected_after_the_first_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_machine_that_stood_still_suspects_nobody_for_it() {
+async fn a_suspend_causes_no_suspicion() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let transport = Arc::new(network.join(ONE));
     let one = FailureDetector::start(transport, Config::default()).expect("nobody else takes heartbeats");
@@ -88,7 +88,8 @@ async fn a_machine_that_stood_still_suspects_nobody_for_it() {
         wait(1_000).await;
         hear(seq);
     }
-    // For 599.7 s, in which the other goes on. Its next heartbeat comes 1.3 s after the last, by a clock that stood still too.
+    // The machine is suspended for 599.7 s while the peer runs. By its stopped clock, the next heartbeat comes 1.3 s
+    // after the last.
     wait(300).await;
     one.stood_still(Duration::from_millis(599_700));
     for seq in 4_601..=4_700 {
@@ -101,9 +102,9 @@ async fn a_machine_that_stood_still_suspects_nobody_for_it() {
     assert_eq!(one.status(TWO), Some(Status::Suspected));
 }
 
-/// Short stops are told of some heartbeats later, and then these have been measured by the clock that had stood still.
+/// A short suspend is detected a few heartbeats late, so those were timed by the clock that had stopped.
 #[tokio::test(start_paused = true)]
-async fn a_short_stop_that_is_told_late_suspects_nobody() {
+async fn a_short_suspend_that_is_detected_late_causes_no_suspicion() {
     for (stop, told_after) in [(100, 250), (200, 450), (300, 650), (500, 150), (900, 850)] {
         let network = MemoryNetwork::new(ClusterId::new(1));
         let transport = Arc::new(network.join(ONE));
@@ -133,7 +134,7 @@ async fn a_short_stop_that_is_told_late_suspects_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_is_a_mistake_that_shows_in_the_quality() {
+async fn a_partition_counts_as_a_false_positive() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let ((one, _one), (two, _two)) = (start(&network, ONE), start(&network, TWO));
     one.watch(TWO).expect("there is room");
@@ -157,12 +158,12 @@ async fn a_cut_is_a_mistake_that_shows_in_the_quality() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_travel_with_other_traffic() {
+async fn heartbeats_are_piggybacked_on_other_traffic() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let ((one, transport), (two, _two)) = (start(&network, ONE), start(&network, TWO));
     one.watch(TWO).expect("there is room");
     two.watch(ONE).expect("there is room");
-    // Nothing of its own arrives, but what the application carries does.
+    // The detector's own heartbeats are lost, but those piggybacked by the application arrive.
     network.isolate(ONE);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(two.status(ONE), Some(Status::Suspected));
@@ -214,7 +215,7 @@ async fn an_observed_transport_forwards_peer_addresses() {
     assert_eq!(*inner.2.lock().unwrap(), [(TWO, "two:7000".to_string())]);
 }
 
-/// Takes everything and answers everything.
+/// Accepts every message and answers every call.
 struct Sink;
 
 #[async_trait]
@@ -249,7 +250,7 @@ impl Peer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_and_answers_take_the_place_of_heartbeats() {
+async fn messages_and_responses_replace_heartbeats() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (one, two) = (Peer::start(&network, ONE, TWO), Peer::start(&network, TWO, ONE));
     let mut events = one.detector.events();
@@ -266,14 +267,14 @@ async fn messages_and_answers_take_the_place_of_heartbeats() {
     for sent in [one.heartbeats() - before[0], two.heartbeats() - before[1]] {
         assert!((75..=100).contains(&sent), "{sent} heartbeats of 600 were sent");
     }
-    // What may wait behind other things takes nobody's place.
+    // Traffic that can be queued behind other messages does not replace heartbeats.
     let before = one.heartbeats();
     for _ in 0..1_500 {
         tokio::time::sleep(Duration::from_millis(40)).await;
         one.transport.try_send(TWO, Message::new(ProtocolId::USER, "hello")).expect("there is room");
     }
     assert!(one.heartbeats() - before >= 595);
-    // All ceases, and heartbeats carry on.
+    // When the traffic stops, heartbeats resume.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(!one.detector.is_suspected(TWO) && !two.detector.is_suspected(ONE));
     assert_eq!(one.detector.quality(TWO).map(|quality| quality.mistakes), Some(0));
@@ -287,7 +288,7 @@ async fn messages_and_answers_take_the_place_of_heartbeats() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_counts_from_when_it_came_not_from_when_somebody_looked() {
+async fn a_response_counts_from_its_arrival_and_not_from_its_poll() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (one, two) = (Peer::start(&network, ONE, TWO), Peer::start(&network, TWO, ONE));
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -302,7 +303,7 @@ async fn an_answer_counts_from_when_it_came_not_from_when_somebody_looked() {
     let slow = ProtocolId::new(ProtocolId::USER.get() + 1);
     two.transport.register(slow, Arc::new(Slow)).expect("nobody else takes it").forever();
     let mut call = one.transport.call(TWO, Message::new(slow, "hello?"));
-    // Asked once, and then left alone while the answer comes and the peer goes.
+    // Poll the call once, and leave it while the response arrives and the peer stops.
     assert!(std::future::poll_fn(|cx| std::task::Poll::Ready(call.as_mut().poll(cx).is_pending())).await);
     tokio::time::sleep(Duration::from_millis(30)).await;
     drop(two);
@@ -315,7 +316,7 @@ async fn an_answer_counts_from_when_it_came_not_from_when_somebody_looked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handle_can_be_given_away_as_liveness() {
+async fn a_handle_implements_liveness() {
     fn first(nodes: &[NodeId], liveness: &impl Liveness) -> Option<NodeId> {
         nodes.iter().copied().find(|node| !liveness.is_suspected(*node))
     }
@@ -325,7 +326,7 @@ async fn a_handle_can_be_given_away_as_liveness() {
     let one = Arc::new(one);
     let shared: Arc<dyn Liveness + Send + Sync> = one.clone();
     tokio::time::sleep(Duration::from_secs(11)).await;
-    // From another task, and as what it is.
+    // Use the handle from another task, as its concrete type.
     let other = tokio::spawn({
         let one = one.clone();
         async move { one.is_suspected(TWO) }
@@ -382,7 +383,7 @@ async fn the_events_end_with_the_detector() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_listener_is_told_what_it_missed() {
+async fn a_lagging_subscriber_learns_that_it_missed_events() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (one, _transport) = start(&network, ONE);
     let mut events = one.events();
@@ -400,7 +401,7 @@ async fn a_listener_is_told_what_it_missed() {
     assert!(one.peers().iter().all(|(_, status)| *status == Status::Suspected));
 }
 
-/// Panics when it is asked how suspicious a silence is, as it is where a peer comes to be suspected.
+/// Panics when asked for its suspicion level, which happens when a peer becomes suspected.
 #[derive(Clone, Debug)]
 struct Broken(Option<Time>);
 
@@ -421,7 +422,7 @@ impl Detector for Broken {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_somebody_s_detector_ends_the_driver_and_does_not_go_unnoticed() {
+async fn a_panic_in_a_custom_detector_stops_the_driver_and_is_reported() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let transport = Arc::new(network.join(ONE));
     let config = Config { aim: Aim::Custom(|_| Box::new(Broken(None)), 1.0), ..config() };
@@ -444,7 +445,7 @@ async fn a_panic_in_somebody_s_detector_ends_the_driver_and_does_not_go_unnotice
     start_on(transport).watch(TWO).expect("another one serves");
 }
 
-/// Panics at the fifth heartbeat, which it is shown by the transport.
+/// Panics at the fifth heartbeat, inside the transport's handler.
 #[derive(Clone, Debug)]
 struct Breaking(Fixed, u32);
 
@@ -484,7 +485,7 @@ async fn a_panic_at_a_heartbeat_ends_the_driver_though_the_transport_swallows_it
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_follows_sees_the_end_though_an_observed_transport_lives_on() {
+async fn subscribers_see_the_stop_while_an_observed_transport_lives() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (one, transport) = start(&network, ONE);
     one.watch(TWO).expect("there is room");
@@ -512,7 +513,7 @@ fn after_a_year_the_driver_still_sleeps_between_its_deadlines() {
         });
         done.send(())
     });
-    // One that spins stops the paused clock, and only another thread can tell.
+    // A spinning driver stops the paused clock, which only another thread can detect.
     is_done.recv_timeout(Duration::from_secs(60)).expect("it doesn't spin");
 }
 

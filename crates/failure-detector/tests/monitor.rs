@@ -1,4 +1,4 @@
-//! The guards around a detector.
+//! The monitor's safeguards around a detector.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn fed(count: u64) -> Monitor {
 }
 
 #[test]
-fn duplicates_and_stragglers_do_not_count() {
+fn duplicate_and_reordered_heartbeats_are_ignored() {
     let mut monitor = fed(50);
     let deadline = monitor.deadline();
     assert_eq!(monitor.heartbeat(ms(5_001), BOOT, 50), Heard::Repeated);
@@ -36,18 +36,18 @@ fn duplicates_and_stragglers_do_not_count() {
 }
 
 #[test]
-fn a_new_boot_starts_anew_and_the_old_one_is_stale() {
+fn a_new_incarnation_resets_the_monitor_and_the_old_one_is_stale() {
     let mut monitor = fed(50);
     assert_eq!(monitor.heartbeat(ms(9_000), NEXT, 1), Heard::Restarted);
     assert_eq!(monitor.heartbeat(ms(9_001), BOOT, 51), Heard::Stale);
     assert_eq!(monitor.heartbeat(ms(9_100), NEXT, 2), Heard::Counted);
     assert_eq!(monitor.boot(), Some(NEXT));
-    // Its silence before the restart was no mistake: it was down.
+    // The suspicion before the restart was not a false positive: the peer was down.
     assert_eq!(monitor.quality().mistakes, 0);
 }
 
 #[test]
-fn a_clock_that_goes_back_stands_still() {
+fn a_backward_clock_step_counts_as_no_time() {
     let mut monitor = fed(50);
     assert_eq!(monitor.heartbeat(ms(10), BOOT, 51), Heard::Counted);
     assert!(!monitor.is_suspected(Time::ZERO));
@@ -56,14 +56,14 @@ fn a_clock_that_goes_back_stands_still() {
 }
 
 #[test]
-fn before_the_first_heartbeat_the_first_wait_counts() {
+fn the_initial_timeout_applies_before_the_first_heartbeat() {
     let monitor = Monitor::new(&config(), ms(1_000)).expect("the configuration is good");
     assert!(!monitor.is_suspected(ms(10_999)));
     assert!(monitor.is_suspected(ms(11_000)));
 }
 
 #[test]
-fn detection_within_is_kept_whatever_came_before() {
+fn the_detection_bound_holds_after_any_history() {
     let config = Config::for_detection_within(Duration::from_secs(2));
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
     for beat in 1..100 {
@@ -85,9 +85,10 @@ fn detection_never_takes_longer_than_the_maximum() {
     }
 }
 
-/// A good local network, half a week: nearly all heartbeats keep their time to half a millisecond, one in a thousand to a few.
+/// Half a week on a good LAN: jitter is under half a millisecond, and a few milliseconds for one heartbeat in a
+/// thousand.
 #[test]
-fn no_mistakes_are_made_to_save_milliseconds() {
+fn the_minimum_margin_prevents_false_positives_from_small_jitter() {
     let mistakes = |margin_min| {
         let config = Config { margin_min, ..Config::default() };
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
@@ -104,7 +105,7 @@ fn no_mistakes_are_made_to_save_milliseconds() {
     };
     assert_eq!(mistakes(Config::default().margin_min), 0);
     assert!(mistakes(Duration::ZERO) > 20, "the aim allows for some eighty");
-    // Cut to the longest wait.
+    // The margin is capped by the maximum timeout.
     let config = Config { margin_min: Duration::MAX, ..config() };
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
     monitor.heartbeat(ms(0), BOOT, 1);
@@ -112,7 +113,7 @@ fn no_mistakes_are_made_to_save_milliseconds() {
 }
 
 #[test]
-fn quality_counts_what_happened() {
+fn quality_counts_heartbeats_and_false_positives() {
     let mut monitor = fed(1_000);
     let deadline = monitor.deadline();
     let late = deadline + Duration::from_secs(3);
@@ -131,7 +132,7 @@ fn quality_counts_what_happened() {
 }
 
 #[test]
-fn where_no_mistake_was_seen_a_bound_is_told_instead_of_zero() {
+fn zero_false_positives_are_reported_as_an_upper_bound() {
     let nothing = Monitor::new(&config(), Time::ZERO).expect("the configuration is good").quality();
     assert_eq!(
         (nothing.mistakes_per_hour(), nothing.mistake_recurrence()),
@@ -141,7 +142,7 @@ fn where_no_mistake_was_seen_a_bound_is_told_instead_of_zero() {
         (nothing.accuracy(), nothing.detection, nothing.mistake_duration()),
         (Estimate::Unknown, None, None)
     );
-    // An hour: e⁻³ is 5 %, so at most three.
+    // After an hour without a false positive, the 95% bound is three per hour, because e⁻³ is 5%.
     let quality = fed(36_001).quality();
     assert_eq!(quality.mistakes, 0);
     let Estimate::AtMost(rate) = quality.mistakes_per_hour() else { panic!("{quality:?}") };
@@ -157,7 +158,7 @@ fn where_no_mistake_was_seen_a_bound_is_told_instead_of_zero() {
 }
 
 #[test]
-fn a_sign_of_life_ends_the_silence_and_teaches_nothing() {
+fn a_message_ends_the_silence_and_is_not_sampled() {
     let mut monitor = fed(2_000);
     let (last, mut control) = (ms(200_000), fed(2_000));
     let wait = monitor.deadline().since(last);
@@ -167,13 +168,13 @@ fn a_sign_of_life_ends_the_silence_and_teaches_nothing() {
     assert_eq!(monitor.sign_of_life(ms(200_060), Some(NEXT)), Heard::Stale, "of another boot");
     assert_eq!(monitor.sign_of_life(ms(200_070), None), Heard::Counted, "an answer tells no boot");
     assert_eq!(monitor.last_heard(), Some(ms(200_070)));
-    // The heartbeat that follows is learned from as ever.
+    // The next heartbeat is sampled as usual.
     for monitor in [&mut monitor, &mut control] {
         assert_eq!(monitor.heartbeat(ms(200_100), BOOT, 2_001), Heard::Counted);
     }
     assert_eq!(monitor.deadline(), control.deadline());
     assert_eq!(monitor.quality().heartbeats, control.quality().heartbeats);
-    // A suspicion that a message ends was a mistake.
+    // A suspicion that a message ends counts as a false positive.
     let late = monitor.deadline() + Duration::from_secs(1);
     assert!(monitor.is_suspected(late));
     assert_eq!(monitor.sign_of_life(late, Some(BOOT)), Heard::Counted);
@@ -182,14 +183,14 @@ fn a_sign_of_life_ends_the_silence_and_teaches_nothing() {
 }
 
 #[test]
-fn before_the_first_heartbeat_a_message_is_no_sign_to_go_by() {
+fn a_message_before_the_first_heartbeat_is_ignored() {
     let mut monitor = Monitor::new(&config(), Time::ZERO).expect("the configuration is good");
     assert_eq!(monitor.sign_of_life(ms(10), Some(BOOT)), Heard::Stale);
     assert_eq!(monitor.last_heard(), None);
 }
 
 #[test]
-fn the_time_of_spared_heartbeats_is_not_learned() {
+fn the_gap_of_suppressed_heartbeats_is_not_sampled() {
     for method in Method::ALL {
         let config = Config { aim: Aim::Level(method, 3.0), ..config() };
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
@@ -203,7 +204,7 @@ fn the_time_of_spared_heartbeats_is_not_learned() {
                 assert_eq!(monitor.hear(ms(beat * 100), BOOT, heartbeat), Heard::Counted);
             }
             wait = monitor.deadline().since(ms(beat * 100));
-            // Five that weren't sent, while messages came.
+            // Five heartbeats are suppressed while messages flow.
             for _ in 0..5 {
                 beat += 1;
                 for early in [30, 0] {
@@ -241,7 +242,7 @@ fn a_configuration_beyond_its_range_names_the_field() {
 }
 
 #[test]
-fn a_straggler_of_a_former_boot_shuts_the_living_one_out_for_one_deadline_at_most() {
+fn a_late_heartbeat_of_an_old_incarnation_locks_out_the_live_one_for_at_most_one_timeout() {
     let bound = Duration::from_secs(1);
     let config = Config::for_detection_within(bound);
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
@@ -252,19 +253,19 @@ fn a_straggler_of_a_former_boot_shuts_the_living_one_out_for_one_deadline_at_mos
     }
     assert_eq!(monitor.heartbeat(ms(1_200), NEXT, 6), Heard::Restarted);
     assert!(!monitor.is_suspected(ms(1_200)));
-    // From now on the straggler's boot is the stale one, and the others that were retired are still known.
+    // Now the delayed heartbeat's incarnation is stale, and the earlier retired ones are still remembered.
     assert_eq!(monitor.heartbeat(ms(1_210), BOOT, 901), Heard::Stale);
     for seq in 7..=100 {
         assert_eq!(monitor.heartbeat(ms(seq * 200), NEXT, seq), Heard::Counted);
     }
-    // A replay of what was heard is stale however long the silence.
+    // A replayed heartbeat is stale after any silence.
     assert_eq!(monitor.heartbeat(ms(90_000), BOOT, 900), Heard::Stale);
     assert_eq!(monitor.heartbeat(ms(90_000), BootId::new(3), 1), Heard::Restarted);
     assert_eq!(monitor.heartbeat(ms(99_000), NEXT, 100), Heard::Stale);
 }
 
 #[test]
-fn another_run_within_a_boot_starts_anew_and_the_former_is_stale() {
+fn a_new_run_in_one_incarnation_resets_the_monitor_and_the_old_run_is_stale() {
     let run = |run: u64, seq: u64| run << 48 | seq;
     let mut monitor = fed(50);
     assert_eq!(monitor.heartbeat(ms(5_100), BOOT, run(1, 1)), Heard::Restarted);
@@ -310,7 +311,7 @@ fn a_peer_that_beats_every_two_minutes_is_not_suspected_in_between() {
 }
 
 #[test]
-fn the_heartbeat_after_spared_ones_may_be_lost() {
+fn the_heartbeat_after_suppressed_ones_may_be_lost() {
     for method in Method::ALL {
         let config = Config { aim: Aim::Level(method, 3.0), ..config() };
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
@@ -320,7 +321,7 @@ fn the_heartbeat_after_spared_ones_may_be_lost() {
                 beat += 1;
                 let mut heartbeat = Heartbeat::new(beat);
                 heartbeat.place = if round == 0 { Place::Due } else { place };
-                // Every other round loses the one that says that some were spared. The messages go on.
+                // Every other round loses the heartbeat that reports the suppression. The messages continue.
                 if place != Place::AfterSpared || round % 2 == 0 {
                     assert_eq!(monitor.hear(ms(beat * 100), BOOT, heartbeat), Heard::Counted);
                 } else {
@@ -348,7 +349,7 @@ fn the_heartbeat_after_spared_ones_may_be_lost() {
 }
 
 #[test]
-fn an_early_heartbeat_counts_from_when_it_was_due_but_the_longest_wait_from_when_it_came() {
+fn an_early_heartbeat_counts_from_its_due_time_but_the_maximum_timeout_from_its_arrival() {
     let fixed = Config { aim: Aim::Level(Method::Fixed, 0.15), ..config() };
     let within = Config::for_detection_within(Duration::from_millis(150)).every(Duration::from_millis(100));
     for (config, deadline) in [(fixed, 5_250), (within, 5_230)] {
@@ -362,7 +363,7 @@ fn an_early_heartbeat_counts_from_when_it_was_due_but_the_longest_wait_from_when
         assert_eq!(monitor.deadline(), ms(deadline));
         assert_eq!(monitor.heartbeat(ms(5_200), BOOT, 52), Heard::Counted);
         assert_eq!(monitor.quality().watched, Duration::from_millis(5_100));
-        // Nobody is early by more than a quarter of an interval, whatever he says.
+        // A heartbeat counts as at most a quarter of an interval early, whatever it claims.
         (heartbeat.seq, heartbeat.early) = (53, Duration::MAX);
         monitor.hear(ms(5_280), BOOT, heartbeat);
         assert!(monitor.deadline() <= ms(5_280 + 25 + 150));
@@ -370,7 +371,7 @@ fn an_early_heartbeat_counts_from_when_it_was_due_but_the_longest_wait_from_when
 }
 
 #[test]
-fn a_heartbeat_between_counts_once_and_in_order() {
+fn an_off_schedule_heartbeat_counts_once_and_in_order() {
     let mut monitor = fed(2_000);
     let between = |seq| {
         let mut heartbeat = Heartbeat::new(seq);
@@ -386,12 +387,12 @@ fn a_heartbeat_between_counts_once_and_in_order() {
 }
 
 #[test]
-fn answers_that_name_no_boot_do_not_help_a_straggler_to_shut_the_living_out() {
+fn responses_without_an_incarnation_do_not_prolong_a_lockout() {
     let config = Config::for_detection_within(Duration::from_secs(1));
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
     assert_eq!(monitor.heartbeat(ms(0), NEXT, 1), Heard::Counted);
     assert_eq!(monitor.heartbeat(ms(10), BOOT, 900), Heard::Restarted);
-    // The living one answers calls all the while, which tells no boot.
+    // The live incarnation keeps answering calls, but responses do not name an incarnation.
     for seq in 2..=5 {
         assert_eq!(monitor.sign_of_life(ms(seq * 200 - 10), None), Heard::Counted);
         assert_eq!(monitor.heartbeat(ms(seq * 200), NEXT, seq), Heard::Stale);
@@ -401,7 +402,7 @@ fn answers_that_name_no_boot_do_not_help_a_straggler_to_shut_the_living_out() {
 }
 
 #[test]
-fn the_modes_of_akka_and_cassandra_stand_behind_the_guards() {
+fn the_akka_and_cassandra_modes_keep_the_monitors_safeguards() {
     let wait = |aim| {
         let config = Config { aim, ..Config::default() };
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
@@ -410,7 +411,7 @@ fn the_modes_of_akka_and_cassandra_stand_behind_the_guards() {
         });
         monitor.deadline().since(ms(3_000_000)).as_secs_f64()
     };
-    // An interval, the acceptable pause, and 5.226 times the least deviation.
+    // One interval, the acceptable pause, and 5.226 times the minimum deviation.
     let akka = wait(Aim::Phi(PhiConfig::akka(), 8.0));
     assert!((akka - 4.5226).abs() < 1e-3, "{akka}");
     let cassandra = wait(Aim::Phi(PhiConfig::cassandra(), 8.0));

@@ -1,4 +1,4 @@
-//! A peer that stands still now and then, amid messages that take the place of most of its heartbeats.
+//! A peer that pauses occasionally, while messages replace most of its heartbeats.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ const HOUR: u64 = 3_600_000;
 const PAUSE: u64 = 5_000;
 const PAUSES_AN_HOUR: u64 = 10;
 
-/// A message each 200 ms, two heartbeats of sixteen, one a second, and ten pauses an hour: as much of each as falls between
-/// them. Gives the mistakes of each hour.
+/// Simulates a message every 200 ms, two of every sixteen one-second heartbeats, and ten pauses per hour, during which
+/// nothing is sent. Returns the false positives of each hour.
 fn watch(monitor: &mut Monitor, hours: u64) -> Vec<u64> {
     let mut rng = Rng::from_seed(1);
     let mut pause = rng.range(0..2 * HOUR / PAUSES_AN_HOUR);
@@ -43,21 +43,21 @@ fn watch(monitor: &mut Monitor, hours: u64) -> Vec<u64> {
 }
 
 #[test]
-fn pauses_amid_messages_are_learned_until_mistakes_are_as_rare_as_asked_for() {
+fn pauses_between_messages_are_learned_until_the_false_positive_target_is_met() {
     let mut monitor = Monitor::new(&Config::for_mistakes_per_hour(2.0), Time::ZERO).expect("it is good");
     let mistakes = watch(&mut monitor, 60);
     let late: u64 = mistakes[20..].iter().sum();
     assert!(late <= 40 * 3, "two an hour are allowed: {mistakes:?}");
 }
 
-/// Two that watch each other and send a message each 200 ms, the first of which stands still for so long ten times an hour.
+/// Two nodes that watch each other and send a message every 200 ms. The first pauses ten times per hour.
 struct Pair {
     watchers: [Watcher; 2],
     messages: [Time; 2],
-    /// Until when the first stands still, and what came for it meanwhile.
+    /// When the first node's pause ends, and the inputs queued for it meanwhile.
     wakes: Time,
     unread: Vec<Input>,
-    /// Wrong suspicions of the first.
+    /// False suspicions of the first node.
     mistakes: u64,
 }
 
@@ -76,7 +76,7 @@ impl Pair {
     fn run(&mut self, until: Time) {
         loop {
             let deadline = |at: usize| self.watchers[at].deadline().expect("there is always one");
-            // Who wakes sends a message before its heartbeat.
+            // After a pause, a node sends a message before its heartbeat.
             let next = [
                 self.messages[0].max(self.wakes),
                 self.messages[1],
@@ -125,7 +125,7 @@ fn node(at: usize) -> NodeId {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn of_two_that_talk_neither_is_suspected_more_often_than_allowed_however_long_it_pauses() {
+fn two_communicating_nodes_meet_the_false_positive_target_for_any_pause_length() {
     for pause in [1_700, 5_000].map(Duration::from_millis) {
         let (mut pair, mut rng, mut now, mut early) = (Pair::new(), Rng::from_seed(2), Time::ZERO, 0);
         while now < Time::from_millis(60 * HOUR) {

@@ -1,4 +1,4 @@
-//! Fifty nodes that watch each other through losses, pauses and a partition, amid which one of them crashes.
+//! Fifty nodes watch each other under losses, pauses and a partition, and one of them crashes.
 //!
 //! `QUORATE_SEEDS=0..1000 cargo test --release -p quorate-failure-detector --test integration simulation:: -- --nocapture`
 
@@ -13,12 +13,12 @@ use quorate_sim::{Action, Event, Faults, Node, Partition, PartitionKind, Run, Se
 struct Member {
     watcher: Watcher,
     boot: BootId,
-    /// To whom it sends messages beside heartbeats, how often, and when next.
+    /// The recipients of its application messages, their interval, and the time of the next.
     friends: Vec<NodeId>,
     chat: Duration,
     next_chat: Time,
     to_send: Vec<NodeId>,
-    /// Heartbeats that it sent, of which some are missing where messages took their place.
+    /// The heartbeats sent, excluding those that messages replaced.
     heartbeats: u64,
     suspicions: u64,
 }
@@ -43,7 +43,7 @@ impl Node for Member {
             }
             _ => Input::Deadline,
         };
-        // Its own timer first: a driver is woken for it as for any other.
+        // Handle the application's timer first. It wakes a driver like any other timer.
         if now >= self.next_chat {
             self.next_chat = now + self.chat;
             self.to_send.extend(&self.friends);
@@ -79,7 +79,7 @@ impl Node for Member {
     }
 }
 
-/// Who suspects whom it shouldn't, or trusts whom it shouldn't.
+/// The pairs in which a node suspects a live peer or trusts a crashed one.
 fn wrong(world: &World<Member>, down: Option<NodeId>) -> Vec<(NodeId, NodeId)> {
     let mistakes = |(id, member): (NodeId, &'_ Member)| {
         let mistaken = |other: &NodeId| member.watcher.is_suspected(*other) != (Some(*other) == down);
@@ -94,8 +94,8 @@ fn wrong(world: &World<Member>, down: Option<NodeId>) -> Vec<(NodeId, NodeId)> {
     world.alive().flat_map(mistakes).collect()
 }
 
-/// Runs until each who was wrong about another has been right, for so long at most: then who never was, and about whom.
-/// Where mistakes are allowed, somebody else may make one meanwhile.
+/// Runs until each wrong pair has been right at least once, or until the time limit. Returns the pairs that never were.
+/// Other pairs may have false positives meanwhile, if the config allows them.
 fn agree(
     world: &mut World<Member>,
     down: Option<NodeId>,
@@ -111,9 +111,9 @@ fn agree(
     Ok(still.first().copied())
 }
 
-/// What is done to the cluster, at its moment.
+/// A scheduled action on the cluster.
 #[derive(Clone, Copy)]
-enum Deed {
+enum Step {
     Pause(NodeId, Duration),
     Cut,
     Mend,
@@ -122,38 +122,37 @@ enum Deed {
     Check(NodeId),
 }
 
-/// What came of the crashes: how many there were, how many pairs of a watcher and the crashed were looked at, and which
-/// watchers missed the bound in which runs.
+/// Totals: the crashes, the (watcher, crashed node) pairs checked, and the watchers and runs that missed the bound.
 #[derive(Default)]
 struct Crashes {
     crashes: u64,
     watchers: u64,
     missed: BTreeMap<u64, Vec<NodeId>>,
-    /// Heartbeats that were sent in the calm beforehand, and those that were due.
+    /// The heartbeats sent and the heartbeats due during the warm-up.
     heartbeats: (u64, u64),
 }
 
-/// When a node has to know of the crash: within the bound, the way of the last heartbeat and what its own pauses took.
+/// The detection deadline: the bound, plus the last heartbeat's delay, plus the node's own pauses.
 fn bound(crash: Time, within: Duration, pauses: &[(Time, Duration)]) -> Time {
     let mut bound = crash + within + DELAY_MAX;
     for (start, lasting) in pauses {
         let end = *start + *lasting;
         if *start < bound && end > crash {
-            // What arrived just before a pause is heard after it.
+            // A heartbeat that arrived just before a pause is processed after it.
             bound = bound.max(end + within + DELAY_MAX);
         }
     }
     bound
 }
 
-/// Which cluster goes through it.
+/// The cluster under test.
 #[derive(Clone, Copy, PartialEq)]
 enum Cluster {
-    /// Fifty nodes that have known each other for a few seconds.
+    /// Fifty nodes after a warm-up of a few seconds.
     Large,
-    /// Twelve that aim in mistakes, send messages, and have known each other for long enough that these take the place of
-    /// heartbeats: that takes 300 of them.
-    Acquainted,
+    /// Twelve nodes that target a false-positive rate and send messages. They warm up for the 300 heartbeats that are
+    /// needed before messages replace heartbeats.
+    WarmedUp,
 }
 
 fn cluster_of(run: &mut Run, nodes: u64, config: Config, chat: u64) -> World<Member> {
@@ -182,7 +181,7 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
         "mistakes" => Config { detection_max: within, ..Config::for_mistakes_per_hour(60.0).every(ms(500)) },
         _ => Config::for_detection_within(within),
     };
-    let calm = if is_large { CALM } else { config.interval * 400 };
+    let calm = if is_large { WARM_UP } else { config.interval * 400 };
     let interval = config.interval;
     let mut world = cluster_of(run, nodes, config, chat);
     (1..=nodes).try_for_each(|id| world.add(id))?;
@@ -193,10 +192,10 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
     let sent = world.alive().map(|(_, member)| member.heartbeats).sum::<u64>();
     let due = nodes * (nodes - 1) * (1 + (calm.as_nanos() / interval.as_nanos()) as u64);
 
-    // Pauses, some of them far beyond the bound, a partition, and amid them, at any moment, a crash.
+    // Inject pauses, some far longer than the bound, a partition, and a crash at a random time.
     let mut rng = Rng::from_seed(run.seed);
     let mut deeds = BTreeMap::new();
-    let plan = |deeds: &mut BTreeMap<(Time, u64), Deed>, at, deed| {
+    let plan = |deeds: &mut BTreeMap<(Time, u64), Step>, at, deed| {
         let number = deeds.len() as u64;
         deeds.insert((at, number), deed)
     };
@@ -207,31 +206,31 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
             (NodeId::new(rng.range(1..nodes + 1)), Time::ZERO + calm + rng.duration(ms(0)..ms(16_000)));
         let lasting = rng.duration(ms(100)..ms(8_000));
         pauses.entry(node).or_default().push((at, lasting));
-        plan(&mut deeds, at, Deed::Pause(node, lasting));
+        plan(&mut deeds, at, Step::Pause(node, lasting));
     }
     pauses.values_mut().for_each(|pauses| pauses.sort());
     let cut = Time::ZERO + calm + rng.duration(ms(0)..ms(8_000));
-    plan(&mut deeds, cut, Deed::Cut);
-    plan(&mut deeds, cut + ms(9_000), Deed::Mend);
+    plan(&mut deeds, cut, Step::Cut);
+    plan(&mut deeds, cut + ms(9_000), Step::Mend);
     let crash = Time::ZERO + calm + rng.duration(ms(0)..ms(20_000));
-    plan(&mut deeds, crash, Deed::Crash);
+    plan(&mut deeds, crash, Step::Crash);
     for watcher in (1..=nodes).map(NodeId::new).filter(|node| *node != victim) {
         let at = bound(crash, within, pauses.get(&watcher).map_or(&[], Vec::as_slice));
-        plan(&mut deeds, at, Deed::Check(watcher));
+        plan(&mut deeds, at, Step::Check(watcher));
     }
     let mut partition = None;
     let (mut missed, mut watchers) = (Vec::new(), 0);
     for ((at, _), deed) in deeds {
         world.run_until(at)?;
         match deed {
-            Deed::Pause(node, lasting) => world.pause(node, lasting),
-            Deed::Cut => {
+            Step::Pause(node, lasting) => world.pause(node, lasting),
+            Step::Cut => {
                 let all: Vec<_> = world.nodes().collect();
                 partition = Some(world.cut(Partition::draw(PartitionKind::Halves, &all, &mut rng)));
             }
-            Deed::Mend => partition.into_iter().for_each(|number| world.mend(number)),
-            Deed::Crash => world.crash(victim)?,
-            Deed::Check(node) => {
+            Step::Mend => partition.into_iter().for_each(|number| world.mend(number)),
+            Step::Crash => world.crash(victim)?,
+            Step::Check(node) => {
                 watchers += 1;
                 if world.node(node).is_some_and(|member| !member.watcher.is_suspected(victim)) {
                     missed.push(node);
@@ -250,13 +249,13 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
         }
     }
 
-    // Once the network works, everyone trusts whom it should, and knows of the crash.
+    // After the network heals, each node trusts the live peers and suspects the crashed one.
     let settled = world.now().max(Time::ZERO + calm + ms(26_000)) + ms(4_000);
     world.run_until(settled)?;
     if let Some(who) = agree(&mut world, Some(victim), ms(4_000))? {
         return Err(Violation::new("no false suspicion is permanent", format!("{who:?}")));
     }
-    // And one that comes back is trusted again.
+    // A restarted node is trusted again.
     world.start(victim)?;
     match agree(&mut world, None, ms(15_000))? {
         None => Ok(()),
@@ -272,12 +271,12 @@ fn every_crash_is_detected_in_time_and_no_suspicion_is_permanent() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn nor_where_messages_take_the_place_of_heartbeats_whose_rhythm_is_learned() {
-    let (sent, due) = check(Cluster::Acquainted);
+fn crashes_are_detected_when_messages_replace_heartbeats() {
+    let (sent, due) = check(Cluster::WarmedUp);
     assert!(sent < due, "none was spared");
 }
 
-/// Runs the seeds, and gives how many heartbeats were sent beforehand of those that were due.
+/// Runs the seeds, and returns the heartbeats sent and due during the warm-up.
 fn check(cluster: Cluster) -> (u64, u64) {
     let seeds = Seeds::from_env(
         0..3,
@@ -297,7 +296,7 @@ fn check(cluster: Cluster) -> (u64, u64) {
         seeds.range()
     );
     assert_eq!(crashes, summary.seeds);
-    // In 99.9 % of the runs everyone knows in time. QUORATE_SEED replays one.
+    // In 99.9% of the runs, all nodes detect the crash in time. `QUORATE_SEED` replays one.
     assert!(
         missed.len() as u64 * 1_000 <= crashes,
         "{} of {crashes} runs missed the bound: {missed:?}",
@@ -306,10 +305,10 @@ fn check(cluster: Cluster) -> (u64, u64) {
     heartbeats
 }
 
-/// Nodes stand still one after the other, for 20 ms to 20 s, amid losses.
+/// Nodes pause in turn for 20 ms to 20 s, under message loss.
 fn pauses(run: &mut Run) -> Result<(), Violation> {
     let within = ms(3_000);
-    // With more mistakes an hour, losses alone would do for some.
+    // With a higher false-positive target, losses alone would cause some suspicions.
     let config = match run.swarm.pick("aim", &["detect-within", "mistakes"]) {
         "mistakes" => Config { detection_max: within, ..Config::for_mistakes_per_hour(1.0).every(ms(500)) },
         _ => Config::for_detection_within(within),
@@ -320,7 +319,7 @@ fn pauses(run: &mut Run) -> Result<(), Violation> {
     let mut faults = Faults::none();
     faults.link.loss = 10_000;
     world.unleash(faults);
-    world.run_until(Time::ZERO + CALM)?;
+    world.run_until(Time::ZERO + WARM_UP)?;
     let mut rng = Rng::from_seed(run.seed);
     for _ in 0..40 {
         let node = NodeId::new(rng.range(1..9));
@@ -353,10 +352,10 @@ fn a_paused_node_suspects_nobody_for_its_own_pause() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_run_is_the_same_twice() {
+fn a_seed_replays_exactly() {
     let run = || {
         let outcome = Mutex::default();
-        let run = Seeds::exactly(7..8, "").run(|run| scenario(run, Cluster::Acquainted, &outcome));
+        let run = Seeds::exactly(7..8, "").run(|run| scenario(run, Cluster::WarmedUp, &outcome));
         run.unwrap_or_else(|failure| panic!("{failure}"))
     };
     assert_eq!(run(), run());
@@ -366,7 +365,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Time to get to know each other.
-const CALM: Duration = Duration::from_secs(12);
-/// Beyond what the network takes for a message.
+/// The warm-up period.
+const WARM_UP: Duration = Duration::from_secs(12);
+/// An upper bound on the network delay.
 const DELAY_MAX: Duration = Duration::from_millis(2);

@@ -1,4 +1,4 @@
-//! A process that stood still suspects nobody for it, however its pause lies to the deadlines; and puts nothing off for ever.
+//! A local pause causes no suspicion, wherever it falls relative to the deadlines, and delays none indefinitely.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn hear(watcher: &mut Watcher, at: Time, seq: u64) {
     watcher.handle(at, input);
 }
 
-/// Passes time as a driver does that is never late, and tells when the peer came to be suspected.
+/// Advances time like a punctual driver, and returns when the peer became suspected.
 fn run(watcher: &mut Watcher, until: Time) -> Vec<Time> {
     let mut suspected = Vec::new();
     while let Some(deadline) = watcher.deadline().filter(|deadline| *deadline <= until) {
@@ -32,8 +32,8 @@ fn suspicions(watcher: &mut Watcher) -> impl Iterator<Item = ()> {
     outputs.filter_map(|output| matches!(output, Output::Event(Event::Suspected { .. })).then_some(()))
 }
 
-/// More than an hour of a good network, one beat an interval at `phase` after our own.
-fn acquainted(config: Config, phase: Duration) -> Watcher {
+/// Warms up for over an hour on a good network. The peer's heartbeats come `phase` after the local ones.
+fn warmed_up(config: Config, phase: Duration) -> Watcher {
     let interval = config.interval;
     let mut watcher = Watcher::new(NodeId::new(1), config, Time::ZERO).expect("it is good");
     watcher.watch(Time::ZERO, PEER).expect("there is room");
@@ -45,19 +45,19 @@ fn acquainted(config: Config, phase: Duration) -> Watcher {
     watcher
 }
 
-/// One beat a second, `phase` milliseconds after our own: the peer is waited for little longer than an interval.
-fn acquainted_well(phase: u64) -> Watcher {
-    let watcher = acquainted(Config::default(), Duration::from_millis(phase));
+/// One heartbeat per second, `phase` milliseconds after the local one. The learned timeout is just over an interval.
+fn warmed_up_at_one_second(phase: u64) -> Watcher {
+    let watcher = warmed_up(Config::default(), Duration::from_millis(phase));
     let wait = watcher.monitor(PEER).expect("it is watched").deadline().since(ms(BEATS * 1_000 + phase));
     assert!(wait < Duration::from_millis(1_050), "{wait:?}");
     watcher
 }
 
 #[test]
-fn a_pause_across_the_deadline_of_a_peer_alone_suspects_nobody() {
-    // What was sent meanwhile lies unread, or was lost.
+fn a_local_pause_across_only_a_peers_deadline_causes_no_suspicion() {
+    // The heartbeats sent during the pause are queued or lost.
     for lost in [false, true] {
-        let mut watcher = acquainted_well(500);
+        let mut watcher = warmed_up_at_one_second(500);
         run(&mut watcher, ms(4_001_200));
         let now = ms(4_061_200);
         watcher.handle(now, Input::Deadline);
@@ -75,8 +75,8 @@ fn a_pause_across_the_deadline_of_a_peer_alone_suspects_nobody() {
 }
 
 #[test]
-fn a_stall_too_short_to_be_a_pause_suspects_nobody_whose_heartbeat_fell_into_it() {
-    let mut watcher = acquainted_well(900);
+fn a_stall_below_the_pause_threshold_causes_no_suspicion() {
+    let mut watcher = warmed_up_at_one_second(900);
     run(&mut watcher, ms(4_001_850));
     // The deadline was just after 4,001.9 s, 200 ms ago.
     let now = ms(4_002_100);
@@ -85,32 +85,32 @@ fn a_stall_too_short_to_be_a_pause_suspects_nobody_whose_heartbeat_fell_into_it(
     hear(&mut watcher, now + Duration::from_millis(3), BEATS + 1);
     assert_eq!(watcher.quality(PEER).map(|quality| quality.mistakes), Some(0));
 
-    // One that is gone is known as late again as the stall was.
-    let mut watcher = acquainted_well(900);
+    // Detection of a dead peer is delayed by the length of the stall.
+    let mut watcher = warmed_up_at_one_second(900);
     run(&mut watcher, ms(4_001_850));
     watcher.handle(now, Input::Deadline);
     let suspected = run(&mut watcher, ms(4_010_000));
     assert!(matches!(suspected[..], [at] if at > now && at <= ms(4_002_300)), "{suspected:?}");
 }
 
-/// When the peer was last heard, and for how long it is waited for: after a pause for as long as on average, if that is more.
+/// The time of the last heartbeat, and the timeout. After a pause, the timeout is at least its average.
 fn planned(watcher: &Watcher) -> (Time, Duration) {
     let monitor = watcher.monitor(PEER).expect("it is watched");
     let last = monitor.last_heard().expect("it was heard");
     (last, monitor.deadline().since(last).max(monitor.quality().detection.expect("it was heard")))
 }
 
-/// However late it is: the wait as it was planned and once more, three pauses, and what its own lateness adds to a call or two.
-fn known_by(wait: Duration, late: Duration) -> Duration {
+/// The latest detection time: twice the planned timeout, three pauses, and the process's lateness on one or two calls.
+fn detection_deadline(wait: Duration, late: Duration) -> Duration {
     wait * 2 + late * 6
 }
 
 #[test]
-fn a_process_that_is_always_late_still_suspects_who_is_gone() {
+fn an_always_late_process_still_suspects_a_dead_peer() {
     let within = Config::for_detection_within(Duration::from_secs(3));
     for config in [Config::default(), within] {
         let interval = config.interval;
-        let known = acquainted(config, interval / 2);
+        let known = warmed_up(config, interval / 2);
         let (last, wait) = planned(&known);
         for late in (1..=100).map(|part| interval * part / 33).chain([interval - Duration::from_millis(1)]) {
             let mut watcher = known.clone();
@@ -119,7 +119,7 @@ fn a_process_that_is_always_late_still_suspects_who_is_gone() {
                 now = watcher.deadline().expect("there is always one").max(now) + late;
                 watcher.handle(now, Input::Deadline);
                 assert!(
-                    now.since(last) <= known_by(wait, late),
+                    now.since(last) <= detection_deadline(wait, late),
                     "{late:?} late each time, where {wait:?} is the wait"
                 );
             }
@@ -128,12 +128,12 @@ fn a_process_that_is_always_late_still_suspects_who_is_gone() {
 }
 
 #[test]
-fn a_process_that_is_busy_in_stretches_still_suspects_who_is_gone_and_nobody_else() {
+fn an_intermittently_busy_process_suspects_only_the_dead_peer() {
     let other = NodeId::new(3);
     let within = Config::for_detection_within(Duration::from_secs(3));
     for config in [Config::default(), within] {
         let interval = config.interval;
-        let known = acquainted(config, interval / 2);
+        let known = warmed_up(config, interval / 2);
         let (last, wait) = planned(&known);
         for stretch in (1..=60).map(|part| interval * part / 20) {
             let (mut watcher, mut now, mut beat) = (known.clone(), last, 1);
@@ -147,15 +147,15 @@ fn a_process_that_is_busy_in_stretches_still_suspects_who_is_gone_and_nobody_els
                 }
                 watcher.handle(now, Input::Deadline);
                 assert!(!watcher.is_suspected(other), "busy for {stretch:?}");
-                assert!(now.since(last) <= known_by(wait, stretch), "busy for {stretch:?}");
+                assert!(now.since(last) <= detection_deadline(wait, stretch), "busy for {stretch:?}");
             }
         }
     }
 }
 
 #[test]
-fn a_suspected_peer_stays_suspected_through_a_pause_and_the_mistake_counts() {
-    let mut watcher = acquainted_well(500);
+fn a_suspicion_outlasts_a_pause_and_counts_as_a_false_positive() {
+    let mut watcher = warmed_up_at_one_second(500);
     assert_eq!(run(&mut watcher, ms(4_005_000)).len(), 1);
     watcher.handle(ms(4_060_000), Input::Deadline);
     assert!(watcher.is_suspected(PEER));
@@ -165,11 +165,11 @@ fn a_suspected_peer_stays_suspected_through_a_pause_and_the_mistake_counts() {
 }
 
 #[test]
-fn while_the_clock_catches_up_heartbeats_are_signs_of_life_and_teach_nothing() {
-    let mut watcher = acquainted_well(500);
+fn heartbeats_count_but_are_not_sampled_while_the_clock_catches_up() {
+    let mut watcher = warmed_up_at_one_second(500);
     let wait = |watcher: &Watcher, last| watcher.monitor(PEER).expect("it is watched").deadline().since(last);
     let before = wait(&watcher, ms(BEATS * 1_000 + 500));
-    // Ten minutes back.
+    // The clock is ten minutes behind.
     for seq in BEATS + 1..=BEATS + 600 {
         let now = ms((seq - 600) * 1_000 + 400);
         run(&mut watcher, now);
@@ -187,7 +187,7 @@ fn while_the_clock_catches_up_heartbeats_are_signs_of_life_and_teach_nothing() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn the_quality_counts_the_suspicions_that_were_told_and_no_others() {
+fn quality_counts_only_reported_suspicions() {
     let interval = Duration::from_millis(100);
     let config = Config::for_mistakes_per_hour(100.0).every(interval);
     let (mut rng, mut told, mut unseen) = (Rng::from_seed(4), 0, 0);
@@ -196,7 +196,7 @@ fn the_quality_counts_the_suspicions_that_were_told_and_no_others() {
     for seq in 1..=100_000 {
         let late = if rng.chance(10_000) { rng.range(0..100) } else { rng.range(0..20) };
         let at = ms(seq * 100 + late);
-        // Timers go off each 10 ms.
+        // Timers fire every 10 ms.
         let tick = |at: Time| ms(at.as_nanos().div_ceil(10_000_000) * 10);
         while let Some(now) = watcher.deadline().map(tick).filter(|now| *now < at) {
             watcher.handle(now, Input::Deadline);

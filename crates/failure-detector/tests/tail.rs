@@ -15,10 +15,10 @@ fn phi_is_within_1e_9_of_high_precision_values() {
 }
 
 #[test]
-fn phi_rises_over_the_whole_range_without_a_seam() {
+fn phi_rises_continuously_over_the_whole_range() {
     let mut last = phi(-9.0);
     for step in -8_999_000..=40_000_000_i64 {
-        // Every millionth up to forty, in a stride that meets all residues.
+        // Steps of one millionth up to 40, with a stride that covers all residues.
         if step % 97 != 0 {
             continue;
         }
@@ -53,7 +53,7 @@ proptest! {
     }
 
     #[test]
-    fn order_is_kept(a in -8.0..1_000.0, gap in 1e-6..10.0) {
+    fn phi_is_monotonic(a in -8.0..1_000.0, gap in 1e-6..10.0) {
         prop_assert!(phi(a) < phi(a + gap));
     }
 }

@@ -97,7 +97,7 @@ fn a_bad_trace_names_its_line_and_what_it_should_hold() {
     }
     let error = Trace::from_text("interval 100000\n1 x\n").expect_err("a letter is no number");
     assert_eq!(error.to_string(), "line 2 of the trace should end with the heartbeat's sequence number");
-    // The largest numbers that can be written harm nobody.
+    // The largest representable numbers cause no panic.
     let extreme = format!("{top}0 0\nskip {0}\n1 {0}\nskip {0}\n{0} {0}\n{0} 5\n", u64::MAX);
     let extreme = Trace::from_text(&extreme).expect("each line is one");
     for method in Method::ALL {
@@ -119,7 +119,7 @@ fn a_live_peer_is_recorded_as_its_monitor_saw_it() {
         monitor.heartbeat(ms(1_000 + beat * 100), boot, run | beat);
         monitor.heartbeat(ms(1_001 + beat * 100), boot, run | beat);
     }
-    // This process stands still for a second, the peer for another, and five heartbeats give way to messages.
+    // This process pauses for a second, the peer for another, and messages replace five heartbeats.
     monitor.skip(ms(12_000), Duration::from_secs(1));
     monitor.heartbeat(ms(12_010), boot, run | 110);
     monitor.heartbeat(ms(13_100), boot, run | 121);
@@ -129,7 +129,7 @@ fn a_live_peer_is_recorded_as_its_monitor_saw_it() {
     let mut heartbeat = Heartbeat::new(run | 127);
     heartbeat.place = Place::AfterSpared;
     monitor.hear(ms(13_700), boot, heartbeat);
-    // It restarts after a minute that was its own affair, and goes on.
+    // The peer restarts after a minute of downtime.
     for beat in 1..=50 {
         monitor.heartbeat(ms(73_000 + beat * 100), BootId::new(2), beat);
     }
@@ -145,7 +145,7 @@ fn a_live_peer_is_recorded_as_its_monitor_saw_it() {
 }
 
 #[test]
-fn a_recording_keeps_the_newest_and_a_short_one_is_scored_without_harm() {
+fn a_recording_keeps_the_newest_heartbeats_and_a_short_one_can_be_scored() {
     let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
     monitor.record(0);
@@ -181,7 +181,7 @@ fn a_fixed_timeout_scores_what_was_counted_by_hand() {
 }
 
 #[test]
-fn calibration_keeps_to_its_rate_with_the_least_level() {
+fn calibration_finds_the_lowest_threshold_that_meets_the_rate() {
     let trace = Kind::Gc.generate(11, 40_000);
     for method in [Method::Fixed, Method::Exponential, Method::TwoWindow] {
         let level = calibrate(method, &trace, 30.0);
@@ -209,10 +209,10 @@ fn a_recording_of_slow_heartbeats_is_calibrated_as_well() {
     }
 }
 
-/// A smaller run of what the bench measures over 600,000 beats: on each kind, near the best of the classical ones.
+/// A shorter version of the benchmark's 600,000 heartbeats.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn ours_is_near_the_best_on_every_kind_and_ahead_of_each_overall() {
+fn adaptive_is_near_the_best_on_each_trace_and_best_overall() {
     let beats = std::env::var("QUORATE_BEATS").ok().and_then(|beats| beats.parse().ok()).unwrap_or(40_000);
     let mut overall = [0.0; Method::ALL.len()];
     for kind in Kind::ALL {
@@ -230,15 +230,16 @@ fn ours_is_near_the_best_on_every_kind_and_ahead_of_each_overall() {
     }
 }
 
-/// Rare, long pauses are where learning costs most and a timeout serves best; this one is even set in hindsight.
+/// Rare, long pauses are the worst case for learning and the best for a fixed timeout, which is even tuned in
+/// hindsight.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn from_a_cold_start_ours_is_near_the_timeout_that_makes_as_many_mistakes() {
+fn adaptive_from_a_cold_start_is_near_a_timeout_with_equal_false_positives() {
     for (kind, seed) in
         [Kind::Gc, Kind::Wan].into_iter().flat_map(|kind| (0..4).map(move |seed| (kind, seed)))
     {
         let trace = kind.generate(seed, 600_000);
-        // φ for 10 an hour at ten beats a second.
+        // φ for 10 false positives per hour at ten heartbeats per second.
         let ours = trace.replay(Method::Adaptive, 3_600_f64.log10());
         let timeout = calibrate(Method::Fixed, &trace, ours.mistakes_per_hour);
         assert!((8.0..12.0).contains(&ours.mistakes_per_hour), "{kind}, seed {seed}: {ours:?}");
@@ -247,10 +248,10 @@ fn from_a_cold_start_ours_is_near_the_timeout_that_makes_as_many_mistakes() {
 }
 
 #[test]
-fn ours_makes_about_the_mistakes_it_is_allowed() {
+fn adaptive_is_near_its_false_positive_target() {
     for kind in Kind::ALL {
         let (_, second) = kind.generate(31, 60_000).halves();
-        // φ for 100 an hour at ten beats a second.
+        // φ for 100 false positives per hour at ten heartbeats per second.
         let score = second.replay(Method::Adaptive, 360_f64.log10());
         let rate = score.mistakes_per_hour;
         assert!((40.0..=160.0).contains(&rate), "{kind}: {rate:.0} mistakes an hour instead of 100");
@@ -258,7 +259,7 @@ fn ours_makes_about_the_mistakes_it_is_allowed() {
 }
 
 #[test]
-fn after_one_pause_ours_does_not_wait_long_for_another() {
+fn adaptive_does_not_keep_a_long_timeout_after_one_pause() {
     for rate in [1.0, 10.0, 100.0] {
         let config = Config::for_mistakes_per_hour(rate).every(Duration::from_millis(100));
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");

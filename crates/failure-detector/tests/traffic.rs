@@ -1,4 +1,4 @@
-//! Messages as signs of life, and heartbeats that are spared for them.
+//! Messages as evidence of liveness, and the suppression of heartbeats that they replace.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use quorate_failure_detector::{Config, Event, Heartbeat, Input, Output, Place, S
 struct Pair {
     now: Time,
     watchers: [Watcher; 2],
-    /// What is under way: when it arrives, at whom, and what it is.
-    under_way: Vec<(Time, usize, Option<Heartbeat>)>,
-    /// Whether this node counts what the other sends beside heartbeats.
+    /// The items in flight: arrival time, recipient and content.
+    in_flight: Vec<(Time, usize, Option<Heartbeat>)>,
+    /// Whether each node counts the other's application messages.
     listens: [bool; 2],
-    /// Millionths of what is lost.
+    /// The loss rate, in parts per million.
     loss: u64,
     heartbeats: [u64; 2],
     suspicions: u64,
@@ -31,14 +31,14 @@ impl Pair {
         };
         let watchers = [watcher(0), watcher(1)];
         let rng = Rng::from_seed(seed);
-        let (under_way, heartbeats) = (Vec::new(), [0; 2]);
-        Self { now: Time::ZERO, watchers, under_way, listens, loss: 0, heartbeats, suspicions: 0, rng }
+        let (in_flight, heartbeats) = (Vec::new(), [0; 2]);
+        Self { now: Time::ZERO, watchers, in_flight, listens, loss: 0, heartbeats, suspicions: 0, rng }
     }
 
     fn post(&mut self, to: usize, what: Option<Heartbeat>) {
         let delay = Duration::from_micros(self.rng.range(300..600));
         if self.rng.range(0..1_000_000) >= self.loss {
-            self.under_way.push((self.now + delay, to, what));
+            self.in_flight.push((self.now + delay, to, what));
         }
     }
 
@@ -51,15 +51,15 @@ impl Pair {
         loop {
             let deadline = |watcher: &Watcher| watcher.deadline().unwrap_or(Time::MAX);
             let timer = self.watchers.iter().map(deadline).min().unwrap_or(Time::MAX);
-            let arrival = self.under_way.iter().map(|(at, ..)| *at).min().unwrap_or(Time::MAX);
+            let arrival = self.in_flight.iter().map(|(at, ..)| *at).min().unwrap_or(Time::MAX);
             if timer.min(arrival) > until {
                 self.now = until;
                 return;
             }
             self.now = self.now.max(timer.min(arrival));
             let now = self.now;
-            if let Some(at) = self.under_way.iter().position(|(at, ..)| *at <= now) {
-                let (_, to, what) = self.under_way.remove(at);
+            if let Some(at) = self.in_flight.iter().position(|(at, ..)| *at <= now) {
+                let (_, to, what) = self.in_flight.remove(at);
                 let (from, boot) = (node(1 - to), BootId::new(7));
                 match what {
                     Some(heartbeat) => {
@@ -87,7 +87,7 @@ impl Pair {
         }
     }
 
-    /// Messages both ways, at a random moment of each of these steps, for so long; then the heartbeats that each sent.
+    /// Sends messages both ways, at a random time in each step. Returns the number of heartbeats that each node sent.
     fn chat(&mut self, step: Duration, lasting: Duration) -> [u64; 2] {
         let (before, end) = (self.heartbeats, self.now + lasting);
         let mut next = self.now;
@@ -113,20 +113,20 @@ fn within() -> Config {
 }
 
 #[test]
-fn heartbeats_are_spared_while_messages_go_and_nobody_is_suspected() {
+fn messages_suppress_heartbeats_without_causing_suspicion() {
     for config in [within(), Config::for_mistakes_per_hour(10.0)] {
         let mut pair = Pair::new(&config, [true; 2], 1);
         pair.run(Time::ZERO + ms(400_000));
         let sent = pair.chat(ms(200), ms(1_600_000));
         assert!(sent.iter().all(|sent| (200..=230).contains(sent)), "{sent:?} of 1,600 were sent");
-        // Messages cease, at any moment: the next sign comes before the deadline, and heartbeats go on.
+        // Whenever the messages stop, heartbeats resume before the deadline.
         for _ in 0..50 {
             let lasting = pair.rng.duration(ms(20_000)..ms(30_000));
             pair.chat(ms(200), lasting);
             pair.run(pair.now + ms(20_000));
         }
         assert_eq!(pair.suspicions, 0, "{config:?}");
-        // And silence is still told.
+        // Silence is still detected.
         let sent = pair.heartbeats;
         pair.loss = 1_000_000;
         pair.run(pair.now + ms(60_000));
@@ -136,7 +136,7 @@ fn heartbeats_are_spared_while_messages_go_and_nobody_is_suspected() {
 }
 
 #[test]
-fn seldom_messages_cost_no_more_than_heartbeats_do() {
+fn infrequent_messages_cause_no_extra_heartbeats() {
     let mut pair = Pair::new(&within(), [true; 2], 2);
     let sent = pair.chat(ms(1_500), ms(1_500_000));
     assert!(sent.iter().all(|sent| *sent <= 1_501), "{sent:?}");
@@ -144,12 +144,12 @@ fn seldom_messages_cost_no_more_than_heartbeats_do() {
 }
 
 #[test]
-fn nothing_is_spared_for_a_peer_that_does_not_count_messages() {
+fn no_heartbeat_is_suppressed_for_a_peer_that_does_not_count_messages() {
     let mut pair = Pair::new(&within(), [true, false], 3);
     let [one, two] = pair.chat(ms(100), ms(160_000));
     assert_eq!(one, 161, "the second doesn't count the first one's messages");
     assert!(two <= 40, "but the first counts those of the second, which sent {two}");
-    // It ceases to count: a few intervals later all heartbeats are sent, and no more is lost.
+    // Once the nodes stop counting messages, all heartbeats are sent again within a few intervals.
     pair.listens = [false; 2];
     pair.chat(ms(100), ms(4_000));
     let sent = pair.chat(ms(100), ms(100_000));
@@ -159,9 +159,9 @@ fn nothing_is_spared_for_a_peer_that_does_not_count_messages() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_peer_that_counts_only_some_messages_makes_few_mistakes_for_it() {
+fn a_peer_that_counts_only_some_messages_has_few_false_positives() {
     let mut pair = Pair::new(&within(), [true; 2], 5);
-    // Ten messages a second of which the other knows nothing, and now and then one that it counts.
+    // Ten messages per second that the peer does not count, and occasionally one that it does.
     for step in 0..200_000u64 {
         pair.run(pair.now + ms(100));
         let now = pair.now;
@@ -170,7 +170,7 @@ fn a_peer_that_counts_only_some_messages_makes_few_mistakes_for_it() {
             pair.message(0);
         }
     }
-    // Each doubles the time to the next: 64 intervals and more, 20,000 in all.
+    // Each false positive doubles the time to the next, from 64 intervals. The run has 20,000.
     assert!((1..=9).contains(&pair.suspicions), "{} suspicions", pair.suspicions);
 }
 
@@ -190,7 +190,7 @@ fn a_suspected_peer_is_trusted_at_its_next_message() {
     assert_eq!(pair.watchers[1].status(node(0)), Some(Status::Suspected), "until it is silent again");
 }
 
-/// A watcher of one peer that has sent so many heartbeats, one a second, and chats all the while.
+/// A watcher whose one peer has sent this many one-second heartbeats, and messages throughout.
 fn heard(config: &Config, beats: u64, boot: BootId) -> Watcher {
     let mut watcher = Watcher::new(node(0), config.clone(), Time::ZERO).expect("the configuration is good");
     watcher.watch(Time::ZERO, node(1)).expect("there is room");
@@ -199,7 +199,7 @@ fn heard(config: &Config, beats: u64, boot: BootId) -> Watcher {
     watcher
 }
 
-/// Takes in a heartbeat and a message each second, and gives what the last heartbeat sent says.
+/// Feeds a heartbeat and a message each second, and returns the content of the last heartbeat sent.
 fn hear(
     watcher: &mut Watcher,
     beats: std::ops::RangeInclusive<u64>,
@@ -216,7 +216,7 @@ fn hear(
     said
 }
 
-/// Passes the time as a driver does, which is never late. The last heartbeat that was sent meanwhile.
+/// Advances time like a punctual driver, and returns the last heartbeat sent.
 fn pass(watcher: &mut Watcher, until: u64) -> Option<Heartbeat> {
     let mut said = None;
     while let Some(due) = watcher.deadline().filter(|due| *due <= Time::from_millis(until)) {
@@ -231,7 +231,7 @@ fn pass(watcher: &mut Watcher, until: u64) -> Option<Heartbeat> {
 }
 
 #[test]
-fn a_peer_that_restarted_is_to_be_known_anew_before_its_messages_count() {
+fn a_restarted_peers_messages_count_only_after_a_new_warm_up() {
     let (boot, next) = (BootId::new(7), BootId::new(8));
     let mut watcher = heard(&Config::for_mistakes_per_hour(10.0), 400, boot);
     let counts = |said: Option<Heartbeat>| said.map(|heartbeat| heartbeat.counts);
@@ -252,7 +252,7 @@ fn a_message_counts_from_when_it_arrived_however_late_it_is_noticed() {
     };
     assert!(!suspected(&mut watcher, 11_790));
     assert!(suspected(&mut watcher, 11_800), "1.5 s after it arrived, not after it was noticed");
-    // One that was there in time, but is noticed after it has expired, changes nothing.
+    // A message that arrived in time, but is noticed only after it has expired, changes nothing.
     assert!(suspected(&mut watcher, 12_100));
     watcher.handle(Time::from_millis(12_100), Input::Traffic { from, boot, at: Time::from_millis(10_500) });
     assert!(suspected(&mut watcher, 12_200));
@@ -261,7 +261,7 @@ fn a_message_counts_from_when_it_arrived_however_late_it_is_noticed() {
 }
 
 #[test]
-fn a_peer_is_heard_for_the_first_time_once() {
+fn first_contact_with_a_peer_is_reported_once() {
     let (from, boot) = (node(1), Some(BootId::new(7)));
     let mut watcher = heard(&within(), 1, BootId::new(7));
     pass(&mut watcher, 2_700);
@@ -272,7 +272,7 @@ fn a_peer_is_heard_for_the_first_time_once() {
 }
 
 #[test]
-fn heartbeats_on_the_wire_stay_as_they_are() {
+fn the_heartbeat_format_is_frozen() {
     let mut heartbeat = Heartbeat::new(0x0102_0304_0506_0708);
     assert_eq!(heartbeat.to_bytes(), [1, 0, 8, 7, 6, 5, 4, 3, 2, 1, 0, 0, 0, 0]);
     heartbeat.counts = true;
@@ -302,10 +302,9 @@ proptest! {
         }
     }
 
-    /// With losses, restarts of listening and whatever traffic: no suspicion lasts while the network works.
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn no_suspicion_lasts_whatever_is_lost_and_whoever_listens(
+    fn no_suspicion_is_permanent_under_any_loss_or_traffic(
         seed: u64,
         steps in prop::collection::vec((50u64..3_000, any::<[bool; 2]>(), 0u64..500_000), 1..8),
     ) {

@@ -1,4 +1,4 @@
-//! Many peers on one wheel.
+//! Many peers on one timer wheel.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn watcher() -> Watcher {
     watcher
 }
 
-/// Passes time as a driver does, and gathers what comes out.
+/// Advances time like a driver, and collects the outputs.
 fn run(watcher: &mut Watcher, until: Time) -> Vec<(Time, Output)> {
     let mut outputs = Vec::new();
     while let Some(deadline) = watcher.deadline().filter(|deadline| *deadline <= until) {
@@ -77,7 +77,7 @@ fn a_paused_process_suspects_nobody_for_its_own_pause() {
         );
     }
     while watcher.poll().is_some() {}
-    // Nothing runs for a minute. Then the timer fires first, before what lies in the socket is read.
+    // The process pauses for a minute. Then the timer fires before the socket is read.
     watcher.handle(ms(62_000), Input::Deadline);
     let told: Vec<_> = std::iter::from_fn(|| watcher.poll()).collect();
     assert!(told.iter().all(|output| matches!(output, Output::Send { .. })), "{told:?}");
@@ -87,14 +87,14 @@ fn a_paused_process_suspects_nobody_for_its_own_pause() {
     }
     assert_eq!(watcher.poll(), None);
     assert_eq!(watcher.quality(PEER).map(|quality| quality.mistakes), Some(0));
-    // If nothing lies there, the peer is suspected as soon as it would have been.
+    // If no heartbeat is queued, the peer is suspected after its remaining timeout.
     watcher.handle(ms(124_000), Input::Deadline);
     let told = events(&run(&mut watcher, ms(130_000)));
     assert!(matches!(told[..], [(at, Event::Suspected { .. })] if at < ms(124_600)), "{told:?}");
 }
 
 #[test]
-fn a_restart_is_told_even_when_nobody_was_suspected() {
+fn a_restart_is_reported_without_a_prior_suspicion() {
     let mut watcher = watcher();
     watcher.handle(ms(0), Input::Deadline);
     watcher.handle(ms(10), Input::Heartbeat { from: PEER, boot: BOOT, heartbeat: Heartbeat::new(1) });
@@ -106,7 +106,7 @@ fn a_restart_is_told_even_when_nobody_was_suspected() {
 }
 
 #[test]
-fn numbers_keep_to_the_schedule() {
+fn sequence_numbers_follow_the_schedule() {
     let mut watcher = watcher();
     let sends: Vec<_> = run(&mut watcher, ms(300))
         .into_iter()
@@ -125,7 +125,7 @@ fn numbers_keep_to_the_schedule() {
 }
 
 #[test]
-fn a_piggybacked_heartbeat_takes_the_place_of_its_own() {
+fn a_piggybacked_heartbeat_replaces_the_scheduled_one() {
     let mut watcher = watcher();
     run(&mut watcher, ms(100));
     assert_eq!(watcher.piggyback(ms(150), PEER), None, "the next one is not nearly due");
@@ -157,7 +157,7 @@ fn nobody_is_suspected_after_a_piggybacked_heartbeat() {
         let (mut told, mut piggybacked) = (Vec::new(), 0);
         for beat in 1..6_000 {
             let due = beat * 1_000;
-            // After an hour and more of a quiet network, something else goes to the peer now and then.
+            // After over an hour on a quiet network, the application occasionally sends to the peer.
             for now in [due - 240, due - 40].map(ms).into_iter().filter(|_| beat > 4_000 && beat % 7 == 0) {
                 if let Some(heartbeat) = sender.piggyback(now, ME) {
                     piggybacked += 1;
@@ -178,7 +178,7 @@ fn nobody_is_suspected_after_a_piggybacked_heartbeat() {
 }
 
 #[test]
-fn peers_are_bounded_and_places_are_used_again() {
+fn peers_are_bounded_and_slots_are_reused() {
     let config = Config { peers_max: 2, ..Config::default() };
     let mut watcher = Watcher::new(ME, config, Time::ZERO).expect("the configuration is good");
     assert_eq!(watcher.watch(Time::ZERO, ME), Err(Error::Oneself(ME)));
@@ -196,7 +196,7 @@ fn peers_are_bounded_and_places_are_used_again() {
 }
 
 #[test]
-fn watching_and_forgetting_in_turns_takes_no_more_and_no_more_memory() {
+fn repeated_watch_and_forget_does_not_leak_memory() {
     let mut watcher = watcher();
     let mut rounds = |count: u64| {
         for round in 0..count {
@@ -206,7 +206,7 @@ fn watching_and_forgetting_in_turns_takes_no_more_and_no_more_memory() {
             watcher.forget(from);
             while watcher.poll().is_some() {}
         }
-        // All that it holds, written out.
+        // The length of the `Debug` output stands in for memory use.
         format!("{watcher:?}").len()
     };
     let before = rounds(100);
@@ -214,7 +214,7 @@ fn watching_and_forgetting_in_turns_takes_no_more_and_no_more_memory() {
 }
 
 #[test]
-fn heartbeats_of_strangers_are_ignored() {
+fn heartbeats_of_unwatched_peers_are_ignored() {
     let mut watcher = watcher();
     watcher
         .handle(ms(0), Input::Heartbeat { from: NodeId::new(7), boot: BOOT, heartbeat: Heartbeat::new(1) });
@@ -226,7 +226,7 @@ fn heartbeats_of_strangers_are_ignored() {
 fn a_short_stall_at_a_short_interval_suspects_nobody() {
     let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
     assert_eq!(config.local_pause, Duration::from_millis(50));
-    // A pause that is set by hand above half an interval counts as half an interval.
+    // A configured pause threshold is capped at half an interval.
     for config in [config.clone(), Config { local_pause: Duration::from_millis(250), ..config }] {
         let mut watcher = Watcher::new(ME, config, Time::ZERO).expect("the configuration is good");
         watcher.watch(Time::ZERO, PEER).expect("there is room");
@@ -255,7 +255,7 @@ fn a_short_stall_at_a_short_interval_suspects_nobody() {
 }
 
 #[test]
-fn a_piggybacked_heartbeat_after_a_pause_has_its_number_of_the_schedule() {
+fn a_piggybacked_heartbeat_after_a_pause_has_the_scheduled_sequence_number() {
     let mut watcher = watcher();
     run(&mut watcher, ms(100));
     assert_eq!(watcher.piggyback(ms(1_050), PEER), Some(Heartbeat::new(11)));
@@ -269,7 +269,7 @@ fn a_piggybacked_heartbeat_after_a_pause_has_its_number_of_the_schedule() {
 }
 
 #[test]
-fn numbers_carry_their_run() {
+fn sequence_numbers_encode_their_run() {
     let mut watcher = watcher().numbered_in_run(3);
     assert_eq!(
         run(&mut watcher, ms(0)),
@@ -279,11 +279,11 @@ fn numbers_carry_their_run() {
 }
 
 #[test]
-fn a_deadline_many_turns_of_the_wheel_ahead_comes_at_its_moment() {
+fn a_deadline_many_wheel_revolutions_ahead_fires_on_time() {
     let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(1));
     let mut watcher = Watcher::new(ME, config, Time::ZERO).expect("the configuration is good");
     for node in 2..100 {
-        // All in one slot, each at its own moment.
+        // All deadlines are in one slot of the wheel, at different times.
         watcher.watch(Time::from_nanos(node * 100), NodeId::new(node)).expect("there is room");
     }
     let told = events(&run(&mut watcher, ms(11_000)));
@@ -301,10 +301,10 @@ fn a_deadline_many_turns_of_the_wheel_ahead_comes_at_its_moment() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// The wheel against monitors that are asked one by one: at every moment both suspect the same.
+    /// At every instant, the timer wheel suspects the same peers as individually polled monitors.
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn the_wheel_agrees_with_monitors_that_are_asked_one_by_one(
+    fn the_timer_wheel_agrees_with_individually_polled_monitors(
         steps in prop::collection::vec((1u64..400, 2u64..7, any::<bool>()), 1..300),
         adaptive: bool,
     ) {

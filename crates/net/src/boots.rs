@@ -27,24 +27,24 @@ pub(crate) struct Boots {
 pub(crate) struct Met {
     pub(crate) node: NodeId,
     pub(crate) boot: BootId,
-    /// When it started, in nanoseconds since 1970.
+    /// Its start time, in nanoseconds since the Unix epoch.
     pub(crate) started: u64,
-    /// The number of the connection on which it did.
+    /// The sequence number of the connection on which it was seen.
     pub(crate) arrival: u64,
 }
 
-/// Held by each connection to a boot.
+/// A token that each connection to an incarnation holds.
 pub(crate) type Standing = Arc<()>;
 
 type Clash = (Instant, Option<Weak<()>>);
 
 struct Known {
-    /// As it was first met.
+    /// The current incarnation, as it was first seen.
     current: Met,
     standing: Weak<()>,
-    /// Whether it was let in though it seems to be earlier than the one before.
+    /// Whether it was admitted although it seems older than its predecessor.
     is_doubtful: bool,
-    /// The last ones that it and its predecessors replaced.
+    /// The most recently superseded incarnations.
     replaced: VecDeque<BootId>,
 }
 
@@ -59,12 +59,12 @@ impl Boots {
         }
     }
 
-    /// The number of a new connection.
+    /// Returns the sequence number of a new connection.
     pub(crate) fn arrival(&self) -> u64 {
         self.arrivals.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Whether a later boot of the same node is connected.
+    /// Whether a later incarnation of the same node is connected.
     pub(crate) fn is_old(&self, met: &Met) -> bool {
         let all = self.lock();
         let Some(known) = all.get(&met.node) else { return false };
@@ -72,7 +72,7 @@ impl Boots {
         known.is_old(met)
     }
 
-    /// Notes that a boot was met, and gives what its connection is to hold. `None` if it is an old one.
+    /// Records an incarnation, and returns the token for its connection. `None` if it is superseded.
     pub(crate) fn meet(&self, met: &Met) -> Option<Standing> {
         let mut all = self.lock();
         if let Some(known) = all.get_mut(&met.node) {
@@ -182,25 +182,25 @@ impl Known {
     }
 }
 
-/// How many replaced boots of a node are remembered.
+/// The number of superseded incarnations remembered per node.
 const REPLACED_KEPT: usize = 8;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A boot of node 1, on the next connection.
+    /// An incarnation of node 1, on the next connection.
     fn met(boots: &Boots, boot: u64, started: u64) -> Met {
         Met { node: NodeId::new(1), boot: BootId::new(boot), started, arrival: boots.arrival() }
     }
 
     #[test]
-    fn a_replaced_boot_is_old_while_its_successor_is_connected() {
+    fn a_replaced_incarnation_is_stale_while_its_successor_is_connected() {
         let boots = Boots::new(10);
         let first = boots.meet(&met(&boots, 1, 100));
         assert!(first.is_some() && boots.meet(&met(&boots, 1, 100)).is_some());
         assert!(!boots.is_old(&met(&boots, 1, 100)));
-        // It replaces the one before, though that is still connected.
+        // It supersedes the previous incarnation, although that is still connected.
         let second = boots.meet(&met(&boots, 2, 200));
         assert!(second.is_some());
         drop(first);
@@ -212,23 +212,23 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_started_together_the_later_arrival_is_the_later_one() {
+    fn arrival_order_breaks_a_tie_between_start_times() {
         let boots = Boots::new(10);
         let (earlier, later) = (met(&boots, 1, 100), met(&boots, 2, 100));
-        // The handshake of the earlier arrival is the later to be done.
+        // The earlier connection's handshake finishes last.
         let _standing = boots.meet(&later).expect("it is the first");
         assert!(boots.meet(&earlier).is_none());
         assert!(boots.meet(&met(&boots, 2, 100)).is_some());
     }
 
     #[test]
-    fn whoever_is_met_first_the_one_that_started_later_stays() {
+    fn the_later_incarnation_wins_in_either_arrival_order() {
         let boots = Boots::new(10);
-        // Nothing is known of them, as after a restart, and the one that should have stopped comes last.
+        // Neither is known, as after a restart, and the stale incarnation connects last.
         let successor = boots.meet(&met(&boots, 2, 200)).expect("it is the first");
         assert!(boots.is_old(&met(&boots, 1, 100)));
         assert!(boots.meet(&met(&boots, 1, 100)).is_none());
-        // It gets in while the other is away for a moment, and has to go when that is back.
+        // The stale one is admitted while its successor is disconnected, and rejected once that returns.
         drop(successor);
         let intruder = boots.meet(&met(&boots, 1, 100)).expect("nobody else is there");
         let _successor = boots.meet(&met(&boots, 2, 200)).expect("it started later");
@@ -237,20 +237,20 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_back_locks_nobody_out_for_good() {
+    fn a_clock_that_was_set_back_causes_no_permanent_lockout() {
         let boots = Boots::new(10);
         let before = boots.meet(&met(&boots, 1, 200)).expect("it is the first");
         assert!(boots.meet(&met(&boots, 2, 100)).is_none(), "the other is still connected");
         drop(before);
         let after = boots.meet(&met(&boots, 2, 100)).expect("the other has gone");
-        // What the one before had sent at its end arrives only now.
+        // The previous incarnation's last handshake arrives only now.
         drop(boots.meet(&met(&boots, 1, 200)));
         drop(after);
         assert!(boots.meet(&met(&boots, 2, 100)).is_some());
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn remembered_incarnations_are_bounded() {
         let boots = Boots::new(3);
         let _connected = boots.meet(&met(&boots, 1, 1)).expect("it is the first");
         for number in 0..1000 {

@@ -6,13 +6,12 @@ use tokio::time::Instant;
 
 /// All deadlines of a connection, behind one timer.
 ///
-/// Calls mostly end long before their deadlines, so of those beyond the horizon only the earliest is noted. When that
-/// comes, the horizon moves on by [`AHEAD`] and the calls still in progress are looked through.
+/// Most calls end long before their deadlines, so beyond a horizon only the earliest deadline is tracked. When it is
+/// reached, the horizon advances by [`AHEAD`] and the calls in progress are scanned.
 ///
-/// Those up to the horizon are kept in order. Entries of calls that have ended stay behind and are swept out
-/// once they outnumber the live ones, and no sooner than as many were added as the last sweep left: so adding
-/// costs a constant amortised time whatever a peer does, and memory is bounded by about twice the calls in
-/// progress.
+/// Deadlines up to the horizon are kept in order. Entries of finished calls are swept once they outnumber the live
+/// ones, and only after as many insertions as the last sweep left. So insertion takes amortised constant time for any
+/// peer behaviour, and memory is bounded by about twice the calls in progress.
 #[derive(Default)]
 pub(crate) struct Deadlines {
     entries: BinaryHeap<Reverse<(Instant, u32)>>,
@@ -24,8 +23,8 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Adds the deadline of call `id`. `is_live` tells which of those added before still count: an id alone
-    /// doesn't, since it may be that of a later call.
+    /// Adds the deadline of call `id`. `is_live` checks earlier entries; an ID alone is not enough, because IDs are
+    /// reused.
     pub(crate) fn add(&mut self, at: Instant, id: u32, live: usize, is_live: impl Fn(Instant, u32) -> bool) {
         if self.horizon.is_none_or(|horizon| at > horizon) {
             return self.note_beyond(at);
@@ -37,12 +36,12 @@ impl Deadlines {
         self.entries.push(Reverse((at, id)));
     }
 
-    /// When to look again. May be that of a call that has ended, never later than the first live one.
+    /// The next time to check. It may belong to a finished call, but is never later than the first live deadline.
     pub(crate) fn earliest(&self) -> Option<Instant> {
         self.entries.peek().map(|Reverse((at, _))| *at).or(self.beyond)
     }
 
-    /// Moves the horizon on, if it is time. To be done before passed deadlines are taken; `live` are all that still count.
+    /// Advances the horizon if it is due. Call this before taking expired deadlines. `live` yields all live deadlines.
     pub(crate) fn look_ahead(&mut self, now: Instant, live: impl Iterator<Item = (Instant, u32)>) {
         if self.beyond.take_if(|beyond| *beyond <= now).is_none() {
             return;
@@ -62,7 +61,7 @@ impl Deadlines {
         }
     }
 
-    /// Takes out one deadline that has passed by `now`.
+    /// Removes one deadline that has passed by `now`.
     pub(crate) fn take_passed(&mut self, now: Instant) -> Option<(Instant, u32)> {
         debug_assert!(self.beyond.is_none_or(|beyond| beyond > now), "the horizon is moved first");
         if self.earliest()? > now {
@@ -77,7 +76,7 @@ impl Deadlines {
     }
 }
 
-/// The calls in progress are looked through once in this time at most.
+/// The minimum interval between scans of the calls in progress.
 const AHEAD: Duration = Duration::from_millis(100);
 /// Below this many entries, sweeping isn't worth it.
 const SWEEP_FROM: usize = 64;
@@ -93,7 +92,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_deadline_is_taken_at_its_time(steps in prop::collection::vec((0..30u64, 1..400u64, 0..8u32), 0..400)) {
+        fn every_deadline_expires_on_time(steps in prop::collection::vec((0..30u64, 1..400u64, 0..8u32), 0..400)) {
             let (mut deadlines, mut live, mut now) = (Deadlines::default(), BTreeMap::new(), Instant::now());
             for (id, (pause_ms, within_ms, ended)) in (8..).zip(steps) {
                 let at = now + Duration::from_millis(within_ms);
@@ -126,7 +125,7 @@ mod tests {
         let (mut deadlines, swept, now) = (Deadlines::default(), Cell::new(0), Instant::now());
         deadlines.horizon = Some(now + Duration::from_secs(10));
         for step in 0..10_000 {
-            // All of them seem to be live, though few are said to be.
+            // Every entry passes the liveness check, although the reported live count is small.
             deadlines.add(now + Duration::from_millis(step), 5, 1, |_, _| {
                 swept.set(swept.get() + 1);
                 true

@@ -291,7 +291,7 @@ fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
 const TARGETS_MAX: usize = 32;
 /// How long a resolution may take, with all its retries and search domains.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
-/// How long the other IP version and other SRV targets are waited for once there is an address.
+/// How long to wait for the other IP version and other SRV targets once there is an address.
 const STRAGGLERS_MAX: Duration = Duration::from_millis(400);
-/// The longest that an answer is kept.
+/// The maximum time for which an answer is cached.
 const POSITIVE_MAX: Duration = Duration::from_secs(60);

@@ -87,7 +87,7 @@ pub struct Endpoint {
     address: String,
     advertised: Option<String>,
     closing: watch::Sender<bool>,
-    /// How many tasks are alive: the listener, and one for each link.
+    /// The number of running tasks: the listener, and one for each link.
     alive: watch::Sender<usize>,
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
     runtime: Handle,
@@ -100,7 +100,7 @@ pub(crate) struct Shared {
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) boots: Boots,
-    /// When this boot started, in nanoseconds since 1970.
+    /// When this incarnation started, in nanoseconds since the Unix epoch.
     started: u64,
     /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
     peers: ArcSwap<Peers>,
@@ -126,7 +126,7 @@ impl Shared {
 
     pub(crate) fn remove_peer(&self, locked: MutexGuard<'_, Guests>, node: NodeId, why: Reason) {
         if let Some(peer) = self.change_peers(&locked, |peers| peers.remove(&node)) {
-            // Emitted under the lock: the same node may be set again at once, and be up.
+            // Emit under the lock, because the same node may be added again and connect immediately.
             peer.reach.remove(why);
             drop(locked);
             peer.links().for_each(|link| link.close());
@@ -149,7 +149,7 @@ impl Shared {
         changed
     }
 
-    /// All of them, also one that is being set just now.
+    /// All peers, including one that is being added concurrently.
     fn peers(&self) -> Vec<Arc<Peer>> {
         let _locked = self.lock_peers();
         self.peers.load().values().cloned().collect()
@@ -252,7 +252,7 @@ fn abort(shared: &Shared, tasks: &Mutex<Vec<AbortHandle>>) {
     shared.services.bulk.close();
 }
 
-/// Counts a task as alive for as long as its future exists, however that ends.
+/// Counts a task as running until its future is dropped.
 struct Alive(watch::Sender<usize>);
 
 impl Alive {

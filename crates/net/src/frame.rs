@@ -31,10 +31,10 @@ pub(crate) use self::writer::FrameWriter;
 /// How frame bodies are protected. Headers are always checksummed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum Integrity {
-    /// A crc32c in the header.
+    /// A CRC-32C in the header.
     #[default]
     Checksum,
-    /// The stream, which authenticates every byte. The header has zero in that place.
+    /// The stream authenticates every byte, so the header's checksum field is zero.
     Sealed,
 }
 

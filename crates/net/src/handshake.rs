@@ -16,9 +16,9 @@ use crate::trust::refusal_in;
 /// Which lanes a connection carries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Class {
-    /// Control and normal, the former first.
+    /// The control and normal lanes, with control first.
     Main,
-    /// Bulk, so that nothing urgent is behind it.
+    /// The bulk lane, separate so that it delays no urgent message.
     Bulk,
 }
 
@@ -47,7 +47,7 @@ impl Class {
         }
     }
 
-    /// What is to be written to such a connection.
+    /// Creates the outbox for a connection of this class.
     pub(crate) fn outbox(self) -> Outbox {
         let outbox = Outbox::new(self.budget());
         match self {
@@ -56,7 +56,7 @@ impl Class {
         }
     }
 
-    /// The lane with this number, if it belongs on such a connection.
+    /// The lane with this number, if this class carries it.
     pub(crate) fn lane(self, number: u8) -> Result<Lane, Violation> {
         Lane::from_index(usize::from(number))
             .filter(|lane| Self::of(*lane) == self)
@@ -66,11 +66,11 @@ impl Class {
 
 /// A rejection that only the accepting side can determine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Objection {
+pub(crate) enum Rejection {
     None,
     /// The credential does not match the claimed identity.
     Distrust,
-    /// A later boot of the node has been met.
+    /// A later incarnation of the node has connected.
     OldBoot,
     /// The connection limit is reached.
     Full,
@@ -78,7 +78,7 @@ pub(crate) enum Objection {
     Unknown(u8),
 }
 
-impl Objection {
+impl Rejection {
     const fn to_wire(self) -> u8 {
         match self {
             Self::None => 0,
@@ -121,7 +121,7 @@ pub(crate) struct Hello {
     pub(crate) identity: NodeIdentity,
     pub(crate) expected: NodeId,
     pub(crate) body_max: u32,
-    pub(crate) objection: Objection,
+    pub(crate) objection: Rejection,
     pub(crate) continues: bool,
     pub(crate) integrity: Integrity,
     pub(crate) started: u64,
@@ -137,7 +137,7 @@ impl Hello {
     pub(crate) fn new(identity: NodeIdentity, expected: NodeId, class: Class, body_max: usize) -> Self {
         let body_max = u32::try_from(body_max).unwrap_or(u32::MAX);
         let versions = (VERSION, VERSION);
-        let (objection, integrity) = (Objection::None, Integrity::Checksum);
+        let (objection, integrity) = (Rejection::None, Integrity::Checksum);
         Self {
             versions,
             class,
@@ -186,7 +186,7 @@ impl Hello {
         };
         let body_max = u64_at(bytes, 48) as u32;
         let expected = NodeId::new(u64_at(bytes, 40));
-        let (objection, continues) = (Objection::from_wire(bytes[13]), bytes[14] == 1);
+        let (objection, continues) = (Rejection::from_wire(bytes[13]), bytes[14] == 1);
         let integrity = if bytes[15] == 1 { Integrity::Sealed } else { Integrity::Checksum };
         let started = u64_at(bytes, 56);
         let (is_invitable, is_reverse) = (bytes[52] & 1 != 0, bytes[52] & 2 != 0);
@@ -236,7 +236,7 @@ impl Hello {
     }
 }
 
-/// Why a handshake came to no connection.
+/// Why a handshake failed.
 #[derive(Debug, Error)]
 pub(crate) enum HandshakeError {
     #[error("{0}")]
@@ -309,7 +309,7 @@ pub(crate) async fn accept(
     stream: &mut Stream,
     reader: &mut FrameReader,
     answer: impl Fn(&Hello) -> Hello,
-    mut object: impl FnMut(&Hello) -> Objection,
+    mut object: impl FnMut(&Hello) -> Rejection,
 ) -> Result<Hello, HandshakeError> {
     loop {
         let theirs = receive(stream, reader).await?;
@@ -317,7 +317,7 @@ pub(crate) async fn accept(
         let verdict = Hello::verdict(&theirs, &ours, &theirs);
         // Sent to the dialler, which cannot detect these faults itself.
         if !stream.vouches_for(&theirs.identity) {
-            ours.objection = Objection::Distrust;
+            ours.objection = Rejection::Distrust;
         } else if verdict.is_ok() && !theirs.is_inquiry() {
             ours.objection = object(&theirs);
         }
@@ -338,7 +338,7 @@ fn establish(stream: &mut Stream, reader: &mut FrameReader, theirs: &Hello) {
     stream.establish();
 }
 
-/// Says the hello, with the integrity that the stream offers.
+/// Sends the hello, with the integrity mode that the stream offers.
 async fn send(stream: &mut Stream, hello: &Hello) -> io::Result<()> {
     let hello = Hello { integrity: stream.integrity, ..*hello };
     let mut writer = FrameWriter::default();
@@ -373,7 +373,7 @@ fn u64_at(bytes: &[u8; Hello::LEN], at: usize) -> u64 {
 const MAGIC: &[u8; 8] = b"quorate\0";
 /// The version of the wire protocol that this crate speaks.
 const VERSION: u16 = 1;
-/// The longest hello of any later version.
+/// The maximum length of a hello in any version.
 const HELLO_MAX: usize = 256;
 
 #[cfg(test)]

@@ -39,8 +39,8 @@ pub(crate) struct Services {
     pub(crate) warnings: Arc<Throttle>,
 }
 
-/// One task reads, runs handlers that need no waiting, and writes. Handlers that wait get a task each, which
-/// dies with the connection.
+/// One task reads, writes and runs the handlers that are immediately ready. Each other handler gets its own task, which
+/// ends with the connection.
 pub(crate) struct Inbound {
     stream: Stream,
     reader: FrameReader,
@@ -49,13 +49,13 @@ pub(crate) struct Inbound {
     peer: NodeIdentity,
     class: Class,
     services: Services,
-    /// What its peer takes of them.
+    /// The peer's usage of the call limits.
     share: Arc<Share>,
     config: EndpointConfig,
-    /// The longest answer that both ends take.
+    /// The maximum response length that both ends accept.
     answer_max: usize,
     heard: Instant,
-    /// Since when the peer has taken nothing of what waits for it.
+    /// Since when the peer has read none of the pending data.
     stuck: Option<Instant>,
     /// Requests that wait until there is room for their answers.
     postponed: Line<Postponed>,
@@ -63,35 +63,35 @@ pub(crate) struct Inbound {
     /// Whether frame processing is paused because too many control responses are pending.
     is_paused: bool,
     /// Whether the peer has sent a message, request or stream.
-    has_heard: bool,
-    /// Whether the peer was told that this node is leaving, and since when there has been nothing left to do.
+    has_received: bool,
+    /// Whether the peer was sent a goaway, and since when the connection has been idle.
     is_leaving: bool,
     idle_since: Option<Instant>,
     calls: BTreeMap<u32, InProgress>,
-    /// The number of the last request of each lane: a later one is greater.
+    /// The last request ID of each lane. IDs must increase.
     last: [Option<u32>; 3],
-    /// Held by the task of every handler, of calls and of streams, also of one that was given up and doesn't stop.
+    /// Held by each call and stream handler's task, including cancelled ones that keep running.
     running: Arc<()>,
     streams: BTreeMap<u32, Receiving>,
     deadlines: Deadlines,
     told: mpsc::UnboundedReceiver<Event>,
     events: mpsc::UnboundedSender<Event>,
-    /// How many bytes of answers are in that channel.
+    /// The bytes of responses in that channel.
     unsorted: Arc<AtomicUsize>,
-    /// Events taken out of it.
+    /// A buffer for events received from that channel.
     drained: Vec<Event>,
     traffic: Traffic,
     visit: Option<Visit>,
 }
 
-/// A request whose handler isn't at work yet.
+/// A deferred request, whose handler has not started.
 struct Postponed {
     header: Header,
     call: Incoming,
     came: Instant,
 }
 
-/// A handler that is waiting for something. Dropping this drops its future.
+/// A pending handler. Dropping this drops its future.
 struct InProgress {
     task: AbortHandle,
     lane: u8,
@@ -146,7 +146,7 @@ impl Inbound {
             postponed: Line::default(),
             postponed_bytes: 0,
             is_paused: false,
-            has_heard: false,
+            has_received: false,
             is_leaving: false,
             idle_since: None,
             calls: BTreeMap::new(),
@@ -169,19 +169,19 @@ impl Inbound {
         self
     }
 
-    /// Serves the connection until it ends. When `closing` turns true, the peer is told, no request is taken any
-    /// more, and it ends once what is in progress has been answered.
+    /// Serves the connection until it ends. When `closing` turns true, it sends a goaway, rejects new requests and ends
+    /// once those in progress are answered.
     pub(crate) async fn run(mut self, mut closing: watch::Receiver<bool>) {
         if let Some(visit) = &self.visit {
             visit.serve(self.events.clone());
         }
         let mut closed = pin!(async move {
-            // An error says that the endpoint is gone altogether.
+            // An error means that the endpoint was dropped.
             let _ = closing.wait_for(|closing| *closing).await;
         });
         self.heard = Instant::now();
         let mut timer = pin!(sleep_until(self.heard + self.config.silence_max));
-        // What came right behind the hello has been read already.
+        // Frames that followed the hello may already be buffered.
         let mut unheard = true;
         loop {
             let step = poll_fn(|cx| {
@@ -203,11 +203,11 @@ impl Inbound {
             if step.timer {
                 let now = Instant::now();
                 self.expire(now);
-                self.heard = self.heard.max(self.stream.heard_beneath().unwrap_or(self.heard));
+                self.heard = self.heard.max(self.stream.last_raw_read().unwrap_or(self.heard));
                 if now.duration_since(self.heard) >= self.config.silence_max {
                     return self.note(&Ending::Silent);
                 }
-                self.stuck = self.stuck.map(|since| since.max(self.stream.took_beneath().unwrap_or(since)));
+                self.stuck = self.stuck.map(|since| since.max(self.stream.last_raw_write().unwrap_or(since)));
                 if self.stuck.is_some_and(|since| now.duration_since(since) >= self.stuck_max()) {
                     return self.note(&Ending::Stuck);
                 }
@@ -221,19 +221,19 @@ impl Inbound {
             }
         }
         // A peer that sent nothing has nothing to lose from an abrupt close.
-        if self.has_heard {
+        if self.has_received {
             self.stream.finish(self.config.shutdown_max / 4).await;
         }
     }
 
-    /// Tells the peer to ask for nothing more.
+    /// Sends a goaway, which tells the peer to send no more requests.
     fn leave(&mut self) {
         self.is_leaving = true;
         self.outbox.push_urgent(Header::new(Kind::Goaway), &Body::new());
     }
 
-    /// Whether the endpoint is closing and nothing is left to do here: all is answered, and a peer that may still
-    /// have requests on the way has had a little time to hang up.
+    /// Whether the drain is complete: all requests are answered, and a peer that may have more in flight has had time
+    /// to close.
     fn is_over(&mut self) -> bool {
         let is_busy = !(self.postponed.is_empty() && self.calls.is_empty() && self.streams.is_empty());
         if !self.is_leaving || is_busy || !self.outbox.is_done() {
@@ -241,10 +241,11 @@ impl Inbound {
             return false;
         }
         let since = *self.idle_since.get_or_insert_with(Instant::now);
-        !self.has_heard || since.elapsed() >= self.linger()
+        !self.has_received || since.elapsed() >= self.linger()
     }
 
-    /// How long a peer that speaks may take nothing. On a paced connection a slow link looks like that for a while.
+    /// How long an active peer may go without reading. On a paced connection, a slow link can look like that for a
+    /// while.
     fn stuck_max(&self) -> std::time::Duration {
         4 * self.config.silence_max
     }
@@ -268,7 +269,7 @@ impl Inbound {
             match event {
                 Event::Answered(request, result) => {
                     self.unsorted.fetch_sub(weight(&result), Ordering::Relaxed);
-                    // The caller of one that is gone has given up.
+                    // If the call is gone, it was cancelled.
                     if let Some(call) = self.calls.remove(&request) {
                         self.answer(request, call.lane, result);
                     }
@@ -320,10 +321,10 @@ impl Inbound {
         if !self.outbox.is_done() {
             self.write(cx).map_err(Ending::Lost)?;
         }
-        // On a connection that is paced, pongs may be behind what isn't heard.
-        let may_hear = self.may_hear();
-        self.outbox.hears_pongs(may_hear);
-        if !may_hear {
+        // While reading is paused, pongs cannot arrive, so pacing is suspended.
+        let may_read = self.may_read();
+        self.outbox.set_reading_pongs(may_read);
+        if !may_read {
             return Ok(false);
         }
         let now;
@@ -361,13 +362,13 @@ impl Inbound {
         Ok(())
     }
 
-    /// Whether there is room for one more answer, and so for another request that isn't urgent.
+    /// Whether there is room for another response, and so for another non-control request.
     fn has_room(&self) -> bool {
         self.outbox.pending() + self.unsorted.load(Ordering::Relaxed) < ANSWERS_MAX
     }
 
     /// Whether pending control responses are below the limit at which reading stops.
-    fn may_hear(&self) -> bool {
+    fn may_read(&self) -> bool {
         self.outbox.urgent() < URGENT_MAX
     }
 
@@ -434,7 +435,7 @@ impl Inbound {
     }
 }
 
-/// A status as it travels: its code, then its text.
+/// Encodes a status: its code, then its text.
 pub(crate) fn status_body(status: &Status) -> Body {
     let mut body = BytesMut::with_capacity(1 + status.text().len());
     body.put_u8(status.code() as u8);
@@ -442,18 +443,18 @@ pub(crate) fn status_body(status: &Status) -> Body {
     body.into()
 }
 
-/// What an answer counts for while it waits, in bytes.
+/// The accounted size of a pending response, in bytes.
 fn weight(result: &Result<Body, Status>) -> usize {
     Header::LEN + result.as_ref().map_or_else(|status| status.text().len(), Body::len)
 }
 
-/// How many answers are gathered for one write.
+/// The maximum number of responses in one write.
 const DRAINED_MAX: usize = 256;
 /// Pending response bytes above which non-control requests are deferred.
 const ANSWERS_MAX: usize = 1 << 20;
 /// Pending control and already scheduled bytes above which reading stops.
 const URGENT_MAX: usize = 2 << 20;
-/// How many reads are made in a row at most.
+/// The maximum number of consecutive reads.
 const READS: usize = 8;
 /// How long a draining node waits for an idle peer to close, so that requests in transit get a response.
 const LINGER: std::time::Duration = std::time::Duration::from_millis(250);

@@ -37,23 +37,23 @@ struct State {
     phase: Phase,
     queues: Queues,
     calls: Calls,
-    /// Calls that were given up after they had been sent.
+    /// Calls that were cancelled after they were sent.
     cancels: Vec<u32>,
     streams: Streams,
-    /// Whether the peer has said that it takes nothing new. It counts until the connection ends.
+    /// Whether the peer has sent a goaway. It holds until the connection ends.
     leaving: bool,
-    /// The boot that the peer was last known in. What is queued is meant for it.
+    /// The peer's last known incarnation. Queued messages are addressed to it.
     boot: Option<BootId>,
-    /// The longest body that it takes; no limit before it has said so.
+    /// The peer's maximum body length. Unlimited until the handshake reports it.
     peer_max: usize,
-    /// Whether there is a connection, and so to that boot.
+    /// Whether there is a connection to that incarnation.
     connected: bool,
-    /// Another boot, in which the peer was heard of while there was a connection.
+    /// Another incarnation of the peer that was seen during the connection.
     heard: Option<BootId>,
-    /// Since the last attempt the address was changed, or the peer was met: reasons to dial it soon.
+    /// Reasons to redial soon: since the last attempt, the address has changed or the peer was seen.
     readdressed: bool,
     met: bool,
-    /// Of the task that serves the link, and the same once it is due to be woken.
+    /// The waker of the link's task, and the same waker once a wake-up is due.
     waker: Option<Waker>,
     due: Option<Waker>,
     /// The connection's task, while it yields to gather messages.
@@ -66,9 +66,9 @@ enum Phase {
     Open,
     /// Between attempts: messages are refused.
     Waiting,
-    /// What is queued still goes out; nothing new is taken.
+    /// Queued messages are still sent, and new ones are refused.
     Closing,
-    /// Nothing goes.
+    /// Nothing is sent.
     Closed,
 }
 
@@ -79,16 +79,16 @@ pub(crate) enum Signal {
     Send,
     /// The queue holds only the sole in-flight call.
     SendAlone,
-    /// The peer was heard of in another boot than the one that the connection leads to.
+    /// Another incarnation of the peer than the connected one was seen.
     Restarted,
     /// The link is closing, or the peer is leaving, and nothing is left to do.
     Done,
 }
 
-/// What ends a wait before its time.
+/// What ends a wait early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Reawakening {
-    /// The peer was heard of, or has a new address.
+pub(crate) enum WakeReason {
+    /// The peer was seen, or has a new address.
     Redial,
     /// The peer has a new address.
     Address,
@@ -96,7 +96,7 @@ pub(crate) enum Reawakening {
     Demand,
 }
 
-impl Reawakening {
+impl WakeReason {
     fn holds(self, state: &State) -> bool {
         match self {
             Self::Redial => state.met || state.readdressed,
@@ -106,7 +106,7 @@ impl Reawakening {
     }
 }
 
-/// What to send next, taken out of the link.
+/// The next messages to send, dequeued from the link.
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) cancels: Vec<u32>,
@@ -201,14 +201,13 @@ impl Link {
         }
     }
 
-    /// Whether there is something to do for the task of a live connection, some lanes of which have room; and
-    /// when the next deadline is.
+    /// Polls for work for a live connection, given the lanes that have room. Also reports the next deadline.
     pub(crate) fn poll_signal(&self, cx: &Context<'_>, room: Room) -> (Poll<Signal>, Option<Instant>) {
         let mut state = self.lock();
         let earliest = state.calls.earliest();
         let has_work = match room {
             Room::None => false,
-            Room::Control => !state.queues.is_calm() || !state.cancels.is_empty(),
+            Room::Control => !state.queues.is_control_empty() || !state.cancels.is_empty(),
             Room::All => !state.queues.is_empty() || !state.cancels.is_empty() || state.streams.has_work(),
         };
         let signal = if state.heard.is_some() {
@@ -244,7 +243,7 @@ impl Link {
             let Some(queued) = state.queues.pop(lanes) else { break };
             let len = queued.message.body.len();
             if queued.expires.is_some_and(|expires| expires <= now) {
-                // A call of that kind is ended by its deadline, as unsent.
+                // If this is a call, its deadline fails it as not sent.
                 left.queued.push(queued);
                 continue;
             }
@@ -272,7 +271,7 @@ impl Link {
     /// Whether a call awaits a response on the connection, or a stream is active.
     pub(crate) fn has_sent(&self) -> bool {
         let state = self.lock();
-        state.calls.has_sent() || state.streams.has_told()
+        state.calls.has_sent() || state.streams.has_announced()
     }
 
     /// Ends the calls whose deadlines have passed.
@@ -289,7 +288,7 @@ impl Link {
         }
     }
 
-    /// Ends calls with what the peer answered. Answers to calls that were given up are dropped.
+    /// Completes calls with the peer's responses. Responses to cancelled calls are dropped.
     pub(crate) fn answered(&self, answers: &mut Vec<(u32, Result<Bytes, Status>)>) {
         let mut ended = Vec::with_capacity(answers.len());
         {
@@ -338,7 +337,7 @@ impl State {
         left
     }
 
-    /// From here on, messages are meant for `boot`. Those that were meant for another are dropped.
+    /// Addresses messages to incarnation `boot` from now on, and drops those queued for another.
     fn mean(&mut self, boot: BootId) -> Left {
         let before = self.boot.replace(boot);
         if before.is_some_and(|before| before != boot) {
@@ -348,7 +347,7 @@ impl State {
         }
     }
 
-    /// Takes out what is queued. Calls in it end as unsent.
+    /// Empties the queues. Queued calls fail as not sent.
     fn purge(&mut self, why: Reason) -> Left {
         let mut left = Left::default();
         (left.queued, left.ended) = (self.queues.clear(), self.calls.end_all_unsent(why));
@@ -364,7 +363,7 @@ impl State {
         self.wake();
     }
 
-    /// Notes whom to wake when something changes.
+    /// Registers the waker of the link's task.
     fn waits(&mut self, cx: &Context<'_>) {
         match &mut self.waker {
             Some(waker) => waker.clone_from(cx.waker()),
@@ -372,7 +371,7 @@ impl State {
         }
     }
 
-    /// Has the task that serves the link woken, once the lock is released.
+    /// Wakes the link's task once the lock is released.
     fn wake(&mut self) {
         if let Some(waker) = self.waker.take() {
             self.due = Some(waker);
@@ -380,7 +379,7 @@ impl State {
     }
 }
 
-/// Why a message isn't taken.
+/// Why a message was refused.
 enum Refused {
     Disconnected,
     Closed,

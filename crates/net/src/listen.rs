@@ -31,7 +31,7 @@ pub(crate) struct Listener {
     handshakes: JoinSet<Option<Arrived>>,
     arrivals: Vec<AbortHandle>,
     connections: JoinSet<()>,
-    /// Of each peer, the newest connection of each class.
+    /// Each peer's newest connection of each class.
     newest: BTreeMap<(NodeId, Class), Served>,
     places: Arc<Places>,
     rng: Rng,
@@ -40,15 +40,15 @@ pub(crate) struct Listener {
 struct Served {
     boot: BootId,
     order: u64,
-    /// Its task, and that of a predecessor which is being ended in order.
+    /// Its task, and that of a predecessor that is closing gracefully.
     tasks: Vec<AbortHandle>,
-    /// The ends of its task and of those that it replaced: no sender is left then.
+    /// Receivers that close when its task, and the tasks that it replaced, have ended.
     ends: Vec<watch::Receiver<()>>,
 }
 
 impl Served {
-    /// Whether any of its tasks goes on.
-    fn is_living(&self) -> bool {
+    /// Whether any of its tasks is running.
+    fn is_running(&self) -> bool {
         self.tasks.iter().any(|task| !task.is_finished())
     }
 }
@@ -121,9 +121,9 @@ impl Listener {
         self.arrivals.push(self.handshakes.spawn(handshake(arriving)));
     }
 
-    /// Serves a connection whose handshake is done. It replaces the one before, and those of earlier boots,
-    /// and begins when they are over: an aborted task still runs to its next `.await`, and until then it may
-    /// be delivering. One that continues another lets that one come to its own end.
+    /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and starts
+    /// only when they have ended, because an aborted task can still deliver until its next `.await`. A renewal lets its
+    /// predecessor finish.
     fn admit(&mut self, arrived: Arrived) {
         let Arrived { stream, reader, theirs, place, visit, arrival, order } = arrived;
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
@@ -133,7 +133,7 @@ impl Listener {
             return;
         }
         let Some(standing) = self.shared.boots.meet(&theirs.met(arrival)) else {
-            // Its successor was met while it shook hands. It learns so at its next attempt.
+            // Its successor connected during the handshake. Its next attempt is rejected with that reason.
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer process was superseded");
             return;
         };
@@ -144,8 +144,8 @@ impl Listener {
                     let continues = theirs.continues && served.boot == boot;
                     let mut living = served.tasks.iter().filter(|task| !task.is_finished());
                     if continues {
-                        // The first is being served. One behind it was never used, if its peer now brings another:
-                        // it didn't learn that the handshake had succeeded.
+                        // The first task is being served. A later one was never used: the peer dialled again, so it did
+                        // not learn that the handshake had succeeded.
                         tasks.extend(living.next().cloned());
                     }
                     living.for_each(AbortHandle::abort);
@@ -154,9 +154,9 @@ impl Listener {
                 }
             }
         }
-        // All that live have places, of which there are no more than that.
+        // Each live connection holds a slot, so the live entries are within this limit.
         if self.newest.len() >= self.shared.config.connections_max {
-            self.newest.retain(|_, served| served.is_living());
+            self.newest.retain(|_, served| served.is_running());
         }
         let age_max = stream.is_proven().then(|| {
             let config = &self.shared.config;

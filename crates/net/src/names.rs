@@ -66,14 +66,14 @@ type Key = (Option<NodeId>, String);
 struct State {
     rng: Rng,
     known: BTreeMap<Key, Known>,
-    /// Counts attempts, so that the oldest can be told.
+    /// Numbers the attempts, so that the oldest can be found.
     attempts: u64,
 }
 
-/// What was learnt of a peer's name.
+/// The cached resolution of a peer's name.
 struct Known {
     answer: Answer,
-    /// When the answer's lifetime is over.
+    /// When the answer's TTL ends.
     until: Instant,
     /// Addresses that haven't led to a connection since they were last tried, or since they appeared.
     suspects: BTreeMap<SocketAddr, Suspect>,
@@ -128,7 +128,7 @@ impl<C: Connector> Names<C> {
         let candidates = self.candidates(&key).await?;
         let (found, stream) = race(candidates, |candidate| {
             let inner = self.inner.clone();
-            // Before anything can fail, or be given up for want of time.
+            // Mark it first, before the attempt can fail or time out.
             self.lock().suspect(&key, candidate);
             async move {
                 let address = candidate.to_string();
@@ -193,7 +193,7 @@ impl<C: Connector> Names<C> {
         let Some(known) = state.known.get_mut(key) else { return Ok(Vec::new()) };
         known.used.insert(waiter::current(), known.version);
         let mut ordered = known.answer.ordered(&mut rng);
-        // Stable: those that are no suspects keep their order, and among suspects the oldest comes first.
+        // The sort is stable: unsuspected addresses keep their order, and suspects follow, oldest first.
         ordered.sort_by_key(|candidate| known.suspects.get(candidate).map_or(0, |suspect| suspect.attempt));
         Ok(ordered)
     }
@@ -208,17 +208,17 @@ impl<C: Connector> Names<C> {
             return std::future::pending().await;
         }
         let key = (Some(node), clean(address).to_owned());
-        let mut until = Instant::now() + LIFETIME_UNKNOWN;
+        let mut until = Instant::now() + TTL_DEFAULT;
         loop {
             if let Some(known) = self.lock().known.get(&key) {
                 if known.used.get(&waiter::current()) != Some(&known.version) {
                     return;
                 }
-                until = known.until.max(Instant::now() + LIFETIME_LEAST);
+                until = known.until.max(Instant::now() + TTL_MIN);
             }
             sleep_until(until).await;
             if self.refresh(&key).await.is_err() {
-                until = Instant::now() + LIFETIME_UNKNOWN;
+                until = Instant::now() + TTL_DEFAULT;
             }
         }
     }
@@ -261,7 +261,7 @@ impl<C> fmt::Debug for Names<C> {
 
 impl State {
     fn learn(&mut self, key: Key, answer: Answer) {
-        let lifetime = answer.ttl.unwrap_or(LIFETIME_UNKNOWN).clamp(LIFETIME_LEAST, LIFETIME_MOST);
+        let lifetime = answer.ttl.unwrap_or(TTL_DEFAULT).clamp(TTL_MIN, TTL_MAX);
         let until = Instant::now() + lifetime;
         self.attempts += 1;
         let attempt = self.attempts;
@@ -272,7 +272,7 @@ impl State {
                 |address: &SocketAddr| !before.contains(address) && !known.suspects.contains_key(address);
             let new: Vec<_> = addresses.iter().filter(|address| is_new(address)).copied().collect();
             known.version += u64::from(!new.is_empty());
-            // One that is shown and gone again before it is tried is no news either when it comes back.
+            // An address that disappears before it is tried does not count as new when it returns.
             let seen = Instant::now();
             known.suspects.extend(new.into_iter().map(|address| (address, Suspect { attempt: 0, seen })));
             (known.answer, known.until, known.attempt) = (answer, until, attempt);
@@ -288,7 +288,7 @@ impl State {
         self.known.insert(key, Known { answer, until, suspects, version: 0, used, attempt });
     }
 
-    /// The address is tried, and hasn't shown that it is a good one.
+    /// Marks an address as tried and not yet successful.
     fn suspect(&mut self, key: &Key, address: SocketAddr) {
         self.attempts += 1;
         if let Some(known) = self.known.get_mut(key) {
@@ -296,7 +296,7 @@ impl State {
         }
     }
 
-    /// The address is a good one.
+    /// Marks an address as working.
     fn clear(&mut self, key: &Key, address: SocketAddr) {
         if let Some(known) = self.known.get_mut(key) {
             known.suspects.remove(&address);
@@ -305,7 +305,7 @@ impl State {
 }
 
 impl Known {
-    /// Forgets those that haven't been seen for long, and of too many all that aren't among the present ones.
+    /// Evicts suspects not seen recently and, above the limit, all that are not in the current answer.
     fn forget_suspects(&mut self, present: &BTreeSet<SocketAddr>) {
         let now = Instant::now();
         let is_full = self.suspects.len() >= SUSPECTS_MAX;
@@ -319,7 +319,7 @@ impl Known {
     }
 }
 
-/// Asks the resolver, within the limits of time and size.
+/// Queries the resolver, with limits on time and size.
 async fn ask(resolver: &dyn Resolve, address: &str, limit: Duration) -> io::Result<Answer> {
     let mut answer =
         timeout(limit, resolver.resolve(address)).await.map_err(|_| timed_out(address, limit))??;
@@ -344,13 +344,13 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 const RESOLVE_MAX: Duration = Duration::from_secs(1);
 /// How long a query may continue after its attempt has ended.
 const QUERY_MAX: Duration = Duration::from_secs(30);
-/// The lifetime of an answer that doesn't tell it, and the bounds of what others tell.
-const LIFETIME_UNKNOWN: Duration = Duration::from_secs(5);
-const LIFETIME_LEAST: Duration = Duration::from_secs(1);
-const LIFETIME_MOST: Duration = Duration::from_secs(60);
-/// How many peers' names are remembered; beyond that, the one that was resolved the longest ago is forgotten.
+/// The default TTL for an answer without one, and the bounds on reported TTLs.
+const TTL_DEFAULT: Duration = Duration::from_secs(5);
+const TTL_MIN: Duration = Duration::from_secs(1);
+const TTL_MAX: Duration = Duration::from_secs(60);
+/// The maximum number of cached names. The least recently resolved is evicted.
 const KNOWN_MAX: usize = 4096;
-/// For how long after it was last in an answer an address that led nowhere is remembered.
+/// How long a failed address is remembered after it was last in an answer.
 const SUSPECT_FOR: Duration = Duration::from_secs(300);
-/// How many such addresses of one name are remembered beyond those of its present answer.
+/// The maximum number of failed addresses remembered per name, beyond those in its current answer.
 const SUSPECTS_MAX: usize = 1024;

@@ -19,11 +19,11 @@ pub(crate) use self::dial::Dialled;
 use crate::Stream;
 use crate::endpoint::Shared;
 use crate::handshake::{Class, HandshakeError};
-use crate::link::{Link, Reawakening};
+use crate::link::{Link, WakeReason};
 use crate::peer::{Attempt, Peer};
 use crate::telemetry;
 
-/// What one such task works on.
+/// The state of a link's task.
 pub(crate) struct Route {
     pub(crate) node: NodeId,
     pub(crate) class: Class,
@@ -47,7 +47,7 @@ impl Route {
                 break;
             }
             if self.class == Class::Bulk {
-                link.wait(None, Reawakening::Demand).await;
+                link.wait(None, WakeReason::Demand).await;
                 // An address change during that wait must not end the attempt.
                 if !link.dialling() {
                     break;
@@ -57,21 +57,21 @@ impl Route {
                 biased;
                 attempt = self.dial(false) => attempt,
                 // The address has changed, or the link is closing.
-                () = link.wait(None, Reawakening::Address) => continue,
+                () = link.wait(None, WakeReason::Address) => continue,
             };
             let (pause, unless) = match attempt {
                 Ok(dialled) => {
                     refused = None;
-                    let why = self.converse(dialled, &mut backoff, &mut fleeting).await;
-                    if fleeting >= FLEETING_MAX {
+                    let why = self.use_connection(dialled, &mut backoff, &mut fleeting).await;
+                    if fleeting >= SHORT_LIVED_MAX {
                         // A flapping connection must not keep queued calls waiting forever.
                         link.failed(why);
                     }
                     // Incoming connections do not end this backoff. Otherwise two flapping nodes would wake each other
                     // in a tight loop.
-                    (backoff.next_pause(), Reawakening::Address)
+                    (backoff.next_pause(), WakeReason::Address)
                 }
-                Err(error) => (self.note_failure(error, &mut refused, &mut backoff), Reawakening::Redial),
+                Err(error) => (self.note_failure(error, &mut refused, &mut backoff), WakeReason::Redial),
             };
             self.pause(pause, unless, &mut backoff, &mut heeded).await;
         }
@@ -81,7 +81,7 @@ impl Route {
     async fn pause(
         &self,
         pause: Duration,
-        unless: Reawakening,
+        unless: WakeReason,
         backoff: &mut Backoff,
         heeded: &mut Option<Instant>,
     ) {
@@ -89,7 +89,7 @@ impl Route {
         let address = self.peer.address();
         let changed = async {
             if let Some(heeded) = *heeded {
-                sleep_until(heeded + HEEDED_LEAST).await;
+                sleep_until(heeded + BACKOFF_RESET_INTERVAL).await;
             }
             match &address {
                 Some(address) => self.shared.connector.changed(self.node, address).await,
@@ -106,8 +106,8 @@ impl Route {
         link.wait(Some(Instant::now() + backoff.next_pause()), unless).await;
     }
 
-    /// Uses a connection until it ends, and says why. Counts those in a row that didn't last.
-    async fn converse(&self, dialled: Dialled, backoff: &mut Backoff, fleeting: &mut u32) -> Reason {
+    /// Uses a connection until it ends, and returns the reason. Counts consecutive short-lived connections.
+    async fn use_connection(&self, dialled: Dialled, backoff: &mut Backoff, fleeting: &mut u32) -> Reason {
         let peer = dialled.theirs.identity;
         let main = self.class == Class::Main;
         let body_max = dialled.theirs.body_max as usize;
@@ -120,7 +120,7 @@ impl Route {
         }
         self.link().connected(peer.boot);
         self.shared.boots.set_superseded(self.shared.local.node, false);
-        // The other link, which may never have had a connection, learns which boot its queue is meant for.
+        // Tell the other link, which may never have connected, which incarnation its queue is for.
         let other = if main { Class::Bulk } else { Class::Main };
         self.peer.link(other).heard(peer.boot);
         let mut up = Up::tell(self, peer);
@@ -132,7 +132,7 @@ impl Route {
         drop(up);
         // A peer that accepts and hangs up at once must not be dialled in a tight loop: only a connection
         // that lasted counts as a success.
-        if since.elapsed() >= STEADY {
+        if since.elapsed() >= STABLE_AFTER {
             backoff.reset();
             *fleeting = 0;
         } else {
@@ -141,7 +141,7 @@ impl Route {
         why
     }
 
-    /// Uses a connection, and those that replace it when it has become old, until one ends in another way.
+    /// Uses a connection and its renewals, until one ends for another reason.
     async fn renewing(&self, mut dialled: Dialled) -> Reason {
         let config = &self.shared.config;
         let boot = dialled.theirs.identity.boot;
@@ -151,10 +151,10 @@ impl Route {
             let successor = pin!(self.successor(stream.is_proven(), boot));
             let mut connection =
                 Connection::new(stream, reader, self.link(), &self.shared, self.node, self.class);
-            // The peer serves the new connection once it has heard the end of the old one, before which there may
-            // still be much on a slow way.
+            // The peer serves the new connection only after reading the old one to its end, which can take long on a
+            // slow link.
             if old.is_some() {
-                connection = connection.behind_another(config.connection_age_grace);
+                connection = connection.extend_first_timeout(config.connection_age_grace);
             }
             let ending = async {
                 if let Some(old) = old.take() {
@@ -177,7 +177,8 @@ impl Route {
         }
     }
 
-    /// Waits until a connection has become old, and opens its successor. An error says why it must end without one.
+    /// Waits until a connection reaches its age limit, and opens its successor. An error gives the reason to close it
+    /// without one.
     async fn successor(&self, is_proven: bool, boot: BootId) -> Result<Dialled, Reason> {
         if !is_proven {
             return std::future::pending().await;
@@ -292,8 +293,8 @@ impl Drop for Up<'_> {
 }
 
 /// Minimum interval between backoff resets by the connector.
-const HEEDED_LEAST: Duration = Duration::from_secs(1);
-/// A connection that lasted for so long was a success.
-const STEADY: Duration = Duration::from_secs(1);
+const BACKOFF_RESET_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection that lasts this long counts as a success.
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Consecutive short-lived connections after which each counts as a failed attempt.
-const FLEETING_MAX: u32 = 3;
+const SHORT_LIVED_MAX: u32 = 3;

@@ -215,7 +215,7 @@ struct Socket {
 }
 
 impl Socket {
-    /// Made anew for each handshake, so that it is always the present material that is used.
+    /// Rebuilt for each handshake, so that it uses the current certificates.
     fn client(&self) -> io::Result<(quinn::ClientConfig, u64)> {
         let current = self.tls.current();
         let crypto = QuicClientConfig::try_from(current.client).map_err(io::Error::other)?;
@@ -242,7 +242,7 @@ impl Socket {
 pub struct QuicConnector {
     socket: Socket,
     sockets: Sockets,
-    /// Which material was last used for a node.
+    /// The certificate generation last used for each node.
     used: Used,
 }
 
@@ -305,7 +305,7 @@ pub struct QuicAcceptor {
     endpoint: quinn::Endpoint,
     unproven_max: usize,
     unfinished: Arc<AtomicUsize>,
-    /// Whether it has been logged that nothing comes any more.
+    /// Whether the socket's failure has been logged.
     told: AtomicBool,
 }
 
@@ -356,7 +356,7 @@ impl fmt::Debug for QuicAcceptor {
     }
 }
 
-/// The accepting end's part of the handshake.
+/// Runs the server side of the handshake.
 async fn welcome(incoming: Incoming, server: Arc<ServerConfig>, tls: Tls, window: u32) -> io::Result<Stream> {
     let connection = incoming.accept_with(server)?.await?;
     let certificate = leaf(&connection);
@@ -391,7 +391,7 @@ impl Drop for Unfinished {
 /// Maps QUIC errors that need operator action to a refusal.
 pub(crate) fn refusal_of(error: &ConnectionError) -> Option<Refusal> {
     match error {
-        // What this end found wrong; the certificate's error itself has become an alert and a text by here.
+        // A local verification failure. By now, the certificate error is only an alert and a text.
         ConnectionError::TransportError(error) => Some(match alert_of(error.code)? {
             AlertDescription::CertificateExpired if error.reason.contains("not valid yet") => {
                 Refusal::Untrusted(Mistrust::NotYetValid)
@@ -410,7 +410,7 @@ pub(crate) fn refusal_of(error: &ConnectionError) -> Option<Refusal> {
             | AlertDescription::UnsupportedCertificate
             | AlertDescription::CertificateUnknown => Refusal::Untrusted(Mistrust::Invalid),
             AlertDescription::HandshakeFailure | AlertDescription::ProtocolVersion => Refusal::NotQuorate,
-            // Damage on the way, or a fault within: it may be over at the next attempt.
+            // Corruption or an internal error, which may be transient.
             _ => return None,
         }),
         ConnectionError::ConnectionClosed(close) => refusal_of_alert(alert_of(close.error_code)?),
@@ -419,7 +419,7 @@ pub(crate) fn refusal_of(error: &ConnectionError) -> Option<Refusal> {
     }
 }
 
-/// The alert of TLS in an error code: RFC 9001, section 4.8.
+/// Extracts the TLS alert from an error code (RFC 9001, section 4.8).
 fn alert_of(code: TransportErrorCode) -> Option<AlertDescription> {
     u64::from(code).checked_sub(0x100).and_then(|alert| u8::try_from(alert).ok()).map(AlertDescription::from)
 }
@@ -427,7 +427,7 @@ fn alert_of(code: TransportErrorCode) -> Option<AlertDescription> {
 /// Paces the first retransmissions. UDP has no "connection refused", so the default of 333 ms would add seconds to the
 /// restart of a peer.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
-/// How many connections may wait to be looked at, and with how many bytes each.
+/// Limits on pending incoming connections, and on the buffered bytes of each.
 const INCOMING_MAX: usize = 1024;
 const INCOMING_BYTES_MAX: u64 = 64 << 10;
 
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_people_can_mend_is_a_refusal() {
+    fn only_configuration_errors_are_refusals() {
         let untrusted = |why| Some(Refusal::Untrusted(why));
         assert_eq!(told(AlertDescription::BadCertificate, ""), untrusted(Mistrust::Invalid));
         let wrong = told(AlertDescription::BadCertificate, "certificate not valid for name \"x\"");

@@ -40,20 +40,20 @@ where
         };
         match ended {
             Some(Ok(Ok(stream))) => return Ok(stream),
-            Some(Ok(Err(failed))) => error = the_more_telling(error, failed),
-            Some(Err(panicked)) => error = the_more_telling(error, io::Error::other(panicked)),
+            Some(Ok(Err(failed))) => error = most_informative(error, failed),
+            Some(Err(panicked)) => error = most_informative(error, io::Error::other(panicked)),
             None if is_last => return Err(error),
             None => {}
         }
     }
 }
 
-/// A refusal, if there is one among them, and else the later.
-fn the_more_telling(before: io::Error, later: io::Error) -> io::Error {
+/// Prefers a refusal, and otherwise the later error.
+fn most_informative(before: io::Error, later: io::Error) -> io::Error {
     if refusal_in(&before).is_some() { before } else { later }
 }
 
-/// How long one candidate is waited for before the next is tried as well.
+/// The delay before the next candidate is tried concurrently.
 pub(crate) const STAGGER: Duration = Duration::from_millis(250);
 /// How many candidates are tried.
 pub(crate) const CANDIDATES_MAX: usize = 8;
@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
 
-    /// Connects to port 1 only; port 2 refuses connections, at port 3 is somebody else, and any other swallows packets.
+    /// Port 1 connects, port 2 refuses, port 3 has the wrong node, and other ports drop packets.
     async fn connect(port: u16) -> io::Result<u16> {
         match port {
             1 => Ok(1),
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_address_that_swallows_packets_does_not_hold_up_the_others() {
+    async fn a_black_holed_address_does_not_delay_the_others() {
         let began = Instant::now();
         let connected = race([9, 2, 9, 1], connect).await;
         assert_eq!(connected.expect("the last one connects"), 1);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_is_told_whatever_fails_before_or_after_it() {
+    async fn a_refusal_is_reported_in_preference_to_other_failures() {
         for order in [[2, 3], [3, 2]] {
             let error = race(order, connect).await.expect_err("nobody lets us in");
             assert_eq!(refusal_in(&error), Some(Refusal::NotQuorate), "{order:?}");
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn attempts_are_made_for_the_link_that_asks() {
+    async fn attempts_carry_the_identity_of_the_requesting_link() {
         use crate::handshake::Class;
         let link = |()| async { Ok(waiter::current()) };
         let found = waiter::working_for(Class::Bulk, race([()], link)).await;

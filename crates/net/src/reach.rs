@@ -44,7 +44,7 @@ impl Reach {
         }
     }
 
-    /// The peer is removed: if it was up, it is down.
+    /// Handles the peer's removal, and emits `Down` if it was up.
     pub(crate) fn remove(&self, why: Reason) {
         let mut state = self.lock();
         state.is_removed = true;

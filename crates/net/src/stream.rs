@@ -15,7 +15,7 @@ use quorate_transport::NodeIdentity;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
-use self::watched::{Signs, Watched};
+use self::watched::{Activity, Watched};
 use crate::frame::Integrity;
 
 /// Opens byte streams to peers.
@@ -180,16 +180,16 @@ pub struct Stream {
     pub(crate) writer: Box<dyn AsyncWrite + Send + Unpin>,
     /// What this end offers, and after the handshake what both have agreed on.
     pub(crate) integrity: Integrity,
-    vouches: Option<Arc<Vouching>>,
+    vouches: Option<Arc<IdentityCheck>>,
     established: Option<Box<dyn FnOnce() + Send>>,
     /// Peer activity below any wrapping layers.
-    signs: Option<Signs>,
+    signs: Option<Activity>,
     /// Which address of a host name the stream leads to.
     pub(crate) resolved: Option<SocketAddr>,
 }
 
 /// Checks a claimed identity against the peer's credential.
-type Vouching = dyn Fn(&NodeIdentity) -> bool + Send + Sync;
+type IdentityCheck = dyn Fn(&NodeIdentity) -> bool + Send + Sync;
 
 impl Stream {
     /// Wraps an I/O object. Reads and writes share a lock.
@@ -268,7 +268,7 @@ impl Stream {
     {
         let (vouches, established, resolved) = (self.vouches.take(), self.established.take(), self.resolved);
         if self.signs.is_none() {
-            let signs = Signs::new();
+            let signs = Activity::new();
             self = Self::from_halves(
                 Watched::new(self.reader, signs.clone()),
                 Watched::new(self.writer, signs.clone()),
@@ -295,22 +295,22 @@ impl Stream {
         self
     }
 
-    /// Whether the other end can be `identity`, as far as it has proved anything.
+    /// Whether the peer's credential, if it presented one, matches `identity`.
     pub(crate) fn vouches_for(&self, identity: &NodeIdentity) -> bool {
         self.vouches.as_ref().is_none_or(|vouches| vouches(identity))
     }
 
-    /// When the other end last gave a sign of life that a layer around the stream may not have let through.
-    pub(crate) fn heard_beneath(&self) -> Option<Instant> {
-        self.signs.as_ref().map(Signs::last)
+    /// When bytes were last received below the wrapping layers, which may still be buffering them.
+    pub(crate) fn last_raw_read(&self) -> Option<Instant> {
+        self.signs.as_ref().map(Activity::last)
     }
 
-    /// When the stream beneath such a layer last took more after it was full.
-    pub(crate) fn took_beneath(&self) -> Option<Instant> {
-        self.signs.as_ref().map(Signs::took)
+    /// When a blocked write last resumed below the wrapping layers.
+    pub(crate) fn last_raw_write(&self) -> Option<Instant> {
+        self.signs.as_ref().map(Activity::took)
     }
 
-    /// The handshake above has succeeded.
+    /// Reports that the endpoint's handshake has succeeded.
     pub(crate) fn establish(&mut self) {
         if let Some(established) = self.established.take() {
             established();
@@ -323,11 +323,11 @@ impl Stream {
     pub(crate) async fn finish(mut self, limit: Duration) {
         let finishing = async {
             self.writer.shutdown().await?;
-            let mut ignored = vec![0; IGNORED_AT_ONCE];
+            let mut ignored = vec![0; DISCARD_BYTES];
             while self.reader.read(&mut ignored).await? > 0 {}
             Ok::<_, io::Error>(())
         };
-        // The connection ends in any case; nothing is learnt from how.
+        // The connection closes either way, so the result is irrelevant.
         let _ = timeout(limit, finishing).await;
     }
 }
@@ -377,7 +377,7 @@ impl fmt::Debug for Stream {
 }
 
 /// The read size, in bytes, when discarding input.
-const IGNORED_AT_ONCE: usize = 16 << 10;
+const DISCARD_BYTES: usize = 16 << 10;
 
 #[cfg(test)]
 mod tests {
@@ -386,7 +386,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_proof_does_not_undo_the_first() {
+    fn a_second_authentication_does_not_override_the_first() {
         let of = |node| NodeIdentity::new(ClusterId::new(1), NodeId::new(node), BootId::new(1));
         let stream = Stream::new(tokio::io::duplex(1).0);
         assert!(stream.vouches_for(&of(1)));

@@ -80,6 +80,6 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
 
 /// Both the idle time before the first probe and the pause between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// How many bytes the kernel may hold that it hasn't begun to send.
+/// The limit on unsent bytes in the kernel's buffer.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const UNSENT_MAX: u32 = 64 << 10;

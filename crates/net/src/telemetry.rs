@@ -67,7 +67,7 @@ impl Traffic {
         self.counters.bytes_received.increment(bytes as u64);
     }
 
-    /// A message or a request has arrived whole.
+    /// Counts a received message or request.
     pub(crate) fn heard(&self, lane: u8) {
         #[cfg(feature = "metrics")]
         if let Some(counter) = self.counters.messages_received.get(usize::from(lane)) {
@@ -75,13 +75,13 @@ impl Traffic {
         }
     }
 
-    /// A piece of a stream is about to be written.
+    /// Counts sent stream data.
     pub(crate) fn sent_piece(&self, bytes: usize) {
         #[cfg(feature = "metrics")]
         self.counters.bytes_sent.increment(bytes as u64);
     }
 
-    /// A message, a request or an answer is about to be written.
+    /// Counts a sent message, request or response.
     pub(crate) fn sent(&self, lane: u8, bytes: usize) {
         #[cfg(feature = "metrics")]
         {
@@ -100,7 +100,7 @@ impl Drop for Traffic {
     }
 }
 
-/// How many messages are left in a link's queues after what went out just now.
+/// Records a link's queue depth after a send.
 pub(crate) fn queue_depth(class: Class, messages: usize) {
     #[cfg(feature = "metrics")]
     metrics::histogram!("quorate_net_queue_messages", "class" => name_of(class)).record(messages as f64);
@@ -118,13 +118,13 @@ pub(crate) fn refused_call(code: StatusCode) {
     metrics::counter!("quorate_net_calls_refused_total", "status" => code.to_string()).increment(1);
 }
 
-/// A message or a call was not taken here.
+/// Counts a message or call that was refused locally.
 pub(crate) fn refused(why: &'static str) {
     #[cfg(feature = "metrics")]
     metrics::counter!("quorate_net_refused_total", "reason" => why).increment(1);
 }
 
-/// A connection that was dialled stands, or has ended.
+/// Counts an established outgoing connection.
 pub(crate) fn connected(class: Class) {
     #[cfg(feature = "metrics")]
     metrics::counter!("quorate_net_connects_total", "class" => name_of(class)).increment(1);

@@ -72,14 +72,14 @@ struct Inner {
     current: watch::Sender<Current>,
 }
 
-/// What new handshakes use.
+/// The configuration for new handshakes.
 #[derive(Clone)]
 pub(crate) struct Current {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
     #[cfg(feature = "quic")]
     pub(crate) key: Arc<rustls::pki_types::PrivateKeyDer<'static>>,
-    /// How often the material was replaced before.
+    /// The number of reloads so far.
     pub(crate) generation: u64,
 }
 
@@ -184,7 +184,7 @@ impl Tls {
         self.0.current.borrow().clone()
     }
 
-    /// Waits until the material is newer than that of `used`, or than the present one.
+    /// Waits for a reload after generation `used`, or after the current one.
     pub(crate) async fn newer_than(&self, used: Option<u64>) {
         let generation = used.unwrap_or(self.0.current.borrow().generation);
         // The sender lives in `self`, so there can be no error.

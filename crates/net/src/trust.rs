@@ -14,7 +14,7 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<Refusal> {
         if let Some(refusal) = refusal_of(source) {
             return Some(refusal);
         }
-        // An I/O error doesn't count what it carries among its sources.
+        // `io::Error::source` skips the error that it wraps.
         next = match source.downcast_ref::<io::Error>() {
             Some(nested) => nested.get_ref().map(|inner| inner as &(dyn Error + 'static)),
             None => source.source(),

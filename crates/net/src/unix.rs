@@ -221,7 +221,7 @@ impl Drop for UnixAcceptor {
     fn drop(&mut self) {
         // Do not remove a file that has replaced this socket.
         if inode_of(&self.path).is_ok_and(|inode| inode == self.inode) {
-            // If it can't be removed now, the next to listen will.
+            // If this fails, the next bind removes the file.
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -242,7 +242,7 @@ fn halved(stream: UnixStream) -> Stream {
     Stream::from_halves(reader, writer)
 }
 
-/// Takes the lock that says whose the path is.
+/// Acquires the lock that gives ownership of the path.
 fn lock(path: &Path) -> Result<Lock, UnixError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".lock");
@@ -274,7 +274,7 @@ fn remove_stale(path: &Path) -> Result<(), UnixError> {
         }
         Ok(_) => {}
     }
-    // A full queue of a living listener answers with another error than a dead one.
+    // A live listener with a full backlog gives a different error than a dead one.
     let probe = Socket::new(Domain::UNIX, Type::STREAM, None).map_err(failed)?;
     probe.set_nonblocking(true).map_err(failed)?;
     match probe.connect(&SockAddr::unix(path).map_err(failed)?) {
@@ -304,13 +304,13 @@ fn listen(name: &SockAddr, path: &Path, config: UnixConfig) -> io::Result<(UnixL
     finished
 }
 
-/// Which file it is: its device and number.
+/// The file's device and inode number.
 fn inode_of(path: &Path) -> io::Result<(u64, u64)> {
     let metadata = std::fs::symlink_metadata(path)?;
     Ok((metadata.dev(), metadata.ino()))
 }
 
-/// Opens no file through a symbolic link.
+/// `O_NOFOLLOW`.
 const NO_LINK: i32 = i32::from_ne_bytes(OFlags::NOFOLLOW.bits().to_ne_bytes());
 
 #[cfg(test)]

@@ -28,14 +28,14 @@ pub(crate) fn current() -> Class {
     WAITER.try_with(|link| *link).unwrap_or(Class::Main)
 }
 
-/// Which generation of something each link to each peer used last.
+/// The configuration generation that each link last used.
 #[cfg(feature = "tls")]
 #[derive(Default, Debug)]
 pub(crate) struct Used(Mutex<BTreeMap<(NodeId, Class), u64>>);
 
 #[cfg(feature = "tls")]
 impl Used {
-    /// The present link uses `generation` for a node. Of too many, the one with the oldest is forgotten.
+    /// Records that the current link uses `generation` for a node. At the limit, evicts the oldest generation.
     pub(crate) fn note(&self, node: NodeId, generation: u64) {
         let mut used = self.lock();
         let key = (node, current());
@@ -46,7 +46,7 @@ impl Used {
         used.insert(key, generation);
     }
 
-    /// What the present link used last for a node.
+    /// The generation that the current link last used for a node.
     pub(crate) fn last(&self, node: NodeId) -> Option<u64> {
         self.lock().get(&(node, current())).copied()
     }
@@ -56,7 +56,7 @@ impl Used {
     }
 }
 
-/// How many links are remembered: two for each of the most peers whose names are.
+/// The maximum number of links tracked: two for each cached name.
 #[cfg(feature = "tls")]
 const USED_MAX: usize = 8192;
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_attempt_of_one_link_leaves_the_other_its_change() {
+    async fn one_links_attempt_does_not_consume_another_links_change() {
         let used = Used::default();
         let node = NodeId::new(1);
         working_for(Class::Main, async { used.note(node, 1) }).await;
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_nodes_are_forgotten_the_oldest_material_first() {
+    fn nodes_are_bounded_and_evicted_oldest_first() {
         let used = Used::default();
         for node in 0..2 * USED_MAX as u64 {
             used.note(NodeId::new(node), node);

@@ -1,12 +1,12 @@
-//! Who is let in: a boot that was replaced is not, nor who finds no place free, and a failure to accept keeps nobody
-//! out who is there already. In paused time.
+//! Admission of incoming connections: superseded incarnations, the connection limit and accept errors. The clock is
+//! paused.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use crate::roads::{
-    CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, echoed, refusal, soon,
+    CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, WithLatency, builder_with, config, echoed, refusal, soon,
 };
 use async_trait::async_trait;
 use quorate_core::{BootId, NodeId, Outcome};
@@ -31,7 +31,7 @@ async fn none(events: &mut PeerEvents, within: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replaced_boot_does_not_displace_its_successor() {
+async fn a_replaced_incarnation_does_not_displace_its_successor() {
     let lines = Lines::default();
     let two = builder_with(TWO, config()).start(lines.clone(), lines.listen("two"));
     let two = two.expect("the configuration is valid");
@@ -40,7 +40,7 @@ async fn a_replaced_boot_does_not_displace_its_successor() {
     let (mut told, mut told_after) = (before.events(), None);
     before.set_peer(TWO, "two");
     assert!(matches!(soon(told.next()).await, Some(PeerEvent::Up { .. })));
-    // Another process of the same name, while the first doesn't stop.
+    // A second process starts with the same node ID, while the first keeps running.
     let after = start(&lines, 11, "one");
     let events = told_after.insert(after.events());
     after.set_peer(TWO, "two");
@@ -50,7 +50,7 @@ async fn a_replaced_boot_does_not_displace_its_successor() {
     assert!(before.health().is_err_and(|why| !why.is_stopped()) && after.health().is_ok());
     assert_eq!(before.status().refused, [(TWO, Refusal::OldBoot)].into());
     assert_eq!((before.status().connected, after.status().connected), ([].into(), [TWO].into()));
-    // Told once, and tried again slowly.
+    // The refusal is reported once and retried slowly.
     let dialled = lines.dialled().len();
     let began = Instant::now();
     while began.elapsed() < Duration::from_secs(60) {
@@ -65,10 +65,10 @@ async fn a_replaced_boot_does_not_displace_its_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replaced_boot_that_comes_last_locks_its_successor_out_nowhere() {
+async fn a_replaced_incarnation_that_connects_last_does_not_lock_out_its_successor() {
     let lines = Lines::default();
     let (before, after) = (start(&lines, 1, "before"), start(&lines, 11, "after"));
-    // It has just begun, and has met neither.
+    // Node 2 has just started, and has seen neither incarnation.
     let two = start_as(&lines, TWO, 2, "two");
     let (_echo, _registered) = Echo::register(&two);
     let (mut told, mut told_after) = (before.events(), after.events());
@@ -81,7 +81,7 @@ async fn a_replaced_boot_that_comes_last_locks_its_successor_out_nowhere() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_leads_to_a_replaced_boot_is_refused() {
+async fn the_address_of_a_replaced_incarnation_is_refused() {
     let lines = Lines::default();
     let (before, after) = (start(&lines, 1, "before"), start(&lines, 11, "after"));
     let (echo, _registered) = Echo::register(&before);
@@ -123,15 +123,15 @@ async fn a_node_is_readmitted_after_a_duplicate_of_it_exits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_that_goes_on_keeps_nobody_out() {
+async fn a_sustained_connection_flood_locks_out_no_peer() {
     let lines = Lines::default();
     let mut small = config();
     small.handshakes_max = 8;
     let two = builder_with(TWO, small).start(lines.clone(), lines.listen("two"));
     let two = two.expect("the configuration is valid");
     let (_echo, _registered) = Echo::register(&two);
-    // While the hello is on its way, twenty others come.
-    let far = Far(lines.clone(), Duration::from_millis(20));
+    // Twenty other connections arrive while the hello is in flight.
+    let far = WithLatency(lines.clone(), Duration::from_millis(20));
     let one =
         builder_with(ONE, config()).start(far, lines.listen("one")).expect("the configuration is valid");
     one.set_peer(TWO, "two");
@@ -141,7 +141,7 @@ async fn a_flood_that_goes_on_keeps_nobody_out() {
     }
 }
 
-/// A listener with room for so many, and a peer that takes the first place.
+/// A listener with this connection limit, and a peer that takes the first slot.
 async fn nearly_full(lines: &Lines, places: usize) -> (Endpoint, Endpoint) {
     let mut small = config();
     small.connections_max = places;
@@ -155,7 +155,7 @@ async fn nearly_full(lines: &Lines, places: usize) -> (Endpoint, Endpoint) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_listener_says_so_before_anyone_counts_as_connected() {
+async fn a_full_listener_refuses_before_the_peer_counts_as_connected() {
     let lines = Lines::default();
     let (two, one) = nearly_full(&lines, 1).await;
     let (_echo, _registered) = Echo::register(&two);
@@ -171,7 +171,7 @@ async fn a_full_listener_says_so_before_anyone_counts_as_connected() {
     assert_eq!(error.outcome(), Outcome::NotDone);
     let told_first = soon(told.next()).await;
     assert_eq!(told_first, Some(PeerEvent::Refused { node: TWO, why: Refusal::Full }));
-    // Told once, and tried again slowly, while the one that is there is served.
+    // The refusal is reported once and retried slowly, while the connected peer is served.
     let dialled = lines.dialled().len();
     for _ in 0..60 {
         echoed(&one, TWO, "hi").await;
@@ -180,14 +180,14 @@ async fn a_full_listener_says_so_before_anyone_counts_as_connected() {
     none(&mut told, Duration::ZERO).await;
     let dials = lines.dialled().len() - dialled;
     assert!((4..=13).contains(&dials), "{dials}");
-    // A place becomes free, and the next attempt finds it.
+    // A slot becomes free, and the next attempt gets it.
     drop(one);
     assert!(matches!(soon(told.next()).await, Some(PeerEvent::Up { .. })));
     echoed(&three, TWO, "hi").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_place_may_be_that_of_the_main_connection() {
+async fn the_main_connection_may_take_the_last_slot() {
     let lines = Lines::default();
     let (two, one) = nearly_full(&lines, 1).await;
     let (_echo, _registered) = Echo::register(&two);
@@ -199,11 +199,11 @@ async fn the_last_place_may_be_that_of_the_main_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_peer_finds_its_own_place() {
+async fn a_restarted_peer_reuses_its_slot() {
     let lines = Lines::default();
     let (two, one) = nearly_full(&lines, 1).await;
     let (_echo, _registered) = Echo::register(&two);
-    // The process before is still connected.
+    // The previous process is still connected.
     let restarted = start(&lines, 11, "one");
     let mut told = restarted.events();
     restarted.set_peer(TWO, "two");
@@ -212,7 +212,7 @@ async fn a_restarted_peer_finds_its_own_place() {
     drop(one);
 }
 
-/// Has no more descriptors, it says, once the first connection has come.
+/// Reports exhausted file descriptors after the first connection.
 struct Exhausted<A>(A, AtomicBool);
 
 #[async_trait]
@@ -232,7 +232,7 @@ impl<A: Acceptor> Acceptor for Exhausted<A> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_to_accept_keeps_nobody_waiting_who_is_there() {
+async fn an_accept_error_does_not_delay_pending_connections() {
     let lines = Lines::default();
     let acceptor = Exhausted(lines.listen("two"), AtomicBool::new(false));
     let two = builder_with(TWO, config()).start(lines.clone(), acceptor).expect("the configuration is valid");
@@ -243,7 +243,7 @@ async fn a_failure_to_accept_keeps_nobody_waiting_who_is_there() {
     one.set_peer(TWO, "two");
     echoed(&one, TWO, "hi").await;
     assert!(began.elapsed() < Duration::from_millis(50), "{:?}", began.elapsed());
-    // It goes on failing, and nothing turns round it.
+    // Accepting keeps failing, without a busy loop.
     sleep(Duration::from_secs(60)).await;
     echoed(&one, TWO, "hi").await;
 }

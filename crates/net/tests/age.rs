@@ -1,4 +1,4 @@
-//! Connections that have become old are replaced, and nothing is lost by it. In paused time.
+//! Connections are renewed at their age limit without losing messages. The clock is paused.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Pair {
         Self { lines, one_tls, two_tls, one, two }
     }
 
-    /// Waits until node 1 has dialled so often.
+    /// Waits until node 1 has dialled this many times.
     async fn dialled(&self, times: usize) {
         while self.lines.dialled().len() < times {
             sleep(Duration::from_millis(10)).await;
@@ -70,7 +70,7 @@ async fn old_connections_are_replaced_and_nothing_is_lost() {
     // An age is between half a minute and a whole one.
     let renewed = pair.lines.dialled().len() - 1;
     assert!((4..=10).contains(&renewed), "{renewed}");
-    // The peer never was away.
+    // The peer was never reported as down.
     assert!(tokio::time::timeout(Duration::ZERO, events.next()).await.is_err());
 }
 
@@ -103,7 +103,7 @@ async fn a_call_may_outlast_the_age_of_its_connection_by_the_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_can_no_longer_prove_itself_is_dropped() {
+async fn a_peer_that_can_no_longer_authenticate_is_dropped() {
     let authority = Authority::new();
     let pair = Pair::new(&authority, aging(MINUTE), aging(MINUTE));
     let (_echo, _registered) = Echo::register(&pair.two);
@@ -133,7 +133,7 @@ async fn a_peer_that_does_not_renew_its_connection_is_cut() {
     pair.one.set_peer(TWO, "two");
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
     let since = Instant::now();
-    // What it could prove once, it can't any more.
+    // The peer can no longer authenticate.
     pair.one_tls.reload(Authority::new().material(1)).expect("the material fits together");
     let down = tokio::time::timeout(5 * MINUTE, events.next()).await.expect("it is cut");
     assert!(matches!(down, Some(PeerEvent::Down { .. })), "{down:?}");
@@ -143,7 +143,7 @@ async fn a_peer_that_does_not_renew_its_connection_is_cut() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_proves_nothing_is_kept() {
+async fn an_unauthenticated_connection_has_no_age_limit() {
     let lines = Lines::default();
     let start = |node, address| {
         let started = builder_with(node, aging(MINUTE)).start(lines.clone(), lines.listen(address));
@@ -158,7 +158,7 @@ async fn a_connection_that_proves_nothing_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_restarted_at_the_time_of_a_renewal_is_another_boot() {
+async fn a_restart_during_a_renewal_is_a_new_incarnation() {
     let pair = Pair::new(&Authority::new(), aging(MINUTE), aging(MINUTE));
     let (_echo, _registered) = Echo::register(&pair.two);
     let mut events = pair.one.events();

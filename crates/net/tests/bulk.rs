@@ -19,7 +19,7 @@ const STREAMS: ProtocolId = ProtocolId::new(0x8002);
 /// How many bytes the receiver of an exact stream expects.
 const EXACT: u64 = 200_000;
 
-/// Keeps what arrives, and does what the head says.
+/// Stores the received bytes, and behaves as the stream's header says.
 struct Store {
     kept: std::sync::Mutex<Vec<u8>>,
     begun: mpsc::UnboundedSender<()>,
@@ -126,7 +126,7 @@ async fn a_stream_arrives_whole_and_is_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_empty_stream_is_one_too() {
+async fn an_empty_stream_is_delivered() {
     let (one, two) = pair_with(&Wires::default(), config());
     let (store, _told) = Store::register(&two);
     let sink = one.open_bulk(TWO, open("")).await.expect("two takes it");
@@ -135,7 +135,7 @@ async fn an_empty_stream_is_one_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_does_not_go_beyond_what_offsets_can_tell() {
+async fn a_stream_offset_cannot_overflow() {
     let (one, two) = pair_with(&Wires::default(), config());
     let (_store, mut told) = Store::register(&two);
     let mut sink = one.open_bulk(TWO, open("far")).await.expect("two takes it");
@@ -147,7 +147,7 @@ async fn a_stream_does_not_go_beyond_what_offsets_can_tell() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_stream_goes_on_where_it_was() {
+async fn an_interrupted_stream_resumes_at_its_offset() {
     let wires = Wires::flapping(Duration::from_secs(5));
     let (one, two) = pair_with(&wires, config());
     let (store, mut told) = Store::register(&two);
@@ -189,7 +189,7 @@ async fn a_slow_receiver_holds_up_its_own_stream_only() {
     }
     let config = config();
     assert!(written <= config.bulk_window + config.bulk_buffer, "{written} bytes were taken");
-    // Calls, messages and another stream pass by on the same connection.
+    // Calls, messages and another stream still get through on the same connection.
     let call = one.call(TWO, Message::new(PROTOCOL, "bulk call").on_lane(Lane::Bulk));
     assert_eq!(call.await.expect("two answers"), "bulk call");
     one.try_send(TWO, Message::new(PROTOCOL, "message").on_lane(Lane::Bulk)).expect("there is room");
@@ -214,7 +214,7 @@ async fn a_sink_that_is_dropped_drops_the_handler() {
     drop(sink);
     told.ended.recv().await;
     assert_eq!(store.running.load(SeqCst), 0);
-    // Also one that is given up while it is being opened or written.
+    // The same holds for a stream that is cancelled while it is opened or written.
     let mut sink = one.open_bulk(TWO, open("stand still")).await.expect("two takes it");
     let writing = async { while sink.write(pattern(1 << 20)).await.is_ok() {} };
     timeout(Duration::from_secs(1), writing).await.expect_err("nobody reads");
@@ -223,7 +223,7 @@ async fn a_sink_that_is_dropped_drops_the_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_handler_does_is_told_to_the_sender() {
+async fn a_handlers_outcome_reaches_the_sender() {
     let (one, two) = pair_with(&Wires::default(), config());
     let (_store, _told) = Store::register(&two);
     let refused = |error: BulkError| match error {
@@ -259,13 +259,13 @@ async fn a_receiver_that_knows_the_length_may_answer_before_the_sender_finishes(
     told.ended.recv().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(sink.finish().await.expect("two has all of it"), "installed");
-    // Opened again, it is there already.
+    // On reopening, the receiver already has all the data.
     let sink = one.open_bulk(TWO, open("exact")).await.expect("two takes it");
     assert_eq!(sink.offset(), EXACT);
     told.ended.recv().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(sink.finish().await.expect("two has all of it"), "installed");
-    // But if there is more, it wasn't all.
+    // Extra bytes make the stream fail.
     let mut sink = one.open_bulk(TWO, open("exact")).await.expect("two takes it");
     sink.write(pattern(1)).await.expect("there is room");
     let refused = sink.finish().await.expect_err("two doesn't want that");
@@ -274,7 +274,7 @@ async fn a_receiver_that_knows_the_length_may_answer_before_the_sender_finishes(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_stands_still_is_given_up() {
+async fn a_stalled_stream_times_out() {
     let mut hasty = config();
     hasty.bulk_idle_max = Duration::from_secs(5);
     let (one, two) = pair_with(&Wires::default(), hasty);
@@ -287,7 +287,7 @@ async fn a_stream_that_stands_still_is_given_up() {
     assert_eq!(writing, Err(BulkError::Idle));
     drop(sink);
     told.ended.recv().await;
-    // A sender that never writes: the receiver gives up and says so.
+    // If the sender never writes, the receiver times out and reports it.
     let sink = one.open_bulk(TWO, open("")).await.expect("two takes it");
     timeout(Duration::from_secs(60), told.ended.recv()).await.expect("it gives up");
     assert!(matches!(sink.finish().await, Err(BulkError::Refused(_))));
@@ -353,7 +353,7 @@ async fn a_flood_of_bulk_messages_does_not_starve_a_stream() {
             }
         };
         let transfer = async {
-            // Behind a queue that is full.
+            // The stream's opening waits behind a full queue.
             tokio::time::sleep(Duration::from_secs(1)).await;
             let mut sink = one.open_bulk(TWO, open("")).await.expect("two takes it");
             sink.write(pattern(4 << 20)).await.expect("two reads");
@@ -371,7 +371,7 @@ async fn a_flood_of_bulk_messages_does_not_starve_a_stream() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stream_that_the_peer_was_never_told_of_was_not_sent() {
+async fn a_stream_that_was_never_opened_is_reported_as_not_sent() {
     let mut config = config();
     (config.bulk_idle_max, config.handshake_timeout) = (Duration::from_secs(1), Duration::from_secs(60));
     let wires = Wires::default();

@@ -1,4 +1,4 @@
-//! The transport kit, run over endpoints on every kind of road. Those that need a feature run when it is on.
+//! The transport conformance kit, run on each connection type. Types that need a feature run when it is enabled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use quorate_net::{Builder, Endpoint, EndpointConfig};
 use quorate_transport::conformance::CaseOutcome;
 use quorate_transport::{Transport, conformance};
 
-/// What the endpoints of a cluster are joined by.
+/// The connection type of a cluster.
 #[derive(Clone)]
 enum Road {
     Tcp,
@@ -21,7 +21,7 @@ enum Road {
 }
 
 impl Road {
-    /// An endpoint of a node, in its how-many-th boot.
+    /// Starts an incarnation of a node.
     async fn start(&self, builder: Builder, node: u64, boot: u64) -> Endpoint {
         let (_, _) = (node, boot);
         let started = match self {
@@ -79,7 +79,7 @@ impl Endpoints {
         config.backoff_max = Duration::from_millis(20);
         config.calls_in_max = CALLS_MAX;
         if !matches!(self.road, Road::Tcp) {
-            // Ciphers and packets without optimisation take seconds for more on a busy machine.
+            // In an unoptimised build on a busy machine, encrypting larger bodies takes seconds.
             config.body_max = quorate_transport::BODY_MAX_LEAST;
         }
         config.seed = Some(self.boots);
@@ -87,7 +87,7 @@ impl Endpoints {
         Arc::new(self.road.start(builder, node(index).get(), self.boots).await)
     }
 
-    /// Tells a node of all others.
+    /// Gives a node the addresses of all others.
     fn introduce(&self, index: usize) {
         let Some(endpoint) = &self.nodes[index] else { return };
         for (other, address) in self.addresses.iter().enumerate().filter(|(other, _)| *other != index) {
@@ -129,12 +129,12 @@ const EVENTS: u8 = 18;
 /// How many calls of a protocol a node answers at a time.
 const CALLS_MAX: usize = 32;
 
-/// A road for each cluster: they share nothing.
+/// Each cluster gets its own network, so that they share nothing.
 async fn kept(road: impl Fn() -> Road) {
     let report = conformance::run(|count| Endpoints::start(road(), count)).await;
     println!("{report}");
     report.assert_kept();
-    // An endpoint tells events, and one that stopped to would pass as a transport that can't.
+    // The kit skips this clause for a transport without events, so check that it ran.
     let events = report.outcomes().iter().filter(|outcome| outcome.clause == EVENTS);
     assert!(events.clone().count() > 0 && events.clone().all(CaseOutcome::is_kept), "{report}");
 }

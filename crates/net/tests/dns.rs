@@ -1,5 +1,5 @@
-//! Names: which address is dialled, and when it is asked for again. In paused time, without a network but for the
-//! resolver's own test.
+//! Name resolution: which address is dialled, and when a name is resolved again. The clock is paused, and only the
+//! resolver's own tests use sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,14 +14,14 @@ use quorate_net::{Answer, Connector, Endpoint, Names, Resolve, Stream, SystemRes
 use quorate_transport::{Message, Refusal, Transport};
 use tokio::time::{Instant, sleep};
 
-/// Answers what it was last told to. Clones share it.
+/// A resolver with a configurable answer. Clones share it.
 #[derive(Clone, Default)]
-struct Book {
+struct FakeResolver {
     answer: Arc<Mutex<Option<Answer>>>,
     asked: Arc<AtomicUsize>,
 }
 
-impl Book {
+impl FakeResolver {
     fn of(addresses: &[&str]) -> Self {
         let book = Self::default();
         book.say(addresses);
@@ -42,7 +42,7 @@ impl Book {
 }
 
 #[async_trait]
-impl Resolve for Book {
+impl Resolve for FakeResolver {
     async fn resolve(&self, _: &str) -> io::Result<Answer> {
         self.asked.fetch_add(1, SeqCst);
         self.answer.lock().expect("no panic").clone().ok_or_else(|| io::ErrorKind::TimedOut.into())
@@ -53,7 +53,7 @@ fn node(lines: &Lines, node: NodeId, address: &str) -> Endpoint {
     builder(node).start(lines.clone(), lines.listen(address)).expect("the configuration is valid")
 }
 
-/// Node 1, whose pauses are long: an hour after any failure.
+/// Node 1, with a backoff of an hour after any failure.
 fn patient(connector: impl Connector, lines: &Lines) -> Endpoint {
     let mut config = config();
     config.backoff_min = Duration::from_millis(10);
@@ -62,14 +62,14 @@ fn patient(connector: impl Connector, lines: &Lines) -> Endpoint {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_changed_answer_begins_the_backoff_anew() {
+async fn a_changed_answer_resets_the_backoff() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
     let _echoing = Echo::register(&two);
-    let book = Book::of(&["10.0.0.9:1"]);
+    let book = FakeResolver::of(&["10.0.0.9:1"]);
     let one = patient(Names::new(lines.clone(), book.clone()), &lines);
     one.set_peer(TWO, "two.example:1");
-    // So many failures that the pauses have grown to minutes.
+    // After this many failures, the backoff has grown to minutes.
     sleep(Duration::from_secs(3600)).await;
     let before = lines.dialled().len();
     assert!(before < 25, "{before}");
@@ -82,11 +82,11 @@ async fn a_changed_answer_begins_the_backoff_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lifetimes_set_the_pace_of_the_watch() {
+async fn ttls_set_the_refresh_interval() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
     let _echoing = Echo::register(&two);
-    let book = Book::default();
+    let book = FakeResolver::default();
     let with_ttl = |address: &str, seconds| {
         let answer = Answer::of([address.parse().expect("it is numeric")]);
         Answer { ttl: Some(Duration::from_secs(seconds)), ..answer }
@@ -96,7 +96,7 @@ async fn lifetimes_set_the_pace_of_the_watch() {
     one.set_peer(TWO, "two.example:1");
     sleep(Duration::from_secs(3600)).await;
     let asked = book.asked.load(SeqCst);
-    // Twice a minute, and the attempts themselves.
+    // Two queries per minute, plus one for each attempt.
     assert!((100..=150).contains(&asked), "{asked}");
     book.say_all(with_ttl("10.0.0.2:1", 30));
     let changed = Instant::now();
@@ -107,18 +107,18 @@ async fn lifetimes_set_the_pace_of_the_watch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_always_changes_does_not_make_a_storm() {
-    /// Another address at each question.
-    struct Restless(AtomicUsize);
+async fn a_flapping_answer_causes_no_connection_storm() {
+    /// Returns a different address for each query.
+    struct Flapping(AtomicUsize);
     #[async_trait]
-    impl Resolve for Restless {
+    impl Resolve for Flapping {
         async fn resolve(&self, _: &str) -> io::Result<Answer> {
             let port = self.0.fetch_add(1, SeqCst) as u16;
             Ok(Answer::of([SocketAddr::from(([10, 0, 0, 9], port))]))
         }
     }
     let lines = Lines::default();
-    let one = patient(Names::new(lines.clone(), Restless(AtomicUsize::new(1))), &lines);
+    let one = patient(Names::new(lines.clone(), Flapping(AtomicUsize::new(1))), &lines);
     one.set_peer(TWO, "two.example:1");
     sleep(Duration::from_secs(60)).await;
     let dialled = lines.dialled().len();
@@ -127,7 +127,7 @@ async fn an_answer_that_always_changes_does_not_make_a_storm() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_leads_to_another_node_makes_room_for_the_next() {
+async fn the_address_of_another_node_is_skipped_for_the_next() {
     let lines = Lines::default();
     // The first address was given to another node of the cluster meanwhile.
     let _three = node(&lines, NodeId::new(3), "10.0.0.3:1");
@@ -135,7 +135,7 @@ async fn an_address_that_leads_to_another_node_makes_room_for_the_next() {
     let _echoing = Echo::register(&two);
     let mut config = config();
     config.refused_retry = Duration::from_secs(10);
-    let names = Names::new(lines.clone(), Book::of(&["10.0.0.3:1", "10.0.0.2:1"]));
+    let names = Names::new(lines.clone(), FakeResolver::of(&["10.0.0.3:1", "10.0.0.2:1"]));
     let one =
         builder_with(ONE, config).start(names, lines.listen("one")).expect("the configuration is valid");
     let mut events = one.events();
@@ -150,7 +150,7 @@ async fn a_dead_address_costs_nothing_but_the_attempt() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
     let _echoing = Echo::register(&two);
-    let names = Names::new(lines.clone(), Book::of(&["10.0.0.8:1", "10.0.0.9:1", "10.0.0.2:1"]));
+    let names = Names::new(lines.clone(), FakeResolver::of(&["10.0.0.8:1", "10.0.0.9:1", "10.0.0.2:1"]));
     let one = patient(names, &lines);
     let began = Instant::now();
     one.set_peer(TWO, "two.example:1");
@@ -165,7 +165,7 @@ async fn addresses_beyond_those_of_one_attempt_are_reached_by_the_next() {
     let _echoing = Echo::register(&two);
     let all: Vec<String> = (1..=9).map(|host| format!("10.0.0.{host}:1")).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
-    let names = Names::new(lines.clone(), Book::of(&all));
+    let names = Names::new(lines.clone(), FakeResolver::of(&all));
     assert!(names.connect(TWO, "two.example:1").await.is_err(), "the first eight are dead");
     assert_eq!(lines.dialled(), all[..8]);
     names.connect(TWO, "two.example:1").await.expect("the ninth is alive");
@@ -173,7 +173,7 @@ async fn addresses_beyond_those_of_one_attempt_are_reached_by_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn addresses_that_swallow_packets_make_room_though_the_attempt_is_given_up() {
+async fn black_holed_addresses_are_skipped_after_a_cancelled_attempt() {
     struct Swallowing(Lines);
     #[async_trait]
     impl Connector for Swallowing {
@@ -189,7 +189,7 @@ async fn addresses_that_swallow_packets_make_room_though_the_attempt_is_given_up
     let _echoing = Echo::register(&two);
     let all: Vec<String> = (1..=9).map(|host| format!("10.0.0.{host}:1")).collect();
     let all: Vec<&str> = all.iter().map(String::as_str).collect();
-    let names = Names::new(Swallowing(lines.clone()), Book::of(&all));
+    let names = Names::new(Swallowing(lines.clone()), FakeResolver::of(&all));
     let brief = Duration::from_secs(3);
     assert!(tokio::time::timeout(brief, names.connect(TWO, "two.example:1")).await.is_err());
     let found = tokio::time::timeout(brief, names.connect(TWO, "two.example:1")).await;
@@ -197,8 +197,8 @@ async fn addresses_that_swallow_packets_make_room_though_the_attempt_is_given_up
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_that_shows_its_addresses_in_turn_does_not_hurry_what_was_refused() {
-    /// One of four addresses, another at each question.
+async fn round_robin_dns_does_not_shorten_the_backoff_after_a_refusal() {
+    /// Rotates through four addresses, one per query.
     struct Rotating(AtomicUsize);
     #[async_trait]
     impl Resolve for Rotating {
@@ -208,7 +208,7 @@ async fn a_name_that_shows_its_addresses_in_turn_does_not_hurry_what_was_refused
         }
     }
     let lines = Lines::default();
-    // All lead to node 3, where node 2 is looked for.
+    // All addresses lead to node 3 instead of node 2.
     let three = lines.listen("10.0.0.0:1");
     let _three = builder(NodeId::new(3)).start(lines.clone(), three).expect("the configuration is valid");
     let _others: Vec<_> =
@@ -229,7 +229,7 @@ async fn targets_are_tried_by_priority() {
         let addresses = vec![address.parse().expect("it is numeric")];
         Target { priority, weight: 1, addresses }
     };
-    let book = Book::default();
+    let book = FakeResolver::default();
     let targets = vec![target(30, "10.0.0.30:1"), target(10, "10.0.0.10:1"), target(20, "10.0.0.20:1")];
     book.say_all(Answer { targets, ttl: None });
     let names = Names::with_seed(lines.clone(), book, 5);
@@ -238,11 +238,11 @@ async fn targets_are_tried_by_priority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_of_the_name_service_parts_nobody() {
+async fn a_dns_outage_disconnects_no_peer() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
     let _echoing = Echo::register(&two);
-    let book = Book::of(&["10.0.0.2:1"]);
+    let book = FakeResolver::of(&["10.0.0.2:1"]);
     let names = Names::new(lines.clone(), book.clone());
     names.connect(TWO, "two.example:1").await.expect("two listens");
     book.fail();
@@ -252,7 +252,7 @@ async fn an_outage_of_the_name_service_parts_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resolver_that_hangs_is_given_up() {
+async fn a_hung_resolver_times_out() {
     struct Hanging;
     #[async_trait]
     impl Resolve for Hanging {
@@ -268,7 +268,7 @@ async fn a_resolver_that_hangs_is_given_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_resolver_connects_and_follows_a_move() {
-    struct Slow(Book, Duration);
+    struct Slow(FakeResolver, Duration);
     #[async_trait]
     impl Resolve for Slow {
         async fn resolve(&self, address: &str) -> io::Result<Answer> {
@@ -278,7 +278,7 @@ async fn a_slow_resolver_connects_and_follows_a_move() {
     }
     // The system resolver takes 5 s for each name server that is down.
     for delay in [1200, 5000, 10_100].map(Duration::from_millis) {
-        let (lines, book) = (Lines::default(), Book::default());
+        let (lines, book) = (Lines::default(), FakeResolver::default());
         let one = patient(Names::new(lines.clone(), Slow(book.clone(), delay)), &lines);
         one.set_peer(TWO, "two.example:1");
         for address in ["10.0.0.2:1", "10.0.0.3:1"] {
@@ -294,7 +294,7 @@ async fn a_slow_resolver_connects_and_follows_a_move() {
 #[tokio::test(start_paused = true)]
 async fn dialling_a_name_of_several_nodes_visits_each() {
     let (lines, addresses) = (Lines::default(), ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"]);
-    let names = Names::new(lines.clone(), Book::of(&addresses));
+    let names = Names::new(lines.clone(), FakeResolver::of(&addresses));
     let one = builder(ONE).start(names, lines.listen(addresses[0])).expect("the configuration is valid");
     let _echoing = Echo::register(&one);
     let seeds = [2, 3].map(|id| node(&lines, NodeId::new(id), addresses[id as usize - 1]));
@@ -308,11 +308,11 @@ async fn dialling_a_name_of_several_nodes_visits_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn numeric_addresses_are_not_asked_for() {
+async fn numeric_addresses_are_not_resolved() {
     let lines = Lines::default();
     let two = node(&lines, TWO, "10.0.0.2:1");
     let _echoing = Echo::register(&two);
-    let book = Book::default();
+    let book = FakeResolver::default();
     let one = patient(Names::new(lines.clone(), book.clone()), &lines);
     one.set_peer(TWO, "10.0.0.2:1");
     echoed(&one, TWO, "found").await;
@@ -320,7 +320,7 @@ async fn numeric_addresses_are_not_asked_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connector_that_always_sees_a_change_is_heeded_once_a_second() {
+async fn a_connector_that_always_reports_a_change_is_limited_to_one_per_second() {
     struct Eager(Arc<AtomicUsize>);
     #[async_trait]
     impl Connector for Eager {
@@ -341,7 +341,7 @@ async fn a_connector_that_always_sees_a_change_is_heeded_once_a_second() {
 }
 
 #[tokio::test]
-async fn the_system_knows_this_machine() {
+async fn the_system_resolver_finds_localhost() {
     let two = builder(TWO).bind("127.0.0.1:0").await.expect("loopback is free");
     let _echoing = Echo::register(&two);
     let acceptor = Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
@@ -365,12 +365,14 @@ async fn an_address_where_tls_fails_counts_as_failed() {
     };
     let (three, two) = (serve(3, NodeId::new(3)).await, serve(2, TWO).await);
     let _echoing = Echo::register(&two);
-    let names =
-        Names::new(authority.tls(1).connector(Tcp), Book::of(&[three.local_addr(), two.local_addr()]));
+    let names = Names::new(
+        authority.tls(1).connector(Tcp),
+        FakeResolver::of(&[three.local_addr(), two.local_addr()]),
+    );
     let acceptor = Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
     let one = builder(ONE).start(names, acceptor).expect("the configuration is valid");
     one.set_peer(TWO, "two.example:1");
-    // The first attempt gets through: one call, and not one that is repeated until it does.
+    // The first attempt must succeed, so the call is not retried.
     let answer = crate::roads::soon(one.call(TWO, Message::new(PROTOCOL, "hi"))).await;
     assert_eq!(answer.expect("the second address is good"), "hi");
 }
@@ -429,7 +431,7 @@ mod server {
         }
     }
 
-    /// A name server that knows these records, each for 17 seconds but for one that it knows for a day.
+    /// A name server for these records. Their TTL is 17 seconds, except for one of a day.
     async fn serve() -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("loopback is free");
         let address = socket.local_addr().expect("it is bound");
@@ -451,7 +453,7 @@ mod server {
         address
     }
 
-    /// Whether a question is one that broken name servers never answer: for the other family, or at all.
+    /// Whether the server ignores this query, as broken name servers do for one address family or for all.
     fn is_ignored(asked: &[u8]) -> bool {
         let is_of_sixth = asked.windows(4).any(|end| end == [0, 28, 0, 1]);
         let names = |label: &[u8]| asked.windows(label.len()).any(|window| window == label);
@@ -499,7 +501,7 @@ mod server {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hosts_and_services_are_resolved_with_their_lifetimes() {
+    async fn hosts_and_services_are_resolved_with_their_ttls() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         let host = known(&resolver, "a.two.test.:7000").await;
         let expected: Vec<SocketAddr> = ["[fd00::1]:7000", "10.0.0.1:7000"]
@@ -520,19 +522,19 @@ mod server {
         let at = |addresses: &[&str]| {
             addresses.iter().map(|address| address.parse().expect("numeric")).collect::<Vec<SocketAddr>>()
         };
-        // The target that is gone is left out.
+        // The target that does not resolve is omitted.
         let (a, b) = (at(&["[fd00::1]:7010", "10.0.0.1:7010"]), at(&["10.0.0.2:7020"]));
         assert_eq!(found, [(10, 5, a), (20, 5, b)]);
         assert!(service.ttl.is_some_and(|ttl| ttl <= Duration::from_secs(17)));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_question_that_is_never_answered_costs_no_other_address() {
+    async fn an_unanswered_query_does_not_hide_other_addresses() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         for (address, port) in [("half.test.:7000", 7000), ("_mute._tcp.two.test.", 7010)] {
             let began = Instant::now();
             let answer = known(&resolver, address).await;
-            // As long as `Names` waits.
+            // This is the timeout of `Names`.
             assert!(began.elapsed() < Duration::from_secs(1), "{address}: {:?}", began.elapsed());
             let found: Vec<_> = answer.targets.into_iter().flat_map(|target| target.addresses).collect();
             assert_eq!(found, [SocketAddr::from(([10, 0, 0, 4], port))], "{address}");
@@ -562,7 +564,7 @@ mod server {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_record_of_a_day_binds_nobody_for_longer_than_a_minute() {
+    async fn a_long_ttl_is_capped_at_one_minute() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         let host = known(&resolver, "long.test.:7000").await;
         let ttl = host.ttl.expect("it is told");
@@ -570,7 +572,7 @@ mod server {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_target_that_is_the_root_closes_a_service_only_if_it_is_the_only_one() {
+    async fn a_root_srv_target_disables_a_service_only_if_it_is_the_only_one() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         let half = known(&resolver, "_half._tcp.two.test.").await;
         assert_eq!(half.targets.len(), 1);
@@ -578,7 +580,7 @@ mod server {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_not_there_is_an_error() {
+    async fn an_unknown_name_is_an_error() {
         let resolver = DnsResolver::with_servers(&[serve().await]);
         for unknown in ["nobody.test.:1", "_closed._tcp.two.test.", "_none._tcp.two.test."] {
             assert!(soon(resolver.resolve(unknown)).await.is_err(), "{unknown}");

@@ -1,4 +1,4 @@
-//! What endpoints do beyond the contract of every transport, over loopback TCP.
+//! Endpoint behaviour beyond the transport contract, over loopback TCP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 const TWO: NodeId = NodeId::new(2);
 
-/// An address at which nobody listens, nor will as long as the socket lives.
+/// An address that refuses connections for as long as the socket lives.
 fn refusing() -> (TcpSocket, String) {
     let socket = TcpSocket::new_v4().expect("sockets can be made");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("loopback is free");
@@ -21,7 +21,7 @@ fn refusing() -> (TcpSocket, String) {
     (socket, address)
 }
 
-/// A listener that never says a word, and its address.
+/// A listener that never responds, and its address.
 async fn silent() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is free");
     let address = listener.local_addr().expect("it is bound").to_string();
@@ -29,7 +29,7 @@ async fn silent() -> (TcpListener, String) {
 }
 
 #[tokio::test]
-async fn two_that_dial_each_other_at_once_both_get_through() {
+async fn simultaneous_dials_both_succeed() {
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, patient()).await);
     let (answers_one, answers_two) = (Answers::register(&one), Answers::register(&two));
     one.set_peer(TWO, two.local_addr());
@@ -44,7 +44,7 @@ async fn two_that_dial_each_other_at_once_both_get_through() {
 }
 
 #[tokio::test]
-async fn a_peer_of_another_cluster_is_refused_once_and_typed() {
+async fn a_peer_of_another_cluster_is_refused_once_with_a_typed_error() {
     let two = Endpoint::builder(ClusterId::new(7), TWO).config(patient()).bind("127.0.0.1:0").await;
     let two = two.expect("loopback is free");
     let one = bind(1, 1, patient()).await;
@@ -71,7 +71,7 @@ async fn calls_that_wait_for_a_refused_handshake_are_not_sent() {
 }
 
 #[tokio::test]
-async fn an_address_that_leads_back_is_refused() {
+async fn an_address_of_the_local_node_is_refused() {
     let one = bind(1, 1, patient()).await;
     one.set_peer(TWO, one.local_addr());
     let refused = one.call(TWO, Message::new(PROTOCOL, "")).await;
@@ -262,7 +262,7 @@ async fn a_new_address_is_tried_at_once() {
 }
 
 #[tokio::test]
-async fn who_is_up_or_refuses_is_told_to_late_listeners_too() {
+async fn late_subscribers_get_the_connected_and_refusing_peers() {
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, patient()).await);
     let _answers = Answers::register(&two);
     one.set_peer(TWO, two.local_addr());
@@ -284,7 +284,7 @@ struct Holds(#[expect(dead_code, reason = "it is only held")] Arc<Endpoint>);
 impl quorate_transport::Handler for Holds {}
 
 #[tokio::test]
-async fn a_shutdown_lets_handlers_go_that_hold_the_endpoint() {
+async fn a_shutdown_drops_handlers_that_hold_the_endpoint() {
     let two = bind(2, 2, patient()).await;
     two.register(PROTOCOL, Arc::new(Holds(two.clone()))).expect("it is the only handler").forever();
     let held = Arc::downgrade(&two);
@@ -351,7 +351,7 @@ async fn a_protocol_may_have_a_lower_limit_of_its_own() {
 }
 
 #[tokio::test]
-async fn no_peer_takes_the_calls_of_all_others() {
+async fn one_peer_cannot_use_all_call_slots() {
     let mut narrow = patient();
     (narrow.peer_calls_max, narrow.peer_bytes_max) = (2, 12);
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, narrow).await);
@@ -373,7 +373,7 @@ async fn no_peer_takes_the_calls_of_all_others() {
     overloaded(call(&one, Lane::Normal, "8 bytes.").await);
     call(&one, Lane::Normal, "7 bytes").await.expect("there is room for so many");
     answers.begun().await;
-    // Its other connection doesn't give it more.
+    // The peer's second connection shares the same limit.
     let second = stick(Lane::Bulk);
     answers.begun().await;
     overloaded(call(&one, Lane::Normal, "").await);
@@ -389,7 +389,7 @@ async fn no_peer_takes_the_calls_of_all_others() {
 }
 
 #[tokio::test]
-async fn what_is_over_the_limit_of_a_peer_is_handed_back() {
+async fn a_message_over_the_peers_limit_is_returned() {
     let mut low = patient();
     low.body_max = 1 << 20;
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, low).await);
@@ -403,7 +403,7 @@ async fn what_is_over_the_limit_of_a_peer_is_handed_back() {
 }
 
 #[tokio::test]
-async fn a_peer_that_drains_is_asked_for_nothing_more() {
+async fn a_draining_peer_gets_no_new_calls() {
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, patient()).await);
     let mut answers = Answers::register(&two);
     let mut events = one.events();
@@ -414,7 +414,7 @@ async fn a_peer_that_drains_is_asked_for_nothing_more() {
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
     let leaving = two.clone();
     let draining = tokio::spawn(async move { leaving.drain(Duration::from_secs(20)).await });
-    // Calls that cross the news were not begun; later ones aren't sent.
+    // Calls that cross the goaway are not started, and later ones are not sent.
     let refused = loop {
         match one.call(TWO, Message::new(PROTOCOL, "late")).await {
             Ok(_) => tokio::task::yield_now().await,
@@ -423,7 +423,7 @@ async fn a_peer_that_drains_is_asked_for_nothing_more() {
         }
     };
     assert_eq!(refused, CallError::NotSent(Reason::Disconnected));
-    // What was in progress ends well, and the connection with it.
+    // The call in progress succeeds, and then the connection closes.
     answers.release();
     assert_eq!(soon(waiting).await.expect("no panic").expect("it is answered"), "wait");
     soon(draining).await.expect("no panic");
@@ -443,7 +443,7 @@ async fn a_drain_is_cut_short_by_its_limit() {
     assert_eq!(soon(call).await.expect("no panic").expect_err("it was cut").outcome(), Outcome::Unknown);
 }
 
-/// Blocks the thread that it runs on, and so can't be dropped, until it is told to go on.
+/// Blocks its thread until it is released, so it cannot be cancelled.
 struct Blocking(std::sync::Mutex<std::sync::mpsc::Receiver<()>>, std::sync::atomic::AtomicUsize);
 
 #[async_trait::async_trait]
@@ -463,7 +463,7 @@ impl quorate_transport::Handler for Blocking {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn calls_that_were_given_up_and_run_on_are_limited() {
+async fn cancelled_calls_that_keep_running_are_limited() {
     let mut narrow = patient();
     narrow.orphans_max = 1;
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, narrow).await);

@@ -1,5 +1,5 @@
-//! Arbitrary and mutated byte streams into a listening endpoint: no panic, no hang, bounded memory, and honest peers
-//! don't notice. `QUORATE_STREAMS` says how many of each kind; 3,000 if it isn't set. `QUORATE_SEED` draws others.
+//! Sends arbitrary and mutated byte streams to an endpoint, which must not panic, hang, grow without bound or disturb
+//! other peers. `QUORATE_STREAMS` sets the number of each kind (default 3,000), and `QUORATE_SEED` the seed.
 
 mod support;
 
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 
 const TWO: NodeId = NodeId::new(2);
 
-/// Echoes; waits first if the body begins with a `w`, for ever if with an `s`.
+/// Echoes the body. Waits first if it starts with `w`, and forever if it starts with `s`.
 struct Echo;
 
 #[async_trait]
@@ -43,7 +43,7 @@ impl BulkHandler for Echo {
     }
 }
 
-/// What node `node` says first on a connection of a class.
+/// The hello of `node` on a connection of this class.
 fn introduction(node: u64, class: u8) -> Vec<u8> {
     let mut bytes = hello((1, 1));
     bytes[32 + 12] = class;
@@ -51,7 +51,7 @@ fn introduction(node: u64, class: u8) -> Vec<u8> {
     checksummed(bytes)
 }
 
-/// A conversation that could be honest, often is, and always has checksums that fit.
+/// A plausible sequence of frames. It is often valid, and its checksums always are.
 fn conversation(rng: &mut Rng, node: u64) -> Vec<u8> {
     let class = u8::from(rng.chance(300_000));
     let mut bytes = introduction(node, class);
@@ -84,7 +84,7 @@ fn conversation(rng: &mut Rng, node: u64) -> Vec<u8> {
     bytes
 }
 
-/// Bits flipped, pieces cut out, doubled, exchanged or overwritten.
+/// Flips bits, and deletes, duplicates, swaps or overwrites ranges.
 fn mutate(rng: &mut Rng, bytes: &mut Vec<u8>) {
     for _ in 0..rng.range(0..4) {
         if bytes.is_empty() {
@@ -112,7 +112,7 @@ fn arbitrary(rng: &mut Rng, node: u64) -> Vec<u8> {
     bytes
 }
 
-/// Bytes of memory that this process occupies, where the system says so.
+/// This process's resident memory in bytes, if the system reports it.
 fn memory() -> Option<usize> {
     let pages = std::fs::read_to_string("/proc/self/statm").ok()?;
     Some(pages.split_whitespace().nth(1)?.parse::<usize>().ok()? * 4096)
@@ -174,12 +174,12 @@ async fn flood(name: &str, make: fn(&mut Rng, u64) -> Vec<u8>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn arbitrary_streams_harm_nobody() {
+async fn arbitrary_streams_do_not_disturb_the_endpoint() {
     flood("arbitrary", arbitrary).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn mutated_streams_harm_nobody() {
+async fn mutated_streams_do_not_disturb_the_endpoint() {
     flood("mutated", |rng, node| {
         let mut bytes = conversation(rng, node);
         mutate(rng, &mut bytes);

@@ -1,4 +1,4 @@
-//! Peers that send what no honest peer sends, or nothing at all. Honest peers must not notice.
+//! Peers that violate the protocol or stay silent must not disturb other peers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -40,10 +40,10 @@ async fn dial(endpoint: &Endpoint) -> TcpStream {
     TcpStream::connect(endpoint.local_addr()).await.expect("the endpoint listens")
 }
 
-/// Waits until the endpoint hangs up, and returns what it said before.
+/// Waits until the endpoint closes the connection, and returns what it sent.
 async fn hung_up(mut stream: TcpStream) -> Vec<u8> {
     let mut said = Vec::new();
-    // A reset is as good an ending as any.
+    // A reset also counts as closing.
     let _ = soon(stream.read_to_end(&mut said)).await;
     said
 }
@@ -77,7 +77,7 @@ async fn a_hand_made_peer_is_served() {
 }
 
 #[tokio::test]
-async fn what_no_honest_peer_sends_ends_the_connection() {
+async fn a_protocol_violation_closes_the_connection() {
     let (one, two, mut answers) = pair().await;
     answers.begun().await;
     let mut flipped_header = frame(ONE_WAY, 1, 0, b"x");
@@ -115,7 +115,7 @@ async fn what_no_honest_peer_sends_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn unheard_of_versions_are_refused_with_ours() {
+async fn unknown_versions_are_refused_with_the_supported_ones() {
     let (_one, two, _answers) = pair().await;
     for versions in [(2, 9), (0, 0)] {
         let mut stream = dial(&two).await;
@@ -148,7 +148,7 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_of_later_versions_is_told_and_logged_once_and_dialled_slowly() {
+async fn a_peer_of_a_later_version_is_reported_once_and_dialled_slowly() {
     let warnings = Arc::new(AtomicUsize::new(0));
     // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
@@ -179,7 +179,7 @@ async fn a_peer_of_later_versions_is_told_and_logged_once_and_dialled_slowly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn strangers_do_not_fill_the_log() {
+async fn unknown_clients_do_not_flood_the_log() {
     let warnings = Arc::new(AtomicUsize::new(0));
     // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
@@ -221,7 +221,7 @@ async fn arbitrary_bytes_end_the_connection() {
 }
 
 /// Answers after a moment with a MiB, and counts how many of those are in memory.
-struct Lengthy(Arc<()>);
+struct LargeReplies(Arc<()>);
 
 struct Mebibyte {
     bytes: Vec<u8>,
@@ -235,7 +235,7 @@ impl AsRef<[u8]> for Mebibyte {
 }
 
 #[async_trait]
-impl Handler for Lengthy {
+impl Handler for LargeReplies {
     async fn on_call(&self, _: NodeIdentity, _: Incoming) -> Result<Body, Status> {
         tokio::task::yield_now().await;
         Ok(Bytes::from_owner(Mebibyte { bytes: vec![0; 1 << 20], _alive: self.0.clone() }).into())
@@ -248,7 +248,7 @@ async fn answers_that_nobody_reads_are_bounded() {
     narrow.peer_calls_max = 4;
     let stuck_max = 4 * narrow.silence_max;
     let two = wires.start(2, 2, narrow);
-    two.register(PROTOCOL, Arc::new(Lengthy(alive.clone()))).expect("it is the only handler").forever();
+    two.register(PROTOCOL, Arc::new(LargeReplies(alive.clone()))).expect("it is the only handler").forever();
     let mut stream = wires.dial("2").expect("two listens");
     // One is held by the test, one by the handler.
     let in_memory = || Arc::strong_count(&alive) - 2;
@@ -256,7 +256,7 @@ async fn answers_that_nobody_reads_are_bounded() {
     stream.write_all(&[hello((1, 1)), requests(&[0, 1, 2, 3, 4, 5])].concat()).await.expect("two reads");
     for number in 6.. {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        // It goes on asking, and takes nothing.
+        // The client keeps sending requests and reads no responses.
         if stream.write_all(&requests(&[number])).await.is_err() {
             break;
         }
@@ -288,7 +288,7 @@ async fn silent_clients_lock_nobody_out() {
     let one = bind(1, 1, patient()).await;
     one.set_peer(TWO, two.local_addr());
     soon(one.call(TWO, Message::new(PROTOCOL, ""))).await.expect("two answers");
-    // All but those within the limit were closed, though the timeout is far.
+    // All connections beyond the limit were closed, long before the timeout.
     let mut closing: JoinSet<_> = silent.into_iter().map(hung_up).collect();
     for _ in 0..16 {
         let said = closing.join_next().await.expect("there are twenty");
@@ -297,10 +297,11 @@ async fn silent_clients_lock_nobody_out() {
 }
 
 #[tokio::test]
-async fn what_is_unread_at_a_shutdown_resets_no_connection() {
+async fn unread_bytes_at_a_shutdown_cause_no_connection_reset() {
     let (_one, two, mut answers) = pair().await;
     answers.begun().await;
-    // So little room that most of the answer still waits in the kernel of the endpoint when that is done.
+    // The receive buffer is so small that most of the response is still in the endpoint's kernel buffer when it shuts
+    // down.
     let socket = TcpSocket::new_v4().expect("sockets can be made");
     socket.set_recv_buffer_size(4096).expect("it can be small");
     let address = two.local_addr().parse().expect("it is an address");
@@ -338,7 +339,7 @@ async fn too_many_connections_are_closed() {
 }
 
 #[tokio::test]
-async fn a_peer_that_accepts_and_never_speaks_is_given_up() {
+async fn a_peer_that_accepts_and_stays_silent_times_out() {
     let mut hasty = patient();
     hasty.handshake_timeout = Duration::from_millis(30);
     let one = bind(1, 1, hasty).await;

@@ -76,7 +76,7 @@ fn heartbeat(lane: Lane) -> Message {
     Message::new(HEARTBEATS, Bytes::from_static(&[7; 40])).on_lane(lane).within(Duration::from_secs(30))
 }
 
-/// The round trips of a heartbeat each few milliseconds until `over`, sorted.
+/// The sorted round-trip times of heartbeats, sent every few milliseconds until `over`.
 async fn round_trips(ends: &Ends, lane: Lane, mut over: impl FnMut() -> bool) -> Vec<Duration> {
     let (mut due, mut beats) = (Instant::now(), Vec::new());
     while !over() {
@@ -103,7 +103,7 @@ async fn during_a_snapshot(of_heartbeats: Lane, of_snapshot: Lane) -> Vec<Durati
     for _ in 0..SNAPSHOT / CHUNK {
         let mut message = Message::new(SNAPSHOTS, chunk.clone()).on_lane(of_snapshot);
         while let Err(error) = ends.sender.try_send(RECEIVER, message) {
-            // The bulk connection is only being made.
+            // The bulk connection is still being established.
             assert!(matches!(error, SendError::Full(_) | SendError::Disconnected(_)), "{error}");
             message = error.into_message();
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -124,7 +124,7 @@ fn percentile(sorted: &[Duration], percent: usize) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn heartbeats_pass_a_snapshot() {
+async fn heartbeats_overtake_a_snapshot() {
     let ends = connected().await;
     let mut left = 400;
     let idle = round_trips(&ends, Lane::Control, || {

@@ -1,10 +1,10 @@
-//! Ends in order and out of it, at awkward moments. In paused time.
+//! Graceful and abrupt shutdowns at awkward moments. The clock is paused.
 
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use crate::roads::{CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
+use crate::roads::{CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, WithLatency, builder_with, config, soon};
 use quorate_core::{BootId, NodeId};
 use quorate_net::Endpoint;
 use quorate_transport::{CallError, Message, NodeIdentity, PeerEvent, Reason, StatusCode, Transport};
@@ -25,8 +25,8 @@ async fn a_first_call_that_crosses_a_drain_is_rejected() {
     let two = builder_with(TWO, config()).start(lines.clone(), lines.listen("two"));
     let two = two.expect("the configuration is valid");
     let (_echo, _registered) = Echo::register(&two);
-    let one =
-        builder_with(ONE, config()).start(Far(lines.clone(), Duration::from_millis(20)), lines.listen("one"));
+    let one = builder_with(ONE, config())
+        .start(WithLatency(lines.clone(), Duration::from_millis(20)), lines.listen("one"));
     let one = one.expect("the configuration is valid");
     one.set_peer(TWO, "two");
     one.try_send(TWO, Message::new(PROTOCOL, "12345678")).expect("there is room");
@@ -51,9 +51,9 @@ async fn calls_end_though_the_task_of_their_peer_never_ran() {
     let mut call = pin!(one.call(TWO, Message::new(PROTOCOL, "hi")));
     let mut cx = Context::from_waker(Waker::noop());
     assert!(call.as_mut().poll(&mut cx).is_pending());
-    // Out of the table, so that the end of the endpoint doesn't find it there.
+    // Remove the peer, so that the endpoint's shutdown does not find it in the table.
     one.remove_peer(TWO);
-    // At the very beginning of time, so that it doesn't wait, and no task has had its turn.
+    // A zero limit does not wait, so no task has run yet.
     assert!(pin!(one.drain(Duration::ZERO)).poll(&mut cx).is_ready());
     assert_eq!(soon(call).await, Err(CallError::NotSent(Reason::Closed)));
 }
@@ -71,7 +71,7 @@ async fn a_deadline_that_passes_after_sending_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_peer_is_another_boot_and_is_reached_at_its_old_address() {
+async fn a_restarted_peer_is_a_new_incarnation_at_its_old_address() {
     let lines = Lines::default();
     let one = start(&lines, ONE, 1, "one");
     let two = start(&lines, TWO, 2, "two");
@@ -92,7 +92,7 @@ async fn a_restarted_peer_is_another_boot_and_is_reached_at_its_old_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drain_that_is_cut_short_tells_its_peers_as_down() {
+async fn an_interrupted_drain_reports_its_peers_as_down() {
     let lines = Lines::default();
     let (one, two) = (start(&lines, ONE, 1, "one"), start(&lines, TWO, 2, "two"));
     let (_echo, _registered) = Echo::register(&two);

@@ -1,4 +1,4 @@
-//! What is counted, under the names of `docs/operations.md`.
+//! Metrics use the names in `docs/operations.md`.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -12,9 +12,9 @@ use tokio::time::sleep;
 
 /// Notes which names and labels are used.
 #[derive(Clone, Default)]
-struct Noting(Arc<Mutex<BTreeSet<String>>>);
+struct NameRecorder(Arc<Mutex<BTreeSet<String>>>);
 
-impl Noting {
+impl NameRecorder {
     fn note(&self, key: &Key) {
         let labels: Vec<String> =
             key.labels().map(|label| format!("{}={}", label.key(), label.value())).collect();
@@ -22,7 +22,7 @@ impl Noting {
     }
 }
 
-impl Recorder for Noting {
+impl Recorder for NameRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -71,7 +71,7 @@ async fn some_traffic() {
 
 #[test]
 fn the_documented_names_are_used() {
-    let noting = Noting::default();
+    let noting = NameRecorder::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let runtime = runtime.expect("a runtime can be made");
     metrics::with_local_recorder(&noting, || runtime.block_on(some_traffic()));

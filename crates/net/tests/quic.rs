@@ -1,4 +1,4 @@
-//! QUIC, as proof that a connector is all it takes.
+//! QUIC, which is implemented entirely as a connector and an acceptor.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ async fn start(node: quorate_core::NodeId, tls: &Tls, config: QuicConfig) -> End
     builder(node).start(connector, acceptor).expect("the configuration is valid")
 }
 
-/// What node 1 is told when it dials node 2, each with its own material.
+/// The result when node 1 dials node 2, each with its own certificates.
 async fn verdict(one: Tls, two: Tls) -> Refusal {
     let two = start(TWO, &two, QuicConfig::default()).await;
     let (echo, _registered) = Echo::register(&two);
@@ -51,7 +51,7 @@ async fn nodes_talk_both_ways_on_all_lanes() {
 }
 
 #[tokio::test]
-async fn both_ends_are_sealed() {
+async fn both_ends_are_integrity_protected() {
     let authority = Authority::new();
     let two = start(TWO, &authority.tls(2), QuicConfig::default()).await;
     let bound = Quic::bind("127.0.0.1:0", &authority.tls(1), QuicConfig::default()).await;
@@ -85,14 +85,14 @@ async fn reloading_takes_effect_without_waiting() {
     let mut events = one.events();
     one.set_peer(TWO, two.local_addr());
     assert_eq!(refusal(&mut events).await, Refusal::Untrusted(Mistrust::UnknownIssuer));
-    // The acceptor has what the dialling node trusts from here on; the latter learns it by its own reload.
+    // The acceptor now has a certificate that the dialler trusts. The dialler retries after its own reload.
     two_tls.reload(ours.material(2)).expect("the material fits together");
     one_tls.reload(ours.material(1)).expect("the material fits together");
     echoed(&one, TWO, "let in").await;
 }
 
 #[tokio::test]
-async fn an_address_that_must_be_proved_costs_a_round_trip_and_nothing_else() {
+async fn address_validation_costs_only_a_round_trip() {
     let authority = Authority::new();
     let mut wary = QuicConfig::default();
     wary.unproven_max = 0;
@@ -104,7 +104,7 @@ async fn an_address_that_must_be_proved_costs_a_round_trip_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn datagrams_that_are_no_quic_harm_nobody() {
+async fn non_quic_datagrams_are_ignored() {
     let authority = Authority::new();
     let two = start(TWO, &authority.tls(2), QuicConfig::default()).await;
     let _echoing = Echo::register(&two);
@@ -133,7 +133,7 @@ async fn limits_out_of_their_range_are_named() {
     assert!(matches!(refused, Err(QuicError::Bind { .. })), "{refused:?}");
 }
 
-/// Passes datagrams on between an endpoint and whoever dials the address it returns, until it is told to stop.
+/// Relays datagrams between an endpoint and the returned address, until it is stopped.
 async fn relay(to: &str) -> (String, Arc<AtomicBool>) {
     let (near, far) = (UdpSocket::bind("127.0.0.1:0").await, UdpSocket::bind("127.0.0.1:0").await);
     let (near, far) = (near.expect("loopback is free"), far.expect("loopback is free"));
@@ -156,14 +156,14 @@ async fn relay(to: &str) -> (String, Arc<AtomicBool>) {
                 }
             }
         }
-        // The sockets stay open, so that nobody is told that there is no one any more.
+        // Keep the sockets open, so that senders get no ICMP error.
         std::future::pending::<()>().await;
     });
     (address, cut)
 }
 
 #[tokio::test]
-async fn little_waits_to_be_sent_where_nothing_urgent_can_pass_it() {
+async fn little_data_is_buffered_ahead_of_urgent_messages() {
     let authority = Authority::new();
     let two = start(TWO, &authority.tls(2), QuicConfig::default()).await;
     let (address, cut) = relay(two.local_addr()).await;
@@ -172,7 +172,7 @@ async fn little_waits_to_be_sent_where_nothing_urgent_can_pass_it() {
     let (connector, _acceptor) = bound.expect("loopback is free");
     let mut stream = soon(connector.connect(TWO, &address)).await.expect("two is there");
     cut.store(true, SeqCst);
-    // Nothing is acknowledged any more: what the stream still takes in is what would wait.
+    // Nothing is acknowledged any more, so what the stream still accepts is what it buffers.
     let (piece, mut taken) = ([0; 16 << 10], 0);
     let mut cx = Context::from_waker(Waker::noop());
     while let Poll::Ready(written) = Pin::new(&mut stream).poll_write(&mut cx, &piece) {

@@ -1,4 +1,4 @@
-//! Renewals of connections under difficulties: a lost answer, a slow way, a peer that is leaving. In paused time.
+//! Connection renewals with a lost response, a slow link or a draining peer. The clock is paused.
 
 use std::io;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Lines whose streams count as proven, with a relay in each.
+/// A network whose streams count as authenticated and pass through a relay.
 struct Relayed {
     lines: Lines,
     dials: Arc<AtomicUsize>,
-    /// Of which stream nothing comes back, counted from one.
+    /// The number, from 1, of the stream whose return traffic is dropped.
     swallowed: usize,
-    /// How many bytes a second go out.
+    /// The outgoing bandwidth in bytes per second.
     rate: Option<usize>,
 }
 
@@ -58,7 +58,7 @@ async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     let _ = to.shutdown().await;
 }
 
-/// Nodes 1 and 2, connections between which become old after a minute at most; and how often node 1 has dialled.
+/// Nodes 1 and 2 with a connection age limit of a minute, and node 1's dial count.
 fn pair(swallowed: usize, rate: Option<usize>) -> (Endpoint, Endpoint, Arc<AtomicUsize>) {
     let (lines, dials) = (Lines::default(), Arc::default());
     let mut config: EndpointConfig = config();
@@ -76,7 +76,7 @@ async fn no_more(events: &mut PeerEvents) {
     assert!(more.is_err(), "{more:?}");
 }
 
-/// Takes its time to answer.
+/// Responds after a delay.
 struct Slow;
 
 #[async_trait]
@@ -127,13 +127,13 @@ async fn no_message_is_lost_when_a_slow_connection_is_renewed() {
         sent += u64::from(one.try_send(TWO, Message::new(PROTOCOL, body)).is_ok());
         sleep(Duration::from_millis(400)).await;
     }
-    // The queue holds 16 MiB, which take as many seconds, and two renewals their time.
+    // Allow 16 seconds for the 16 MiB in the queue, and time for two renewals.
     sleep(MINUTE).await;
     assert_eq!(*seen.0.lock().expect("no panic"), (0..sent).collect::<Vec<_>>());
     no_more(&mut events).await;
 }
 
-/// Answers once it may.
+/// Responds when it is notified.
 struct Waiting(Notify);
 
 #[async_trait]

@@ -131,7 +131,7 @@ async fn dialling_again_does_not_disturb_a_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stranger_is_remembered_only_while_it_is_connected() {
+async fn an_unconfigured_peer_is_remembered_only_while_it_is_connected() {
     let lines = Lines::default();
     let two = start(builder(TWO), &lines, "two");
     for node in (100..120).map(NodeId::new) {
@@ -255,7 +255,7 @@ async fn a_seed_of_the_first_release_is_dialled() {
 
 /// It would treat an invitation as a protocol violation.
 #[tokio::test(start_paused = true)]
-async fn a_stranger_of_the_first_release_is_not_invited() {
+async fn an_unconfigured_peer_of_the_first_release_is_not_asked_for_a_reverse_connection() {
     let wires = Wires::default();
     let two = wires.start(2, 2, config());
     let mut stream = wires.dial("2").unwrap();

@@ -1,5 +1,5 @@
-//! Links that carry little, but do: in the clear and over TLS, which hides for how long a record is on its way. In paused
-//! time.
+//! Slow links that make progress, in plain text and over TLS, which hides the progress of a record. The clock is
+//! paused.
 
 use std::io;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use quorate_transport::{Body, Handler, Incoming, Lane, Message, NodeIdentity, St
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::time::{Instant, sleep};
 
-/// Lines that carry so many bytes a second each way.
+/// A network with this many bytes per second in each direction.
 #[derive(Clone)]
 struct Slow(Lines, usize);
 
@@ -69,7 +69,7 @@ async fn carries(one: &Endpoint, two: &Endpoint, rate: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_link_that_moves_is_not_cut() {
+async fn a_slow_link_that_makes_progress_stays_connected() {
     for rate in [4 << 10, 100 << 10] {
         let lines = Lines::default();
         let start = |node, address| {
@@ -83,7 +83,7 @@ async fn a_slow_link_that_moves_is_not_cut() {
 
 #[cfg(feature = "tls")]
 #[tokio::test(start_paused = true)]
-async fn nor_is_it_over_tls() {
+async fn a_slow_tls_link_that_makes_progress_stays_connected() {
     let authority = Authority::new();
     for rate in [4 << 10, 100 << 10] {
         let lines = Lines::default();

@@ -1,11 +1,11 @@
-//! TLS: who is let in, who isn't, and what people are told.
+//! TLS: which peers are admitted, and how refusals are reported.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::roads::{
-    Authority, CLUSTER, Echo, Far, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, patient,
-    refusal, soon, tls,
+    Authority, CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, WithLatency, builder, builder_with, config, echoed,
+    patient, refusal, soon, tls,
 };
 use async_trait::async_trait;
 use quorate_core::NodeId;
@@ -33,7 +33,7 @@ async fn dialling(tls: &Tls, peer: &Endpoint) -> Endpoint {
     builder.start(tls.connector(Tcp), tls.acceptor(acceptor)).expect("the configuration is valid")
 }
 
-/// What node 1 is told when it dials node 2, each with its own material.
+/// The result when node 1 dials node 2, each with its own certificates.
 async fn verdict(one: TlsMaterial, two: TlsMaterial) -> Refusal {
     let two = listening(&tls(two), patient()).await;
     let (echo, _registered) = Echo::register(&two);
@@ -64,7 +64,7 @@ async fn nodes_with_certificates_talk_both_ways() {
 }
 
 #[tokio::test]
-async fn both_ends_are_sealed() {
+async fn both_ends_are_integrity_protected() {
     let authority = Authority::new();
     let two = listening(&authority.tls(2), patient()).await;
     crate::roads::assert_sealed(authority.tls(1).connector(Tcp), &two).await;
@@ -78,7 +78,7 @@ async fn a_certificate_of_another_node_is_refused() {
 }
 
 #[tokio::test]
-async fn nobody_can_pose_as_another_with_a_certificate_of_their_own() {
+async fn a_node_cannot_impersonate_another_with_its_own_certificate() {
     let authority = Authority::new();
     let why = verdict(authority.material(9), authority.material(2)).await;
     assert_eq!(why, Refusal::Untrusted(Mistrust::OursRefused));
@@ -104,7 +104,7 @@ async fn an_expired_certificate_is_refused_on_either_side() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_future_is_refused() {
+async fn a_certificate_that_is_not_yet_valid_is_refused() {
     let authority = Authority::new();
     let early = authority.material_with(&[2], |params| params.not_before = rcgen::date_time_ymd(2200, 1, 1));
     let why = verdict(authority.material(1), early).await;
@@ -113,7 +113,7 @@ async fn a_certificate_of_the_future_is_refused() {
 
 #[tokio::test]
 async fn an_unknown_issuer_is_refused_on_either_side() {
-    // One of the same name with another key, as after the renewal of a root, and one of another name.
+    // One issuer has the same name and another key, as after a root's renewal. The other has another name.
     let (ours, others) = (Authority::new(), Authority::new());
     for others in [&others, &Authority::named("another")] {
         let why = verdict(ours.material(1), others.material(2)).await;
@@ -139,7 +139,7 @@ async fn a_revoked_certificate_is_refused() {
     echoed(&dialling(&tls(one), &two).await, TWO, "not revoked").await;
 }
 
-/// A client of TLS that is no node.
+/// A plain TLS client that is not a node.
 fn client(authority: &Authority, material: Option<(String, String)>) -> Arc<rustls::ClientConfig> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = rustls::RootCertStore::empty();
@@ -199,7 +199,7 @@ async fn no_session_is_resumed() {
     let config = client(&authority, Some(authority.issue(&[1], |_| {})));
     for _ in 0..3 {
         let mut stream = soon(handshake(&config, &two)).await.expect("the certificate is good");
-        // Bytes that are no hello make the endpoint answer or hang up: all tickets come before that.
+        // An invalid hello makes the endpoint respond or close. Any session tickets arrive before that.
         stream.write_all(&[0; 64]).await.expect("the endpoint reads");
         let _ = soon(stream.read_to_end(&mut Vec::new())).await;
         assert_eq!(stream.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full));
@@ -207,15 +207,15 @@ async fn no_session_is_resumed() {
     }
 }
 
-/// Offers nothing that could be spoken, as plain clients and servers of TLS do.
+/// Ordinary TLS clients and servers offer no ALPN protocol.
 #[tokio::test]
-async fn whoever_offers_no_protocol_is_refused_in_both_roles() {
+async fn a_peer_without_alpn_is_refused_in_both_roles() {
     let authority = Authority::new();
     let two = listening(&authority.tls(2), patient()).await;
     let mut silent = (*client(&authority, Some(authority.issue(&[1], |_| {})))).clone();
     silent.alpn_protocols.clear();
     let mut stream = soon(handshake(&Arc::new(silent), &two)).await.expect("the certificate is good");
-    // The endpoint hangs up by itself, and not only when the time for a hello is over.
+    // The endpoint closes the connection before the handshake timeout.
     let mut heard = Vec::new();
     soon(stream.read_to_end(&mut heard)).await.expect("it ends in order");
     assert!(heard.is_empty());
@@ -245,7 +245,7 @@ async fn whoever_offers_no_protocol_is_refused_in_both_roles() {
     let mut events = one.events();
     one.set_peer(TWO, address);
     assert_eq!(refusal(&mut events).await, Refusal::NotQuorate);
-    // It was told nothing, whichever end noticed first.
+    // The peer received nothing, whichever end noticed first.
     let heard = soon(serving).await.expect("no panic");
     assert!(heard.is_ok_and(|heard| heard.is_empty()));
 }
@@ -285,7 +285,7 @@ async fn certificates_of_clients_can_be_optional() {
     let strict = listening(&authority.tls(2), patient()).await;
     let (_bare, mut events) = dialling_bare(&strict).await;
     assert_eq!(refusal(&mut events).await, Refusal::Untrusted(Mistrust::Missing));
-    // Whoever shows one is still held to it.
+    // A certificate that is presented is still verified.
     let one = authority.tls(9);
     let acceptor = Tcp::bind("127.0.0.1:0").await.expect("loopback is free");
     let one =
@@ -337,7 +337,7 @@ async fn an_acceptor_uses_new_material_for_new_connections_only() {
 }
 
 #[tokio::test]
-async fn bad_material_is_typed_and_leaves_the_old_in_use() {
+async fn invalid_credentials_are_a_typed_error_and_keep_the_old_ones() {
     let authority = Authority::new();
     let (certificate, key) = authority.issue(&[1], |_| {});
     let roots = authority.pem();
@@ -378,14 +378,14 @@ fn the_key_is_never_shown() {
         "TlsMaterial { certificates: 1, roots: 1, revocation_lists: 0, .. } Tls { config: TlsConfig { provider: Ring, \
          client_proof: Required }, generation: 0, .. }"
     );
-    // Nor is what stands in the place of a key.
+    // An invalid key is not shown either.
     let secret = key.replace("-----BEGIN PRIVATE KEY-----", "-----BEGIN PRIVATE KEY-----\n*secret*");
     let error = TlsMaterial::from_pem(authority.pem(), secret, authority.pem()).expect_err("it isn't base64");
     assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_name_that_no_certificate_can_carry_is_told() {
+async fn an_invalid_certificate_name_is_reported() {
     let authority = Authority::new();
     let two = listening(&authority.tls(2), patient()).await;
     let names = |node: NodeId| format!("node {node}");
@@ -408,7 +408,7 @@ async fn a_name_that_no_certificate_can_carry_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_clients_hold_up_nobody_and_are_cut() {
+async fn silent_clients_block_no_peer_and_are_disconnected() {
     let (authority, lines) = (Authority::new(), Lines::default());
     let start = |node: NodeId, address| {
         let tls = authority.tls(node.get());
@@ -442,11 +442,11 @@ async fn a_flood_of_half_open_handshakes_keeps_no_honest_node_out() {
     let two = builder_with(TWO, small).start(two.connector(lines.clone()), two.acceptor(lines.listen("two")));
     let two = two.expect("the configuration is valid");
     let _echoing = Echo::register(&two);
-    let (one, far) = (authority.tls(1), Far(lines.clone(), Duration::from_millis(20)));
+    let (one, far) = (authority.tls(1), WithLatency(lines.clone(), Duration::from_millis(20)));
     let one = builder_with(ONE, config()).start(one.connector(far), lines.listen("one"));
     let one = one.expect("the configuration is valid");
     one.set_peer(TWO, "two");
-    // A hello of TLS that is begun and never ended; a dozen of them come during an honest handshake.
+    // An incomplete TLS ClientHello. A dozen of them arrive during a valid handshake.
     let begun = [&[22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3][..], &[7; 100]].concat();
     tokio::select! {
         () = lines.flood("two", &begun, Duration::from_millis(5)) => {}
@@ -472,14 +472,14 @@ async fn both_providers_can_be_used_at_once() {
 }
 
 #[tokio::test]
-async fn a_standing_connection_is_told_as_up_once() {
+async fn an_established_connection_is_reported_up_once() {
     let authority = Authority::new();
     let two = listening(&authority.tls(2), patient()).await;
     let one = dialling(&authority.tls(1), &two).await;
     let _echoing = Echo::register(&two);
     let mut events = one.events();
     assert!(matches!(soon(events.next()).await, Some(PeerEvent::Up { .. })));
-    // Bulk has a connection of its own, which is no second peer.
+    // The bulk connection does not count as a second peer.
     for lane in [Lane::Control, Lane::Normal, Lane::Bulk] {
         let mut message = Message::new(PROTOCOL, "hi");
         message.lane = lane;

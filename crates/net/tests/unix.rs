@@ -41,7 +41,7 @@ async fn nodes_talk_both_ways_and_leave_no_socket_behind() {
 async fn the_socket_of_a_dead_process_is_replaced() {
     let directory = directory();
     let path = directory.path().join("socket");
-    // A listener of std removes nothing when it is dropped, as a process that is killed doesn't.
+    // Dropping a std listener leaves its socket file, as a killed process does.
     drop(UnixListener::bind(&path).expect("the path is free"));
     assert!(path.exists());
     let two = start(TWO, &path);
@@ -52,7 +52,7 @@ async fn the_socket_of_a_dead_process_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_living_listener_is_not_replaced() {
+async fn a_live_listener_is_not_replaced() {
     let directory = directory();
     let path = directory.path().join("socket");
     let foreign = UnixListener::bind(&path).expect("the path is free");
@@ -66,7 +66,7 @@ async fn a_living_listener_is_not_replaced() {
 }
 
 #[tokio::test]
-async fn of_many_that_start_at_once_one_gets_the_path() {
+async fn only_one_of_many_concurrent_binds_gets_the_path() {
     let directory = directory();
     let path = directory.path().join("socket");
     drop(UnixListener::bind(&path).expect("the path is free"));
@@ -89,7 +89,7 @@ async fn of_many_that_start_at_once_one_gets_the_path() {
 }
 
 #[tokio::test]
-async fn what_is_no_socket_is_left_alone() {
+async fn a_path_that_is_not_a_socket_is_left_alone() {
     let directory = directory();
     let path = directory.path().join("file");
     std::fs::write(&path, "precious").expect("the directory can be written to");
@@ -101,7 +101,7 @@ async fn what_is_no_socket_is_left_alone() {
 }
 
 #[tokio::test]
-async fn only_the_own_user_may_connect_unless_others_are_let_in() {
+async fn only_the_owner_may_connect_by_default() {
     let directory = directory();
     let mode = |path: &Path| std::fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
     let path = directory.path().join("closed");
@@ -115,7 +115,7 @@ async fn only_the_own_user_may_connect_unless_others_are_let_in() {
 }
 
 #[tokio::test]
-async fn unusable_paths_are_typed() {
+async fn unusable_paths_give_typed_errors() {
     let directory = directory();
     let long = directory.path().join("x".repeat(200));
     assert!(matches!(bind(&long), Err(UnixError::PathTooLong { .. })));
@@ -143,7 +143,7 @@ async fn limits_out_of_their_range_are_named() {
 }
 
 #[tokio::test]
-async fn a_link_in_the_place_of_the_lock_is_not_followed() {
+async fn a_symlink_at_the_lock_path_is_not_followed() {
     let directory = directory();
     let elsewhere = directory.path().join("elsewhere");
     std::os::unix::fs::symlink(&elsewhere, directory.path().join("socket.lock"))

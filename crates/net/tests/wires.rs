@@ -1,4 +1,4 @@
-//! What endpoints do in the course of time: over in-memory streams, with the clock paused.
+//! Endpoint behaviour over time, on in-memory streams with the clock paused.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -95,15 +95,15 @@ impl Handler for Filler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_into_the_void_are_no_sign_of_life() {
+async fn outgoing_messages_are_no_evidence_of_liveness() {
     let wires = Wires::default();
     let (one, _two, _answers) = pair(&wires).await;
     let mut events = one.events();
     assert!(matches!(events.next().await, Some(PeerEvent::Up { .. })));
-    wires.fall_silent();
+    wires.stop_reading();
     let began = Instant::now();
     let down = loop {
-        // Each fits into what the stream holds; for the sender they are on their way.
+        // Each message fits in the stream's buffer, so the sender's writes succeed.
         let _ = one.try_send(TWO, message("heartbeat"));
         if let Ok(event) = timeout(Duration::from_millis(100), events.next()).await {
             break event;
@@ -114,13 +114,13 @@ async fn messages_into_the_void_are_no_sign_of_life() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn answers_that_nobody_takes_are_bounded_in_bytes() {
+async fn unread_responses_are_bounded_in_bytes() {
     let wires = Wires::default();
     let two = wires.start(2, 2, config());
     let filler = Arc::new(Filler::default());
     two.register(PROTOCOL, filler.clone()).expect("it is the only handler").forever();
     let (count, len) = (64, 256 << 10);
-    // On the control lane no more than what is heard at all.
+    // The control lane is bounded by the limit at which reading stops.
     for (lane, most) in [(1, 1 << 20), (0, 2 << 20)] {
         let before = filler.0.load(SeqCst);
         let mut stream = introduced(&wires).await;
@@ -142,7 +142,7 @@ async fn nodes_that_lose_every_connection_do_not_wake_each_other() {
     one.set_peer(TWO, "2");
     two.set_peer(ONE, "1");
     sleep(Duration::from_secs(60)).await;
-    // The pauses grow to 2 s, and a connection of a millisecond is no success that would make them short again.
+    // The backoff grows to 2 s, and a connection that lasts a millisecond does not reset it.
     let dials = wires.dials();
     assert!((40..150).contains(&dials), "{dials} attempts in a minute");
 }
@@ -152,7 +152,7 @@ async fn a_call_to_a_peer_that_always_hangs_up_ends() {
     let wires = Wires::default();
     let mut dialled = wires.by_hand("9");
     let one = wires.start(2, 2, config());
-    // It shakes hands, as node 9, and closes.
+    // The peer completes the handshake as node 9, and then closes.
     let flapping = async {
         while let Some(mut stream) = dialled.recv().await {
             let mut theirs = [0; 96];
@@ -187,7 +187,7 @@ async fn only_a_changed_address_is_a_reason_to_dial() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_told_once_and_dialled_again_slowly() {
+async fn a_refusal_is_reported_once_and_retried_slowly() {
     let wires = Wires::default();
     let (one, _three) = (wires.start(1, 1, config()), wires.start(3, 3, config()));
     let mut events = one.events();
@@ -199,12 +199,12 @@ async fn a_refusal_is_told_once_and_dialled_again_slowly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_gathers_is_written_at_once() {
+async fn queued_messages_share_one_write() {
     let wires = Wires::default();
     let (one, _two, mut answers) = pair(&wires).await;
     let before = wires.writes();
     one.try_send(TWO, message("first")).expect("there is room");
-    // By now the task that writes is to run, and before the one that sends the second message.
+    // The writing task is now scheduled ahead of the task that sends the second message.
     let sender = one.clone();
     tokio::spawn(async move { sender.try_send(TWO, message("second")).expect("there is room") });
     assert_eq!(answers.begun().await, "first");
@@ -235,7 +235,7 @@ async fn answers_of_handlers_that_wait_share_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_overtakes_what_is_queued() {
+async fn control_messages_overtake_queued_ones() {
     let wires = Wires::default();
     let (one, two) = (wires.start(1, 1, config()), wires.start(2, 2, config()));
     let mut answers = Answers::register(&two);
@@ -247,7 +247,7 @@ async fn control_overtakes_what_is_queued() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_overtakes_a_long_message_that_is_on_its_way() {
+async fn control_messages_overtake_a_long_message_in_flight() {
     let wires = Wires::slow(320 << 10);
     let (one, two) = (wires.start(1, 1, config()), wires.start(2, 2, config()));
     two.register(PROTOCOL, Arc::new(Filler::default())).expect("it is the only handler").forever();
@@ -263,7 +263,7 @@ async fn control_overtakes_a_long_message_that_is_on_its_way() {
     for _ in 0..5 {
         let began = Instant::now();
         one.call(TWO, message("0").on_lane(Lane::Control)).await.expect("two answers");
-        // A fragment and what the wire itself holds, each way; the long ones take more than 6 s.
+        // The wait is one fragment plus the stream's buffer in each direction. The long messages take over 6 s.
         assert!(began.elapsed() < Duration::from_millis(1500), "it took {:?}", began.elapsed());
     }
     assert!(!out.is_finished());
@@ -283,7 +283,7 @@ impl Handler for Later {
 }
 
 #[tokio::test(start_paused = true)]
-async fn control_overtakes_all_answers_that_wait() {
+async fn control_messages_overtake_queued_responses() {
     let wires = Wires::slow(2 << 20);
     let mut narrow = config();
     (narrow.body_max, narrow.queue_bytes) = (1 << 20, 1 << 20);
@@ -336,7 +336,7 @@ async fn no_answer_is_lost_however_many_come_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_request_that_is_given_up_leaves_its_way_free() {
+async fn cancelling_a_long_request_frees_its_lane() {
     let wires = Wires::slow(320 << 10);
     let (one, two) = (wires.start(1, 1, config()), wires.start(2, 2, config()));
     let _answers = Answers::register(&two);
@@ -357,8 +357,8 @@ fn answer_of(node: u64) -> Vec<u8> {
     checksummed(bytes)
 }
 
-/// A peer that introduces itself and then reads so many bytes every 100 ms and says no more; reads nothing for zero.
-fn hand_made(wires: &Wires, node: u64, bytes: usize) {
+/// A peer that sends its hello and then only reads this many bytes every 100 ms.
+fn raw_peer(wires: &Wires, node: u64, bytes: usize) {
     let mut streams = wires.by_hand(&node.to_string());
     tokio::spawn(async move {
         while let Some(mut stream) = streams.recv().await {
@@ -377,9 +377,9 @@ fn hand_made(wires: &Wires, node: u64, bytes: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_falls_silent_is_given_up() {
+async fn a_silent_peer_is_disconnected() {
     let wires = Wires::default();
-    hand_made(&wires, 4, 0);
+    raw_peer(&wires, 4, 0);
     let (one, four) = (wires.start(1, 1, config()), NodeId::new(4));
     one.set_peer(four, "4");
     let began = Instant::now();
@@ -389,12 +389,12 @@ async fn a_peer_that_falls_silent_is_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_peers_cost_bounded_memory_and_nobody_elses_time() {
+async fn misbehaving_peers_take_bounded_memory_and_delay_no_other_peer() {
     let wires = Wires::default();
     let (one, two, _answers) = pair(&wires).await;
     // A slow reader, one that is half open, and one that accepts and never answers, but lives.
-    hand_made(&wires, 3, 1024);
-    hand_made(&wires, 4, 0);
+    raw_peer(&wires, 3, 1024);
+    raw_peer(&wires, 4, 0);
     let five = wires.start(5, 5, config());
     let _stuck = Answers::register(&five);
     let bad = [3, 4, 5].map(NodeId::new);
@@ -414,7 +414,7 @@ async fn bad_peers_cost_bounded_memory_and_nobody_elses_time() {
                     (ended, began.elapsed())
                 }));
             }
-            // As much as is taken, which is bounded.
+            // Send until the bounded queue refuses.
             let body = bytes::Bytes::from(vec![0; 256 << 10]);
             let taken =
                 (0..).take_while(|_| one.try_send(node, Message::new(PROTOCOL, body.clone())).is_ok());
@@ -437,7 +437,7 @@ async fn bad_peers_cost_bounded_memory_and_nobody_elses_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_bulk_queue_is_meant_for_the_boot_that_the_main_connection_met() {
+async fn the_bulk_queue_is_bound_to_the_incarnation_of_the_main_connection() {
     let wires = Wires::default();
     let mut patient = config();
     patient.handshake_timeout = Duration::from_secs(3600);
@@ -470,11 +470,11 @@ async fn finished_handshakes_do_not_count_against_those_in_progress() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_removed_and_set_again_is_told_as_up_at_last() {
+async fn a_peer_that_is_removed_and_added_again_ends_up_reported_as_up() {
     let (one, _two, mut answers) = pair(&Wires::default()).await;
     let mut events = one.events();
     let caller = one.clone();
-    // It keeps the connection of before the removal for a while.
+    // The call keeps the connection from before the removal open for a while.
     let call = tokio::spawn(async move { caller.call(TWO, message("wait")).await });
     assert_eq!(answers.begun().await, "wait");
     one.remove_peer(TWO);
@@ -510,7 +510,7 @@ async fn a_connector_that_panics_leaves_no_caller_waiting() {
     assert_eq!(ended.expect_err("there is no connection").outcome(), Outcome::NotDone);
 }
 
-/// Holds the first message up until it is told to go on; notes the order in which messages are done with.
+/// Blocks the first message until it is released, and records the order in which messages finish.
 #[derive(Default)]
 struct Slow {
     log: Mutex<Vec<String>>,

@@ -290,7 +290,7 @@ impl Shelf {
         } else {
             // Hints that fail together count as one failure.
             let factor = if row.flying == 0 { 2 } else { 1 };
-            row.pause = (row.pause * factor).clamp(PAUSE_LEAST, PAUSE_MOST);
+            row.pause = (row.pause * factor).clamp(BACKOFF_MIN, BACKOFF_MAX);
             row.at = row.at.max(now + row.pause);
         }
         let Some(hint) = row.hint(index).filter(|hint| hint.state == State::Flying) else { return };
@@ -428,7 +428,7 @@ const WINDOW: usize = 64;
 /// The approximate interval between calls of [`Shelf::due`].
 const EACH: Duration = Duration::from_millis(100);
 /// The initial and the maximum backoff for an unreachable target.
-const PAUSE_LEAST: Duration = Duration::from_millis(500);
-const PAUSE_MOST: Duration = Duration::from_secs(30);
+const BACKOFF_MIN: Duration = Duration::from_millis(500);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The retry delay of a refused hint. Its target may be given the keyspace or other limits meanwhile.
 const REFUSED_PAUSE: Duration = Duration::from_secs(300);

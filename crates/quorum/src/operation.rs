@@ -86,7 +86,7 @@ pub enum Change {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Context {
     pub(crate) seen: Seen,
-    /// Of causal writes that were seen, those that may turn up again under another dot.
+    /// The observed causal writes that may reappear under another dot.
     pub(crate) writes: Vec<u64>,
 }
 

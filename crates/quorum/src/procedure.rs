@@ -87,12 +87,12 @@ impl Procedures {
         self.running.values().map(progress).collect()
     }
 
-    /// Makes each procedure look at the new view. One that missed a view could undo another's work for ever.
+    /// Notifies each procedure of the new view. One that missed a view could keep undoing another's work.
     pub(super) fn view_changed(&mut self, cx: &Ctx) {
         self.running.values_mut().for_each(|(_, run)| run.poll_at = cx.now);
     }
 
-    /// Lets the changes that remove a node go on without it.
+    /// Lets the changes that remove a node proceed without it.
     pub(super) fn forsake(&mut self, node: NodeId) {
         for (procedure, _) in self.running.values_mut() {
             match procedure {
@@ -214,7 +214,7 @@ impl Run {
         nodes.into_iter().flat_map(waits_for).collect()
     }
 
-    /// The nodes that have not answered for so many resend intervals, counting from the procedure's start.
+    /// The nodes that have not answered for this many resend intervals, counting from the procedure's start.
     fn silent(&self, cx: &Ctx, nodes: impl IntoIterator<Item = NodeId>, intervals: u32) -> Vec<NodeId> {
         let patience = cx.config.resend_after.saturating_mul(intervals);
         let is_silent =

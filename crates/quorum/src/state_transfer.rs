@@ -281,7 +281,7 @@ impl Transfer {
             cx.send(node, Body::Pull { fill: self.id, keyspace, from, bytes_max }, Urgency::Bulk);
         }
         self.pulling = Some(node);
-        self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_PATIENCE);
+        self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_TIMEOUT);
     }
 
     fn accept_page(&mut self, cx: &mut Ctx, from: NodeId, page: Body) -> Option<Vec<(Bytes, Bytes)>> {
@@ -363,6 +363,6 @@ fn caught_up(cx: &Ctx) -> Standing {
 const DOUBTED_MAX: usize = 1 << 16;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How many resend intervals a pull may take before another source is tried.
-const PULL_PATIENCE: u32 = 5;
+const PULL_TIMEOUT: u32 = 5;
 /// How many consecutive pulls a source must leave unanswered before it may be skipped.
 const SILENCES_MAX: u32 = 3;

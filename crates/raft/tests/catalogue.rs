@@ -98,7 +98,7 @@ fn a_learner_that_missed_its_promotion_votes_and_half_is_no_majority() {
 }
 
 #[test]
-fn a_voter_whose_removal_is_uncommitted_finishes_it() {
+fn a_voter_helps_to_commit_its_own_removal() {
     let mut net = Net::new(|_| {});
     let joint = net.enter_joint(swap());
     assert!(net.run_until(|net| net.last(3) == joint + 1));
@@ -160,7 +160,7 @@ fn the_survivor_of_two_needs_no_help_once_it_has_the_final_configuration() {
 }
 
 #[test]
-fn a_failed_transfer_suspends_the_lease_until_its_order_is_void() {
+fn a_failed_transfer_suspends_the_lease_until_its_request_expires() {
     let mut net = Net::new(|config| config.lease_drift_ppm = Some(1_000));
     assert!(net.holds_lease(1));
     net.drops = |envelope| format!("{envelope:?}").contains("TimeoutNow");

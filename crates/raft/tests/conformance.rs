@@ -1,4 +1,4 @@
-//! The storage kit over the storages in the box.
+//! The storage conformance kit, run on the built-in storages.
 
 use quorate_raft::conformance::{self, Subject};
 use quorate_raft::{Memory, StorageError};
@@ -22,7 +22,7 @@ impl Subject for InMemory {
 }
 
 #[test]
-fn memory_keeps_the_rules() {
+fn memory_storage_conforms() {
     conformance::storage(|seed| InMemory {
         memory: Memory::new(u128::from(seed) + 1),
         keeps: seed as usize % 4,
@@ -82,14 +82,14 @@ mod on_disk {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn a_log_on_a_simulated_disk_keeps_the_rules() {
+    fn a_log_on_a_simulated_disk_conforms() {
         for round in 0..5 {
             conformance::storage(|seed| OnSimulatedDisk::new(seed + round * 1000));
         }
     }
 
     #[test]
-    fn a_write_may_be_larger_than_what_may_be_staged() {
+    fn a_write_may_exceed_the_staging_limit() {
         let disk = SimulatedDisk::new(1);
         let open = || Log::with_disk(disk.clone(), Config::default()).expect("it opens");
         let mut log = open();
@@ -108,7 +108,7 @@ mod on_disk {
     }
 
     #[test]
-    fn the_largest_entry_is_what_the_log_says() {
+    fn the_entry_size_limit_comes_from_the_log() {
         let config = Config::with_segment_bytes(64 << 10);
         let mut log = Log::with_disk(SimulatedDisk::new(1), config).expect("it opens");
         log.recover().expect("it recovers");
@@ -124,7 +124,7 @@ mod on_disk {
     }
 
     #[test]
-    fn a_disk_that_lies_about_syncs_is_found_out() {
+    fn a_disk_that_ignores_syncs_fails_the_kit() {
         let lying = |seed| {
             let mut subject = OnSimulatedDisk::new(seed);
             subject.fates = CrashFates::LoseAll;
@@ -148,13 +148,13 @@ mod on_disk {
             )
         }
 
-        /// A process that dies keeps what the system has cached.
+        /// A process crash keeps the data in the page cache.
         fn crash(&mut self) {}
     }
 
     #[test]
-    fn a_log_in_a_directory_keeps_the_rules() {
-        // Each sync is a real one here: the many lives are led on the simulated disk.
+    fn a_log_in_a_directory_conforms() {
+        // Syncs are real here, so the many random crash sequences run only on the simulated disk.
         let fresh = |_| InDirectory(tempfile::tempdir().expect("a directory"));
         conformance::cases(fresh);
         conformance::lives(0..3, fresh);
@@ -171,7 +171,7 @@ mod on_disk {
     }
 
     #[test]
-    fn a_flipped_bit_is_damage_and_deletes_nothing() {
+    fn a_flipped_bit_is_reported_and_deletes_nothing() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut log = Log::open(directory.path()).expect("it opens");
         log.recover().expect("it recovers");

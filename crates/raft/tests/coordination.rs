@@ -41,7 +41,7 @@ impl Group {
         self.members.insert(id, start(config, self.disks[&id].clone(), &self.hub, self.boots).await);
     }
 
-    /// Stops a node without a word to the others, and drops its unsynced writes. It stays isolated.
+    /// Stops a node without notifying the others, and drops its unsynced writes. It stays isolated.
     async fn crash(&mut self, id: u64) {
         self.hub.isolate(id);
         self.disks.insert(id, self.disks[&id].crash());
@@ -122,7 +122,7 @@ async fn candidates_lead_in_order_and_are_observed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partitioned_holder_is_told_before_the_lock_moves() {
+async fn a_partitioned_holder_is_notified_before_the_lock_moves() {
     for holder in 1..=3 {
         let group = Group::formed(2).await;
         let lease = group.lock(holder).await;

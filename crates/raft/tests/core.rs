@@ -163,7 +163,7 @@ fn a_leader_that_is_cut_off_steps_down_and_another_takes_over() {
     nodes.cut.clear();
     nodes.run(Duration::from_secs(2));
     assert!(nodes.answers.contains(&(new, ProposalId(2), Ok(()))));
-    // Another entry took its place in the log, so it is known that it never will be committed.
+    // Another entry has replaced it in the log, so it can never be committed.
     assert!(nodes.answers.contains(&(old, ProposalId(1), Err(ProposeError::LeaderChanged))));
     let term = nodes.rafts[&new].status().term;
     assert!(nodes.rafts.values().all(|raft| raft.status().term == term));

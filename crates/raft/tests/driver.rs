@@ -105,7 +105,7 @@ async fn proposals_of_a_leader_that_is_cut_off_resolve() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn proposals_at_a_follower_survive_the_loss_of_the_leader_or_say_unknown() {
+async fn proposals_at_a_follower_survive_a_leader_loss_or_report_unknown() {
     let mut cluster = Cluster::of(3).await;
     let follower = cluster.follower().await;
     let leader = cluster.leader().await;
@@ -163,7 +163,7 @@ async fn a_shutdown_under_load_answers_everyone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn dropped_futures_leave_nothing() {
+async fn dropped_futures_leak_nothing() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
@@ -179,7 +179,7 @@ async fn dropped_futures_leave_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_handle_ends_the_node() {
+async fn dropping_the_last_handle_stops_the_node() {
     let mut cluster = Cluster::of(1).await;
     let node = cluster.nodes[0].take().expect("it runs");
     let mut status = node.watch();
@@ -224,7 +224,7 @@ async fn a_state_machine_that_panics_stops_its_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_that_panics_does_so_at_its_caller() {
+async fn a_panic_in_a_read_propagates_to_its_caller() {
     let cluster = Cluster::of(1).await;
     let node = cluster.node(1).clone();
     let reader = node.clone();
@@ -234,7 +234,7 @@ async fn a_read_that_panics_does_so_at_its_caller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_are_answered_with_their_names() {
+async fn an_exceeded_limit_is_named_in_the_error() {
     let cluster = Cluster::tuned(3, |config| {
         config.proposals_max = 4;
         config.reads_max = 2;
@@ -314,7 +314,7 @@ async fn a_snapshot_that_cannot_be_restored_is_a_start_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storage_that_blocks_works_beside_the_clock() {
+async fn blocking_storage_does_not_stall_timers() {
     let hub = MemoryHub::new();
     let disk = Memory::new(1);
     let node = start_alone(&hub, Blocking(disk.clone(), Arc::default())).await;
@@ -342,7 +342,7 @@ async fn a_storage_that_panics_stops_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_piles_up_behind_a_slow_disk_is_written_in_pieces() {
+async fn a_backlog_behind_a_slow_disk_is_written_in_bounded_batches() {
     let (disk, seen) = Slow::new(Memory::new(1));
     let mut config = Config::new(1).bootstrap([1]);
     config.disk_stall_max = Duration::from_secs(1000);
@@ -354,7 +354,7 @@ async fn what_piles_up_behind_a_slow_disk_is_written_in_pieces() {
     for _ in 0..30 {
         let (node, large) = (node.clone(), large.clone());
         proposals.push(tokio::spawn(async move { node.propose(large).await }));
-        // A turn of the core for each, and so a write.
+        // Yield after each proposal, so that each gets its own write.
         for _ in 0..20 {
             tokio::task::yield_now().await;
         }
@@ -388,7 +388,7 @@ async fn a_command_that_the_storage_cannot_hold_is_refused() {
 
 #[cfg(feature = "wal")]
 #[tokio::test(start_paused = true)]
-async fn a_command_larger_than_a_record_of_the_log_stops_nobody() {
+async fn a_command_larger_than_a_log_record_stops_no_node() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = Config::new(1).bootstrap([1]);
     config.command_bytes_max = 100 << 20;
@@ -399,8 +399,8 @@ async fn a_command_larger_than_a_record_of_the_log_stops_nobody() {
     assert_eq!(soon(node.propose(command("a"))).await, Ok(1));
 }
 
-/// Answers with something that panics when it is dropped unseen.
-struct Brittle;
+/// Returns a response that panics if it is dropped unread.
+struct PanicsOnDrop;
 
 struct Shard;
 
@@ -410,7 +410,7 @@ impl Drop for Shard {
     }
 }
 
-impl StateMachine for Brittle {
+impl StateMachine for PanicsOnDrop {
     type Command = Bytes;
     type Response = Shard;
 
@@ -433,10 +433,10 @@ async fn a_response_that_panics_when_it_is_dropped_stops_the_node() {
     let links = Arc::new(MemoryHub::new().links(1));
     let draws = Draws { boot: BootId::new(1), seed: 1 };
     let config = Config::new(1).bootstrap([1]);
-    let node = Node::start_with(config, disk, Brittle, links, draws).await.expect("it starts");
+    let node = Node::start_with(config, disk, PanicsOnDrop, links, draws).await.expect("it starts");
     soon(node.wait(|status| status.role == RoleKind::Leader)).await.expect("it leads");
     let shut = seen.shut();
-    // Several, in one batch: a panic while another one unwinds would end the process.
+    // Put several in one batch, because a panic during unwinding would abort the process.
     for _ in 0..3 {
         let given_up = tokio::time::timeout(Duration::ZERO, node.propose(command("a"))).await;
         assert!(given_up.is_err(), "the disk stands still");
@@ -447,7 +447,7 @@ async fn a_response_that_panics_when_it_is_dropped_stops_the_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_that_panics_when_it_is_dropped_stops_nobody() {
+async fn a_read_that_panics_on_drop_stops_no_node() {
     struct Burr;
     impl Drop for Burr {
         fn drop(&mut self) {
@@ -457,7 +457,7 @@ async fn a_read_that_panics_when_it_is_dropped_stops_nobody() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
-    // Its closure is dropped unused when the read times out, and its result when nobody waits for it.
+    // The closure is dropped unused when the read times out, and its result is dropped if the caller has gone.
     cluster.hub.isolate(leader);
     let burr = Burr;
     let read = soon(node.read(move |_| std::mem::forget(burr))).await;
@@ -507,7 +507,7 @@ async fn a_transport_is_free_again_after_a_shutdown() {
 
 #[cfg(feature = "wal")]
 #[tokio::test(start_paused = true)]
-async fn a_node_on_disk_remembers() {
+async fn a_node_on_disk_keeps_its_state_across_a_restart() {
     let directory = tempfile::tempdir().expect("a directory");
     let hub = MemoryHub::new();
     for round in 0..3 {
@@ -565,7 +565,7 @@ async fn a_wrong_configuration_is_named() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_ends_answers_everyone() {
+async fn a_runtime_shutdown_resolves_all_calls() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime");
     let hub = MemoryHub::new();

@@ -1,16 +1,15 @@
-//! Every order of events in a small scope, breadth-first, over the real core: [`quorate_sim::Explorer`].
+//! Exhaustive breadth-first model checking of the real core in a small scope, with [`quorate_sim::Explorer`].
 //!
-//! Three nodes, each with a disk. Any message that was sent may arrive at any time, any number of times, or
-//! never; a deadline may pass at any time; a leader may take a proposal; a node may crash, also between a write
-//! and its completion, and then loses what was not durable. After each step the safety properties of Raft
-//! (figure 3) are checked. The simulation goes deeper, along fewer paths.
+//! There are three nodes, each with a disk. A sent message may arrive at any time, any number of times, or never. A
+//! timer may fire at any time, and a leader may take a proposal. A node may crash, also between a write and its
+//! completion, and then loses what was not durable. Raft's safety properties (figure 3) are checked after each step.
+//! The simulation runs deeper, along fewer paths.
 //!
-//! Most tests go through small scopes completely. `cargo test --release -p quorate-raft --test integration
-//! model::the_full -- --ignored --nocapture` goes through three nodes, two terms, two proposals and one crash, and
-//! prints how far it has come. There heartbeats are never delivered: what they do beside an append is to
-//! confirm a reign to its readers and to have lost appends sent again, and here nobody reads and no append is
-//! lost for good. A smaller scope has them. Pre-vote and check-quorum are off in all scopes: both only ever keep a node from
-//! acting. A message is lost by never being delivered, and delivered any number of times where duplicates are allowed.
+//! Most tests explore small scopes completely. `cargo test --release -p quorate-raft --test integration model::the_full
+//! -- --ignored --nocapture` explores three nodes, two terms, two proposals and one crash, and prints its progress.
+//! That scope delivers no heartbeats: beyond an append, they only confirm leadership for reads and trigger resends, and
+//! it has no reads and no permanently lost appends. A smaller scope covers them. PreVote and CheckQuorum are off in all
+//! scopes, because they only restrict what a node does. A lost message is one that is never delivered.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -24,7 +23,7 @@ use quorate_raft::{
 };
 use quorate_sim::{Action, Event, Explored, Explorer, Node, Scene, Start, Violation};
 
-/// A node with its disk: what is durable, and what is not yet.
+/// A node with its durable state and its pending writes.
 #[derive(Clone)]
 struct Replica {
     id: u64,
@@ -34,7 +33,7 @@ struct Replica {
     hard_state: HardState,
     log: Vec<Entry>,
     pending: VecDeque<Write>,
-    /// Its log as it stands: what is durable, and what it has yet to write.
+    /// Its current log, including entries that are not yet durable.
     log_in_memory: Vec<EntryId>,
     actions: VecDeque<Action<Self>>,
 }
@@ -157,7 +156,7 @@ impl Node for Replica {
             (write.truncate_from, write.hard_state.as_ref().map(|hard| (hard.term, hard.vote)))
                 .hash(&mut state);
         }
-        // What waits for the disk is seen by letting the disk be done.
+        // Complete the pending writes to reveal the outputs that wait for them.
         if let Some(last) = self.pending.back() {
             let mut later = self.raft.clone();
             later.handle(Time::ZERO, Input::Persisted(last.id));
@@ -183,13 +182,13 @@ impl Node for Replica {
     }
 }
 
-/// What a path has brought: the truth that nothing may contradict.
+/// The history of a path, which no later state may contradict.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 struct History {
-    /// Somebody has run for leader.
+    /// Whether any node has campaigned.
     begun: bool,
     leaders: BTreeMap<Term, u64>,
-    /// By index, what was committed anywhere.
+    /// The entries committed on any node, by index.
     committed: BTreeMap<Index, EntryId>,
 }
 
@@ -215,7 +214,7 @@ impl History {
     }
 }
 
-/// Whatever is committed in a term is in the logs of the leaders of all later terms.
+/// Leader Completeness: an entry committed in a term is in the logs of the leaders of all later terms.
 fn leaders_are_complete(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
     let History { committed, .. } = scene.history();
     for (id, replica) in scene.nodes().filter(|(_, replica)| replica.prominent()) {
@@ -228,12 +227,12 @@ fn leaders_are_complete(scene: &Scene<'_, Replica, History>) -> Result<(), Strin
     Ok(())
 }
 
-/// If two logs hold an entry of one index and term, they are the same up to there.
+/// Log Matching: if two logs have an entry with the same index and term, they are identical up to it.
 fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
     for (a, left) in scene.nodes() {
         for (b, right) in scene.nodes().filter(|(b, _)| *b > a) {
             let (left, right) = (&left.log_in_memory, &right.log_in_memory);
-            // Indexes begin at one and have no gaps, so a place is an index.
+            // Indexes start at one and have no gaps, so positions correspond to indexes.
             let agree = left.iter().zip(right).rposition(|(left, right)| left == right);
             if agree.is_some_and(|last| left[..last] != right[..last]) {
                 return Err(format!("the logs of n{a} and n{b} agree at an entry and differ before it"));
@@ -243,11 +242,10 @@ fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a message that does nothing to a node now never will.
+/// Whether a message that is a no-op for a node now will always be one.
 ///
-/// A node's term only grows, and within a term its log only grows and its commit index too, its vote stays,
-/// and what it knows of a follower's log only grows. An answer that tells how far a log has come is another
-/// one later, so what asks for it does not last.
+/// A node's term only grows. Within a term, its log, its commit index and its followers' match indexes only grow, and
+/// its vote is fixed. A request whose reply reports the log's length does not qualify, because that reply changes.
 fn lasts(replica: &Replica, message: &Message, last_term: Term) -> bool {
     let term = replica.raft.status().term;
     match &message.payload {
@@ -273,13 +271,13 @@ fn hash_entry(entry: &Entry, state: &mut Fingerprint) {
 
 fn config(id: u64) -> Config {
     let mut config = Config::new(id).bootstrap([1u64, 2, 3]);
-    // Both only ever refuse; without them the search reaches more.
+    // Both only restrict behaviour, so the search reaches more states without them.
     config.pre_vote = false;
     config.check_quorum = false;
     config
 }
 
-/// A disk on which the founding is over, and on which every node knows every other's store.
+/// A bootstrapped disk that knows every node's store ID.
 fn founded() -> (HardState, Vec<Entry>) {
     let recovered = Recovered { store: StoreId::new(1), ..Recovered::default() };
     let mut raft =
@@ -320,9 +318,9 @@ fn recovered(id: u64, hard_state: &HardState, log: &[Entry]) -> Recovered {
 /// When a write becomes durable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Disk {
-    /// Before anything else happens to its node, unless a crash comes first.
+    /// Before the node's next event, unless it crashes first.
     AtOnce,
-    /// At any time. Then no message is delivered twice: what waits for the disk would have no bound.
+    /// At any time. Messages are then not duplicated, because the outputs that wait for the disk would be unbounded.
     Later,
 }
 
@@ -333,7 +331,7 @@ struct Scope {
     terms: Term,
     proposals: u64,
     crashes: u32,
-    /// Whether messages that can do nothing any more are forgotten.
+    /// Whether obsolete messages are pruned.
     forgets: bool,
 }
 
@@ -351,7 +349,7 @@ fn explore(scope: Scope, watched: bool) -> Explored {
         })
         .deadlines(move |replica, history| {
             let status = replica.raft.status();
-            // All are alike at first, so the first to run is the first.
+            // By symmetry, node 1 is the first to campaign.
             (history.begun || replica.id == 1) && status.role != RoleKind::Leader && status.term < scope.terms
         })
         .urgent(move |task| scope.disk == Disk::AtOnce && matches!(task, Task::Persist))
@@ -372,7 +370,7 @@ fn explore(scope: Scope, watched: bool) -> Explored {
 }
 
 #[test]
-fn a_reign_with_an_entry_is_safe_in_every_order() {
+fn one_term_with_an_entry_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: true, terms: 1, proposals: 1, crashes: 0, forgets: true };
     let explored = explore(scope, false);
@@ -381,7 +379,7 @@ fn a_reign_with_an_entry_is_safe_in_every_order() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn two_reigns_are_safe_in_every_order() {
+fn two_terms_are_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 0, crashes: 1, forgets: true };
     let explored = explore(scope, false);
@@ -389,7 +387,7 @@ fn two_reigns_are_safe_in_every_order() {
 }
 
 #[test]
-fn a_disk_that_takes_its_time_is_safe_in_every_order() {
+fn a_slow_disk_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::Later, heartbeats: true, terms: 1, proposals: 0, crashes: 0, forgets: true };
     let explored = explore(scope, false);
@@ -399,7 +397,7 @@ fn a_disk_that_takes_its_time_is_safe_in_every_order() {
 /// Keeping the messages that the search prunes must lead to no other node state or message.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn pruning_spent_messages_hides_no_state() {
+fn pruning_obsolete_messages_hides_no_state() {
     for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
         let scope =
             |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };
@@ -415,7 +413,7 @@ fn pruning_spent_messages_hides_no_state() {
 
 #[test]
 #[ignore = "takes about 15 minutes and 3.5 GB in a release build"]
-fn the_full_scope_is_safe_in_every_order() {
+fn the_full_scope_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 2, crashes: 1, forgets: true };
     let explored = explore(scope, true);

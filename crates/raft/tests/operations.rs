@@ -1,4 +1,4 @@
-//! What operators do, through `Node` over a transport on a paused clock.
+//! Operational procedures, through `Node` over a transport on a paused clock.
 
 mod addresses;
 mod config;

@@ -1,4 +1,4 @@
-//! One test for each bug that was found in the core: the shortest story that showed it.
+//! Regression tests: the shortest scenario for each bug found in the core.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const THIS: u64 = 1;
 const PEER: NodeId = NodeId::new(2);
 const OTHER: NodeId = NodeId::new(3);
 
-/// A node of three, with the last write it handed out and all messages it sent.
+/// One node of three, with its last write and all its sent messages.
 struct Alone {
     raft: Raft,
     now: Time,
@@ -99,7 +99,7 @@ fn message_of(store: StoreId, term: u64, payload: Payload) -> Message {
     Message { term, store, standing: Standing::Voter, payload }
 }
 
-/// A log that begins behind a snapshot, so that a follower with nothing needs that.
+/// A compacted log, so that an empty follower needs the snapshot.
 fn compacted() -> Recovered {
     let membership = [1u64, 2, 3].into_iter().collect();
     let last = EntryId::new(1, 100);
@@ -130,7 +130,7 @@ fn a_shorter_snapshot_replaces_one_that_is_being_sent() {
     let progress = SnapshotProgress::Received(600);
     leader.from(PEER, message(term, Payload::SnapshotReply { last: old, progress }));
     leader.outputs.clear();
-    // What is there now ends before the offset that was asked for.
+    // The new snapshot ends before the requested offset.
     leader.handle(piece(new, 50, 50, 0));
     let asks = |output: &&Output| matches!(output, Output::LoadSnapshot { offset: 0, .. });
     assert_eq!(leader.outputs.iter().filter(asks).count(), 1, "it begins again: {:?}", leader.outputs);
@@ -169,7 +169,7 @@ fn rounds_of_reads_do_not_repeat_a_probe() {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_refuses_more_and_gives_way() {
+fn a_leader_whose_disk_hangs_refuses_proposals_and_steps_down() {
     let mut settings = config();
     settings.uncommitted_bytes_max = 10_000;
     let recovered = Recovered { store: StoreId::new(THIS.into()), ..Recovered::default() };
@@ -178,7 +178,7 @@ fn a_leader_whose_disk_hangs_refuses_more_and_gives_way() {
     let term = leader.raft.status().term;
     for id in 0..200 {
         leader.handle(Input::Propose { id: ProposalId(id), command: Bytes::from(vec![0; 100]) });
-        // The followers are quick: all is committed without this node's disk.
+        // The followers commit everything without this node's disk.
         let matched = leader.raft.status().last.index;
         leader.from(PEER, message(term, Payload::AppendAccepted { matched }));
         leader.from(OTHER, message_of(StoreId::new(3), term, Payload::AppendAccepted { matched }));
@@ -208,14 +208,14 @@ fn answers_that_wait_for_a_hung_disk_do_not_pile_up() {
 }
 
 #[test]
-fn each_forwarded_proposal_is_answered_once_whatever_the_leader_says() {
+fn each_forwarded_proposal_is_answered_once_for_any_leader_response() {
     let mut follower = Alone::founded();
     follower.from(PEER, message(3, Payload::Heartbeat { commit: EntryId::ZERO, round: 0 }));
     for id in 0..3 {
         follower.handle(Input::Propose { id: ProposalId(id), command: Bytes::from_static(b"x") });
     }
     let boot = BootId::new(9);
-    // Two forwards at one place, one beyond every log.
+    // Two forwards are answered with the same index, and one with an index beyond every log.
     for (sequence, first) in [(1, 7), (2, 7), (3, u64::MAX)] {
         follower.from(PEER, message(3, Payload::Forwarded { boot, sequence, first: Some(first) }));
     }
@@ -231,7 +231,7 @@ fn each_forwarded_proposal_is_answered_once_whatever_the_leader_says() {
 }
 
 #[test]
-fn a_round_that_was_never_asked_for_confirms_nothing() {
+fn an_unrequested_read_round_confirms_nothing() {
     let mut leader = Alone::founded().lead();
     let term = leader.raft.status().term;
     leader.from(PEER, message(term, Payload::HeartbeatReply { round: u64::MAX, last: 2 }));
@@ -267,7 +267,7 @@ fn a_snapshot_that_outran_the_log_restarts_it() {
 }
 
 #[test]
-fn a_completion_that_comes_first_does_not_let_the_election_timer_run() {
+fn a_completion_after_a_pause_starts_no_election() {
     let mut follower = Alone::founded();
     follower.from(PEER, message(3, Payload::Heartbeat { commit: EntryId::ZERO, round: 0 }));
     // The process was paused; its inbox holds the leader's heartbeats behind a completion.

@@ -1,24 +1,25 @@
-//! Golden scripts: what a cluster of cores does, step by step, read by a person before it was accepted.
+//! Golden scripts: step-by-step transcripts of a cluster of cores.
 //!
-//! A script in `tests/scripts` is a list of commands, each after `> `, with what came of it beneath. Run with
-//! `QUORATE_ACCEPT=1` to write down what comes of them now; then read the difference.
+//! A script in `tests/scripts` is a list of commands, each after `> ` and followed by its output. Run with
+//! `QUORATE_ACCEPT=1` to record the current output, and then review the diff.
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `cluster 3 [key=value …]` | founds a cluster; keys are those of [`script::options`] |
-//! | `timeout 1` | moves the time to the deadline of node 1, and tells it |
-//! | `run 100` | lets so many milliseconds pass, with all messages delivered at once; heartbeats are not shown |
-//! | `deliver [1>2 \| >2 \| 1>]` | delivers the messages under way now, in order, to, from or between nodes |
-//! | `drop …`, `double …` | loses such messages, or puts copies of them behind |
-//! | `cut 1> >1`, `mend` | such messages are lost when their time comes, until all is mended |
-//! | `persisted 1` | syncs all that node 1 has written, and tells it |
+//! | `cluster 3 [key=value …]` | bootstraps a cluster; keys are those of [`script::options`] |
+//! | `timeout 1` | advances to the deadline of node 1 and fires its timer |
+//! | `run 100` | advances this many milliseconds, with all messages delivered at once; heartbeats are not shown |
+//! | `deliver [1>2 \| >2 \| 1>]` | delivers the messages in flight, in order, to, from or between nodes |
+//! | `drop …`, `double …` | drops or duplicates such messages |
+//! | `cut 1> >1`, `mend` | drops such messages on delivery, until `mend` heals all links |
+//! | `persisted 1` | syncs all that node 1 has written, and notifies it |
 //! | `settle [1 2]` | delivers and syncs until nothing is left, among those nodes alone if they are named |
 //! | `propose 1 x`, `read 1` | a client asks node 1 |
 //! | `crash 1`, `restart 1` | a node loses what it did not sync, and starts again |
-//! | `status` | how all nodes stand |
-//! | `quiet …` | does the command, and shows how all nodes stand instead of what happened |
+//! | `status` | prints the state of all nodes |
+//! | `quiet …` | runs the command, and prints the state of all nodes instead of its events |
 //!
-//! The time without a leader is 300 ms for node 1, 400 for node 2, 500 for node 3. Entries are applied, loaded and snapshotted as soon as a core asks for it.
+//! The election timeout is 300 ms for node 1, 400 ms for node 2 and 500 ms for node 3. Entries are applied, loaded and
+//! snapshotted as soon as a core asks.
 
 mod script;
 
@@ -40,7 +41,7 @@ fn entries_reach_a_quorum_and_are_applied_everywhere() {
 }
 
 #[test]
-fn a_conflict_is_found_in_one_exchange_a_term() {
+fn a_conflict_is_found_in_one_exchange_per_term() {
     run("conflict");
 }
 
@@ -60,12 +61,12 @@ fn a_read_waits_for_a_quorum_to_confirm_the_leader() {
 }
 
 #[test]
-fn a_follower_forwards_and_the_log_answers() {
+fn a_follower_forwards_a_proposal_and_answers_from_its_log() {
     run("forwarding");
 }
 
 #[test]
-fn nothing_is_promised_before_it_is_durable() {
+fn nothing_is_acknowledged_before_it_is_durable() {
     run("durability");
 }
 
@@ -75,6 +76,6 @@ fn a_leader_that_hears_no_quorum_steps_down() {
 }
 
 #[test]
-fn a_late_append_cuts_nothing_off() {
+fn a_late_append_truncates_nothing() {
     run("stale_append");
 }

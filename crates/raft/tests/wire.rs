@@ -1,4 +1,4 @@
-//! The layout of messages: every message comes back, nothing else does, and the bytes are frozen.
+//! The message format: messages round-trip, other bytes are rejected, and the layout is frozen.
 
 use std::hash::Hasher;
 
@@ -17,7 +17,7 @@ fn bytes_of(message: &Message) -> Bytes {
     bytes.into()
 }
 
-/// One message of each kind in turn, drawn from a seed.
+/// Generates a seeded random message, cycling through the kinds.
 fn message(rng: &mut Rng, kind: u64) -> Message {
     let boot = BootId::new(rng.next_u64());
     let sequence = rng.next_u64();
@@ -86,7 +86,7 @@ fn membership(rng: &mut Rng) -> Membership {
 const KINDS: u64 = 16;
 
 #[test]
-fn every_message_comes_back() {
+fn every_message_round_trips() {
     for seed in 0..4_000 {
         let mut rng = Rng::from_seed(seed);
         let message = message(&mut rng, seed % KINDS);
@@ -94,7 +94,7 @@ fn every_message_comes_back() {
     }
 }
 
-/// Any change to the layout shows here. A change on purpose needs a new version byte.
+/// Any layout change fails this test. An intended one needs a new version byte.
 #[test]
 fn the_layout_is_frozen() {
     let mut hash = Fingerprint::default();
@@ -118,7 +118,7 @@ fn the_layout_is_frozen() {
 }
 
 #[test]
-fn a_message_cut_short_or_with_more_behind_it_is_refused() {
+fn a_truncated_message_or_trailing_bytes_are_refused() {
     for kind in 0..KINDS {
         let message = message(&mut Rng::from_seed(kind), kind);
         let whole = bytes_of(&message);

@@ -82,7 +82,7 @@ mod on_disk {
 
     use super::*;
 
-    /// A file that loses in a crash what was not synced.
+    /// A file that loses its unsynced writes in a crash.
     #[derive(Clone, Debug, Default)]
     struct Disk(Arc<Mutex<Contents>>);
 
@@ -90,7 +90,7 @@ mod on_disk {
     struct Contents {
         durable: Vec<u8>,
         current: Vec<u8>,
-        /// After so many writes and syncs, every further one fails.
+        /// The number of writes and syncs after which all further ones fail.
         left: Option<u64>,
         is_full: bool,
     }

@@ -81,7 +81,7 @@ fn converged_replicas_exchange_few_messages() {
     cluster.run_for(EVERY * 4);
     let (sent, sent_bytes) = (cluster.sent, cluster.sent_bytes);
     cluster.run_for(EVERY * 10);
-    // Three pairs, a question and an answer each time.
+    // Three pairs of nodes, each with a request and a response per round.
     assert!(cluster.sent - sent <= 66, "{}", cluster.sent - sent);
     assert!(cluster.sent_bytes - sent_bytes < 66 * 150);
 }
@@ -104,7 +104,7 @@ fn records_are_sent_at_a_bounded_rate() {
         (0..100).filter(|at| cluster.record(3, &key(LATEST, &at.to_string())).is_some()).count()
     };
     cluster.run_for(Duration::from_secs(2));
-    // Two others send to it, each 20 KB a second.
+    // Two peers send to it, each at 20 KB/s.
     assert!((20..=90).contains(&has(&cluster)), "{}", has(&cluster));
     cluster.run_for(Duration::from_secs(10));
     assert_eq!(has(&cluster), 100);
@@ -248,7 +248,7 @@ fn concurrent_reads_share_one_repair() {
     let mut seen = 0;
     while !reads.iter().all(|read| cluster.replies.contains_key(read)) {
         cluster.step();
-        // Each message is looked at once: when it is new.
+        // Inspect each message once, when it is new.
         let is_write = |(_, _, bytes): &&(NodeId, NodeId, Bytes)| {
             let body = wire::decode(bytes.clone()).expect("what was sent").body;
             matches!(body, Body::Request { ask: quorate_replication::Ask::Write { .. }, .. })
@@ -394,7 +394,7 @@ fn a_hint_that_never_arrives_lets_others_pass() {
 }
 
 #[test]
-fn a_damaged_hint_takes_no_others_with_it() {
+fn a_corrupt_hint_does_not_affect_other_hints() {
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
     let mut log = HintsInMemory::new();
     let whole = |at: u64| {
@@ -425,7 +425,7 @@ fn a_damaged_hint_takes_no_others_with_it() {
 
 /// Otherwise they could outlive tombstones.
 #[test]
-fn hints_that_were_kept_while_the_clock_was_ahead_are_not_younger_than_later_ones() {
+fn hints_stored_under_a_fast_clock_are_not_younger_than_later_ones() {
     let limits = HintLimits { life: Duration::from_secs(60), ..HintLimits::default() };
     let mut shelf = shelf(limits);
     let wall = Time::from_millis(1_000_000);

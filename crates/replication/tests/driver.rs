@@ -97,7 +97,7 @@ async fn a_cluster_that_was_not_bootstrapped_reports_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_node_writes_another_reads() {
+async fn a_write_on_one_node_is_read_on_another() {
     let cluster = Cluster::of(3).await;
     let names = |node| cluster.store(node).last_writer(NAMES).unwrap();
     names(1).put("alice", "Alice").await.unwrap();
@@ -254,7 +254,7 @@ async fn a_fault_of_the_core_is_not_blamed_on_the_storage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_finds_what_was_acknowledged() {
+async fn acknowledged_writes_survive_a_restart() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let storage = SimulatedStorage::new(StoreId::new(1));
     for round in 0..3_u8 {
@@ -357,7 +357,7 @@ async fn members_change_from_the_reported_view() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_handle_ends_the_node() {
+async fn dropping_the_last_handle_stops_the_node() {
     let mut cluster = Cluster::of(1).await;
     let store = cluster.stores.remove(0);
     let mut names = Some(store.last_writer(NAMES).unwrap());

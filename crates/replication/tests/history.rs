@@ -22,7 +22,7 @@ struct Clients {
     history: History,
     running: BTreeMap<u64, (u64, OperationId, Option<i64>)>,
     next: i64,
-    /// What each client has read last.
+    /// The value that each client last read.
     known: BTreeMap<u64, Option<i64>>,
     process: BTreeMap<u64, u64>,
 }
@@ -106,7 +106,7 @@ impl Clients {
                 }
                 Err(error) if error.outcome() == Outcome::NotDone => self.history.failed(operation),
                 Err(_) => {
-                    // It may take effect yet: the client goes on as another process.
+                    // The operation may still take effect, so the client continues under a new process ID.
                     *self.process.entry(client).or_default() += 100;
                 }
             }
@@ -226,8 +226,8 @@ fn consensus_is_linearizable_under_faults() {
     check(CONSENSUS, 60, true);
 }
 
-/// Reads and writes at quorums overlap, and yet one read sees a write that is under way and the next does not. The picture in the
-/// docs shows it; `QUORATE_DRAW=1` draws it anew.
+/// Quorum reads and writes overlap, yet one read can see an in-flight write that the next read misses. The docs show
+/// the picture; `QUORATE_DRAW=1` regenerates it.
 #[test]
 fn plain_quorum_reads_are_not_linearizable() {
     let model = CasRegister::default();
@@ -244,8 +244,8 @@ fn plain_quorum_reads_are_not_linearizable() {
     is_drawn("quorum_reads", "Reads at a quorum go back in time", &history, &least, violation.blocked);
 }
 
-/// At level ONE both sides of a partition answer, and what one has acknowledged the other doesn't read. The picture in the docs
-/// shows it, too.
+/// At level ONE both sides of a partition serve requests, and neither reads the other's acknowledged writes. The docs
+/// show this picture too.
 #[test]
 fn both_sides_of_a_partition_serve_at_level_one() {
     let mut cluster = Cluster::new(3, 1, plain);

@@ -8,7 +8,7 @@ use quorate_replication::{
     ZonedRendezvous,
 };
 
-/// The zones of all owners, one entry an owner.
+/// The zone of each replica.
 fn owners(shape: &Shape) -> Vec<Zone> {
     shape.zones().flat_map(|(zone, count)| vec![zone; usize::from(count)]).collect()
 }
@@ -123,7 +123,7 @@ proptest! {
         let spread: std::collections::BTreeSet<_> = owners.iter().filter_map(zone).collect();
         let all: std::collections::BTreeSet<_> = members.iter().map(|member| member.zone).collect();
         prop_assert_eq!(spread.len(), all.len().min(owners.len()));
-        // The order of the members is none of its inputs.
+        // The result does not depend on the order of the members.
         let mut again = Vec::new();
         let mut reversed = members.clone();
         reversed.reverse();

@@ -21,7 +21,7 @@ fn pass(cluster: &mut Cluster, view: View) {
     cluster.run_for(Duration::from_secs(3));
 }
 
-/// A whole change of the members.
+/// Runs a complete membership change.
 fn change(cluster: &mut Cluster, members: &[u64]) {
     let joint = cluster.view.joint(members.iter().copied().map(member));
     pass(cluster, joint.clone());
@@ -127,7 +127,7 @@ fn a_view_of_another_cluster_costs_no_record() {
                 cluster.has_event(node, |event| matches!(event, Event::Mismatch { field: "cluster", .. }))
             );
         }
-        // Nor does it stand in the way of a change.
+        // It does not block a membership change either.
         cluster.view = ours.joint([1, 2, 4].map(member));
         cluster.add(4, Start::Join);
         let joint = cluster.view.clone();

@@ -1,4 +1,4 @@
-//! Reconciliation, against sets of which the difference is known.
+//! Set reconciliation, on sets with a known difference.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,7 @@ fn session<K>(ours: &Summary<K>, theirs: &Summary<K>) -> Result<Ran, ReconcileEr
     session_in(ours, theirs, usize::MAX)
 }
 
-/// With so many steps for each call.
+/// Runs a session with this step limit for each call.
 fn session_in<K>(ours: &Summary<K>, theirs: &Summary<K>, max: usize) -> Result<Ran, ReconcileError> {
     let mut responder = Responder::new();
     let (mut initiator, mut message) = Initiator::start(ours);
@@ -189,7 +189,7 @@ fn no_call_takes_many_steps_however_many_differences_there_are() {
 
 #[test]
 fn ranges_that_agree_are_not_listed() {
-    // Keys in one sixty-fourth of the ring differ wholly, the others agree.
+    // The keys in one sixty-fourth of the ring all differ, and the others agree.
     let there = |key: u64| SECRET.item(key << 48, &key.to_le_bytes(), 1);
     let here = |key: u64| SECRET.item(key << 48, &key.to_le_bytes(), 2);
     let (mut ours, mut theirs) = (Summary::with_symbols(SECRET, 64), Summary::with_symbols(SECRET, 64));

@@ -145,7 +145,7 @@ fn the_layout_is_frozen() {
 }
 
 #[test]
-fn the_first_bytes_are_as_written_down() {
+fn the_header_bytes_are_as_documented() {
     let (_, message) = samples().remove(0);
     let whole = wire::encode_whole(&message);
     let expected: &[&[u8]] = &[
@@ -166,7 +166,7 @@ fn the_first_bytes_are_as_written_down() {
 }
 
 #[test]
-fn only_long_byte_strings_travel_beside_the_head() {
+fn only_long_byte_strings_are_sent_outside_the_header() {
     let (_, mut message) = samples().remove(0);
     for (length, pieces) in [(1000, 0), (5000, 2)] {
         let (key, record) = (Key::new(KeyspaceId::new(5), bytes("key")), Bytes::from(vec![7; length]));

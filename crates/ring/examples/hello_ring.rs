@@ -1,4 +1,4 @@
-//! Places keys on three nodes, lets a fourth join, and says what moves.
+//! Places keys on three nodes, adds a fourth, and prints the keys that move.
 
 use quorate_ring::movement::diff;
 use quorate_ring::{NodeId, Ring};

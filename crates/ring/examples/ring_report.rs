@@ -68,7 +68,7 @@ pub(crate) fn report(arguments: impl Iterator<Item = String>) -> Result<String, 
     Ok(lines)
 }
 
-/// The number after the highest one, or the lowest one that no node has.
+/// An unused node ID: the one after the highest, or else the lowest free one.
 fn unused(ring: &Ring) -> u64 {
     let ids = || ring.nodes().map(|node| node.id.get());
     let lowest = || ids().zip(0..).find(|(id, number)| id != number).map_or(0, |(_, number)| number);

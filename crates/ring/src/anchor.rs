@@ -44,11 +44,11 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
 #[derive(Clone, Debug)]
 pub struct Anchor {
     buckets: Vec<Bucket>,
-    /// `W` of the paper: the working buckets in its first places.
+    /// The paper's `W`, which starts with the working buckets.
     working: Vec<u32>,
-    /// `L`: where each bucket lies in `working`.
+    /// `L`: each bucket's index in `working`.
     place: Vec<u32>,
-    /// `R`: the buckets without a node, the last one removed at the end.
+    /// `R`: the stack of removed buckets.
     removed: Vec<u32>,
     /// The node of each working bucket.
     ids: Vec<NodeId>,
@@ -58,7 +58,7 @@ pub struct Anchor {
 
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
-    /// `A`: 0 while it works, or how many worked just after it was removed.
+    /// `A`: 0 for a working bucket, or else the number of working buckets just after its removal.
     after: u32,
     /// `K`: the bucket that replaced it.
     successor: u32,
@@ -80,7 +80,7 @@ impl Anchor {
         Ok(anchor)
     }
 
-    /// The first `nodes` buckets work, and the others were removed from the last one on.
+    /// Creates an anchor whose first `nodes` buckets work. The others count as removed, from the last one down.
     fn blank(capacity: u32, nodes: usize) -> Result<Self, Error> {
         if !(1..=CAPACITY_MAX).contains(&capacity) {
             return Err(Error::Config { field: "capacity", reason: "must be 1 to 2^24" });
@@ -138,7 +138,7 @@ impl Anchor {
         Some(self.ids[at as usize])
     }
 
-    /// Follows a hash from a bucket on to one that works: what is left of the walk after the first hops.
+    /// Finishes a lookup after the branchless hops, by following the hash to a working bucket.
     #[cold]
     #[inline(never)]
     fn follow(&self, mut hash: u64, mut at: u32) -> u32 {
@@ -202,7 +202,7 @@ impl Anchor {
         Ok(())
     }
 
-    /// Takes a working bucket out, after which `left` work.
+    /// Removes a working bucket, which leaves `left` working.
     fn vacate(&mut self, bucket: u32, left: usize) {
         let place = self.place[bucket as usize];
         let last = self.working[left];
@@ -256,7 +256,7 @@ impl Anchor {
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Anchor)?;
         let epoch = reader.number()?;
-        // Every bucket, working or removed, takes at least a byte: a count never asks for more than there is.
+        // Each bucket takes at least a byte, so the input's length bounds the allocation.
         let capacity = reader.count(1, CAPACITY_MAX as usize)?;
         let removed = reader.count(1, CAPACITY_MAX as usize)?;
         if removed > capacity {
@@ -300,8 +300,8 @@ impl Placement for Anchor {
     }
 }
 
-/// The hash with which a removed bucket sends a key on: one folded multiplication, since it stands in the middle
-/// of a chain of loads. Frozen as part of [`PlacementId::V1`].
+/// The hash that redirects a key from a removed bucket. It is one folded multiplication, because it is on a chain of
+/// dependent loads. Frozen as part of [`PlacementId::V1`].
 #[inline]
 fn rehash(hash: u64, bucket: u32) -> u64 {
     let salted = hash ^ (u64::from(bucket) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -315,7 +315,7 @@ fn choose(first: bool, one: u64, other: u64) -> u64 {
     other ^ ((one ^ other) & 0u64.wrapping_sub(u64::from(first)))
 }
 
-/// Hops without a branch: with a capacity of twice the nodes five lookups in six end within two.
+/// The number of branchless hops. At a capacity of twice the nodes, five lookups in six end within two.
 const HOPS: usize = 2;
 
 const CAPACITY_MAX: u32 = 1 << 24;

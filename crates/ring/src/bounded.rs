@@ -45,9 +45,9 @@ use crate::{Error, KeyHash, Ring};
 pub struct Bounded {
     ring: Ring,
     slack_permille: u32,
-    /// The nodes with a weight, in the order of ids.
+    /// The nodes with a non-zero weight, in ID order.
     nodes: Vec<Counter>,
-    /// Where they lie in `nodes`, by their slots in the ring.
+    /// The index into `nodes` for each of the ring's slots.
     slots: Vec<u32>,
     weights: u64,
     /// Requests in flight or being placed. At least the sum of the loads.
@@ -60,7 +60,7 @@ pub struct Bounded {
 struct Counter {
     id: NodeId,
     weight: u32,
-    /// Shared with the one before a change of the ring, whose requests still count.
+    /// Shared with the instance from before a ring change, whose requests still count.
     load: Arc<Load>,
 }
 
@@ -70,7 +70,7 @@ struct Counter {
 struct Load {
     node: NodeId,
     count: AtomicU64,
-    /// Where its requests count too.
+    /// The total that also counts this node's requests.
     total: Arc<Total>,
 }
 
@@ -80,7 +80,7 @@ struct Load {
 struct Total(AtomicU64);
 
 impl Load {
-    /// Takes a request off the node.
+    /// Decrements the node's load.
     fn release(&self) {
         self.count.fetch_sub(1, Ordering::AcqRel);
         self.total.0.fetch_sub(1, Ordering::AcqRel);
@@ -99,7 +99,7 @@ impl Counter {
     }
 }
 
-/// The counter of a node, among some in the order of ids.
+/// Finds a node's counter in a list in ID order.
 fn find(counters: &[Counter], node: NodeId) -> Option<&Counter> {
     let at = counters.binary_search_by_key(&node, |counter| counter.id).ok()?;
     counters.get(at)
@@ -157,7 +157,7 @@ impl Bounded {
         let live = ring.nodes().filter(|node| node.weight > 0);
         let nodes: Vec<Counter> = live.map(|node| counter(node.id, node.weight)).collect();
         let gone = |known: &&Counter| {
-            // This one places requests on its nodes for as long as it lives.
+            // This instance can still place requests on its nodes until it is dropped.
             let takes = find(&self.nodes, known.id).is_some();
             find(&nodes, known.id).is_none() && (takes || !known.is_done())
         };
@@ -211,14 +211,14 @@ impl Bounded {
         if self.nodes.is_empty() {
             return Err(Error::NoNode);
         }
-        // Before the load, so that the total is never below the loads' sum and the bounds leave room.
+        // Increment the total first, so that it is never below the sum of the loads and some node has room.
         let mut total = self.total.0.fetch_add(1, Ordering::AcqRel) + 1;
         loop {
             if let Some(at) = self.place(hash, total) {
                 return Ok(&self.nodes[at]);
             }
-            // Every node was full when it was looked at: others came in meanwhile and raised the bounds, or moved
-            // room about. Either way one of them got ahead.
+            // Every node was full when checked, so concurrent requests raised the bounds or took the room. One of them
+            // made progress, so this loop is lock-free.
             total = self.total.0.load(Ordering::Acquire).max(1);
             crate::sync::pause();
         }
@@ -238,17 +238,17 @@ impl Bounded {
         (start..self.nodes.len()).chain(0..start).find(|at| self.admit(*at, total))
     }
 
-    /// Counts one more on the node if that stays within its bound.
+    /// Increments the node's load if it stays within its bound.
     fn admit(&self, at: usize, total: u64) -> bool {
         let (share, unit) = self.share(at, total);
-        // The same as below the share divided by the unit and rounded up.
+        // Equivalent to `load < ceil(share / unit)`, without the division.
         let more = |load: u64| (u128::from(load) * unit < share).then_some(load + 1);
         self.nodes[at].load.count.fetch_update(Ordering::AcqRel, Ordering::Acquire, more).is_ok()
     }
 
     /// `(1 + c) · total · weight / weights`, as a numerator and a denominator.
     fn share(&self, at: usize, total: u64) -> (u128, u128) {
-        // 17 bits of slack, and 25 of weights since each takes a point.
+        // No overflow: the slack has 17 bits, and the weights 25, because each unit of weight takes a virtual node.
         let weight = u64::from(1000 + self.slack_permille) * u64::from(self.nodes[at].weight);
         (u128::from(weight) * u128::from(total), u128::from(1000 * self.weights))
     }
@@ -322,8 +322,7 @@ impl Drop for HeldOwned {
     }
 }
 
-/// Hashes that are tried before the nodes are gone through in order. With a slack of a quarter and a level load
-/// the first two or three find room.
+/// The number of hashes to try before scanning the nodes in order. With 25% slack and even load, two or three suffice.
 const DRAWS: u32 = 16;
 
 const SALT: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -92,7 +92,7 @@ impl Server {
     }
 }
 
-/// The servers in the order given, checked.
+/// Validates the servers and keeps their order.
 fn servers(servers: impl IntoIterator<Item = Server>) -> Result<Vec<Server>, Error> {
     let servers: Vec<Server> = servers.into_iter().collect();
     let mut ids: Vec<NodeId> = servers.iter().map(|server| server.id).collect();

@@ -3,7 +3,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Error, Node, PlacementId};
 
-/// What an encoding or a digest is of: the second letter of its head.
+/// The type of an encoding or a digest: the second letter of its header.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Ring = b'R' as isize,
@@ -15,8 +15,8 @@ pub(crate) enum Kind {
     Jump = b'J' as isize,
 }
 
-/// The digest of a placement that follows from a number and the nodes with a weight, which are in the order of ids: the xxh3-64 of
-/// what an encoding of these would begin with.
+/// The digest of a placement that is determined by one parameter and its weighted nodes, in ID order. It is the xxh3-64
+/// of their encoding.
 pub(crate) fn digest(
     kind: Kind,
     placement: PlacementId,
@@ -30,7 +30,7 @@ pub(crate) fn digest(
     xxh3_64(&writer.0)
 }
 
-/// Writes a head, LEB128 numbers and a checksum.
+/// Writes a header, LEB128 numbers and a checksum.
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
@@ -106,7 +106,7 @@ impl<'a> Reader<'a> {
         u32::try_from(number).map_err(|_| self.error("a number beyond 32 bits"))
     }
 
-    /// How many items follow, of at least `bytes` each: never more than `max`, nor than the rest can hold.
+    /// Reads a count of items of at least `bytes` each. Fails if it exceeds `max` or the remaining input.
     pub(crate) fn count(&mut self, bytes: usize, max: usize) -> Result<usize, Error> {
         let count = self.number()?;
         match usize::try_from(count) {

@@ -132,7 +132,7 @@ impl FromStr for PlacementId {
     }
 }
 
-/// Where a node's point of this number lies on the ring, before it is cut to 40 bits.
+/// The position of a node's virtual node with this index, before truncation to 40 bits.
 #[inline]
 pub(crate) fn point_hash(node: NodeId, point: u32) -> u64 {
     let mut bytes = [0; 16];

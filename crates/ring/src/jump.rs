@@ -104,28 +104,28 @@ pub fn jump(mut key: u64, buckets: u32) -> u32 {
 fn leap(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
     let (floor, rest) = (exact / divisor, exact % divisor);
-    // Both roundings together are off by less than one part in 2⁵², so by less than 2⁻²⁰ of a result below
-    // 2³²: they can't reach another whole number unless the fraction is nearer to one than that. (A larger
-    // result is past every bucket, and need only stay so.)
+    // The two roundings have a relative error below 2⁻⁵², which is under 2⁻²⁰ for a result below 2³². So they can
+    // change the integer part only if the fraction is that close to an integer. A larger result is beyond every bucket
+    // either way.
     let margin = divisor >> 20;
     if rest > margin && divisor - rest > margin { floor } else { leap_rounded(from, divisor) }
 }
 
-/// The same with both roundings made: to the nearest of 53 bits, halves to even.
+/// Like `leap`, but performs both roundings: to 53 bits, ties to even.
 #[cold]
 fn leap_rounded(from: u64, divisor: u64) -> u64 {
-    // 2³¹ / divisor, scaled so that the quotient has at least 60 bits; what is lost below is kept as one bit.
+    // 2³¹ / divisor, scaled so that the quotient has at least 60 bits. The remainder becomes a sticky bit.
     let scaled = 1u128 << 95;
     let quotient = (scaled / u128::from(divisor)) << 1 | u128::from(scaled % u128::from(divisor) != 0);
     let factor = round_to_53(quotient);
-    // The factor is in 2⁻⁶⁵; its 53 bits times 33 bits fit, however high they stand: below 2⁹⁷ · 2³².
+    // The factor is in units of 2⁻⁶⁵. The product of its 53 significant bits and 33 bits is below 2⁹⁷ · 2³².
     let product = round_to_53((factor >> factor.trailing_zeros()) * u128::from(from));
     let exponent = factor.trailing_zeros();
     let whole = if exponent >= 65 { product << (exponent - 65) } else { product >> (65 - exponent) };
     u64::try_from(whole).unwrap_or(u64::MAX)
 }
 
-/// The nearest number with 53 significant bits, halves to even.
+/// Rounds to 53 significant bits, ties to even.
 pub(crate) fn round_to_53(number: u128) -> u128 {
     let bits = 128 - number.leading_zeros();
     let Some(surplus) = bits.checked_sub(53).filter(|surplus| *surplus > 0) else { return number };
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn leaps_that_meet_whole_numbers_round_as_doubles_do() {
+    fn jumps_near_an_integer_round_like_doubles() {
         for divisor in (1..5_000u64).chain((1 << 31) - 3_000..=1 << 31) {
             for from in [1, 2, 3, 7, 49, 97, divisor, divisor * 3, 1 << 20, (1 << 24) - 1] {
                 let double = (from as f64 * ((1u64 << 31) as f64 / divisor as f64)) as u64;

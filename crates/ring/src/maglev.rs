@@ -36,7 +36,7 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId};
 #[derive(Clone, Debug)]
 pub struct Maglev {
     table: Vec<u16>,
-    /// Nodes with a weight, in the order of ids.
+    /// The nodes with a non-zero weight, in ID order.
     live: Vec<Node>,
 }
 
@@ -134,9 +134,8 @@ impl Placement for Maglev {
     }
 }
 
-/// The nodes take turns, in the order of ids, to claim the next free entry of their own permutation of the
-/// table. A node lighter than the heaviest sits out turns in proportion: it takes its entry `k` in round
-/// `ceil(k · heaviest / weight)`.
+/// The nodes take turns, in ID order, to claim the next free entry of their own permutation of the table. A node
+/// lighter than the heaviest skips turns in proportion: it takes its entry `k` in round `ceil(k · heaviest / weight)`.
 fn fill(size: u32, live: &[Node]) -> Vec<u16> {
     struct Turn {
         next: u32,
@@ -152,7 +151,7 @@ fn fill(size: u32, live: &[Node]) -> Vec<u16> {
         .collect();
     // At most 2²⁴ entries times 2³² of weight: no overflow.
     let due = |node: usize, taken: u64| ((taken + 1) * heaviest).div_ceil(u64::from(live[node].weight));
-    // By round and then by number. The rounds in which a node sits out cost nothing, however many they are.
+    // Ordered by round and then by node index, so skipped rounds cost nothing.
     let mut queue: BinaryHeap<Reverse<(u64, usize)>> =
         (0..live.len()).map(|node| Reverse((due(node, 0), node))).collect();
     let mut table = vec![FREE; size as usize];

@@ -48,7 +48,7 @@ pub enum Change {
     Remove(NodeId),
 }
 
-/// The nodes in the order of their ids, in which every placement is built.
+/// Sorts the nodes by ID, the order in which every placement is built.
 pub(crate) fn sorted<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Node>, Error> {
     let mut sorted: Vec<Node> = nodes.into_iter().map(Into::into).collect();
     sorted.sort_unstable();
@@ -61,7 +61,7 @@ pub(crate) fn sorted<N: Into<Node>>(nodes: impl IntoIterator<Item = N>) -> Resul
     Ok(sorted)
 }
 
-/// The nodes after `changes`, in the order of their ids.
+/// The nodes after `changes`, in ID order.
 pub(crate) fn changed(nodes: &[Node], changes: &[Change]) -> Result<Vec<Node>, Error> {
     let mut after: std::collections::BTreeMap<NodeId, u32> =
         nodes.iter().map(|node| (node.id, node.weight)).collect();

@@ -45,9 +45,9 @@ use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
 #[doc(alias("HRW", "highest random weight"))]
 #[derive(Clone, Debug)]
 pub struct Rendezvous {
-    /// All members, in the order of ids.
+    /// All members, in ID order.
     nodes: Vec<Node>,
-    /// Members with a weight, in the order of ids.
+    /// The members with a non-zero weight, in ID order.
     live: Vec<Live>,
     chunks: Vec<Chunk>,
     even: bool,
@@ -60,7 +60,7 @@ struct Live {
     weight: u32,
 }
 
-/// What the upper bits of up to [`CHUNK`] nodes' scores come from.
+/// The seeds of up to [`CHUNK`] nodes, laid out for computing the upper bits of their scores with SIMD.
 #[derive(Clone, Debug)]
 struct Chunk {
     /// The lowest 16 bits of each seed. Lanes without a node repeat the last one, so that they change no maximum.
@@ -73,7 +73,7 @@ struct Chunk {
     vectors: usize,
 }
 
-/// The parts of a key's hash that the upper bits of a score take.
+/// The parts of a key's hash that determine the upper bits of a score.
 #[derive(Clone, Copy)]
 struct Parts {
     add: u16,
@@ -167,14 +167,14 @@ impl Rendezvous {
         self.nodes.iter().copied()
     }
 
-    /// The best of a chunk of nodes by all 64 bits.
+    /// Breaks a tie in a chunk by comparing the full 64-bit scores.
     #[cold]
     fn settle(&self, hash: KeyHash, from: usize) -> usize {
         let chunk = from..self.live.len().min(from + CHUNK);
         chunk.max_by_key(|at| (self.live[*at].score(hash), Reverse(*at))).unwrap_or(from)
     }
 
-    /// The best of more nodes than are compared at once.
+    /// The best node among several chunks.
     fn best_of_chunks(&self, hash: KeyHash) -> NodeId {
         let parts = Parts::of(hash);
         let best = (0..self.live.len())
@@ -254,7 +254,7 @@ struct Scored {
 }
 
 impl Scored {
-    /// The best one first. Costs are compared as fractions, multiplied out, so that nothing is rounded.
+    /// Orders the best node first. Costs are fractions, compared by cross-multiplication to avoid rounding.
     fn order(&self, other: &Self) -> Ordering {
         let ours = u128::from(self.cost) * u128::from(other.weight);
         let theirs = u128::from(other.cost) * u128::from(self.weight);
@@ -286,10 +286,10 @@ impl Chunk {
         }
     }
 
-    /// The best of the nodes; `None` if several are best.
+    /// The best node, or `None` on a tie.
     #[inline]
     fn best(&self, parts: Parts) -> Option<usize> {
-        // A function for each number of vectors: its scores stay in registers, or spill at known places.
+        // Specialize for each number of vectors, so that the scores stay in registers or spill to fixed locations.
         match self.vectors {
             ..=1 => self.best_within::<1>(parts),
             2 => self.best_within::<2>(parts),
@@ -323,15 +323,15 @@ impl Chunk {
     }
 }
 
-/// The upper bits of a score, as a signed number: that is what baseline x86-64 compares eight at a time.
+/// The upper bits of a score. They are signed, because baseline x86-64 has only signed SIMD comparisons.
 #[inline]
 fn upper_bits(parts: Parts, first: u16, second: u16) -> i16 {
     let product = (first ^ parts.add).wrapping_mul(parts.first);
     product.wrapping_add(second.wrapping_mul(parts.second)) as i16
 }
 
-/// Nodes that are compared by one operation: by two on baseline x86-64.
+/// The nodes per vector operation. Baseline x86-64 needs two instructions for it.
 const LANES: usize = 16;
 
-/// Nodes that are compared before one is chosen: as many as a word has bits.
+/// The nodes per chunk: one for each bit of its mask.
 const CHUNK: usize = 128;

@@ -101,11 +101,11 @@ impl Default for RingConfig {
 
 pub(crate) struct Snapshot {
     config: RingConfig,
-    /// In the order of ids.
+    /// In ID order.
     members: Vec<Member>,
-    /// The ids by slot. A slot stays with its node, so that an update need not touch the points of others.
+    /// The node ID in each slot. A node keeps its slot, so that an update need not touch other nodes' points.
     ids: Vec<NodeId>,
-    /// Slots of nodes that left.
+    /// The slots of removed nodes.
     free: Vec<u32>,
     /// Position and slot of each point, in order of (position, node id).
     lines: Lines,
@@ -113,7 +113,7 @@ pub(crate) struct Snapshot {
     live: usize,
 }
 
-/// A node, and where its id lies.
+/// A node and its slot in `ids`.
 #[derive(Clone, Copy)]
 pub(crate) struct Member {
     pub(crate) node: Node,
@@ -291,7 +291,7 @@ impl Ring {
         self.snapshot.memory()
     }
 
-    /// The nodes that own something, in the order of ids, with the slots that [`Ring::slot_of`] and [`Walk::slots`] tell.
+    /// The nodes that own keys, in ID order, with the slots that [`Ring::slot_of`] and [`Walk::slots`] return.
     pub(crate) fn live(&self) -> impl Iterator<Item = (usize, NodeId)> + '_ {
         let live = self.snapshot.members.iter().filter(|member| member.node.weight > 0);
         live.map(|member| (member.slot as usize, member.node.id))
@@ -348,8 +348,8 @@ impl Snapshot {
         }
     }
 
-    /// The slot of the first point at or after the hash, where a look at half a line was not enough: rare but in rings of more
-    /// than 65,536 nodes, and logarithmic, so that ids chosen to crowd one place cost little.
+    /// The slow path of `slot`, for when a line's first half does not decide. It is rare unless the ring has over
+    /// 65,536 nodes. It is logarithmic, so IDs chosen to cluster their points cost little.
     #[cold]
     #[inline(never)]
     fn slot_after(&self, hash: u64) -> Option<usize> {

@@ -51,16 +51,16 @@ pub use plan::{SlotMove, SlotPlan};
 #[doc(alias("hash slots", "vbucket", "partition table", "sharding"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Slots {
-    /// The members that the table aims at, in the order of ids.
+    /// The target membership, in ID order.
     nodes: Vec<Node>,
-    /// The ids by number: those of the members, and then of nodes that are none any more and hold slots still.
+    /// The node IDs by index: the members, then former members that still hold slots.
     ids: Vec<NodeId>,
-    /// The number of each slot's owner, or [`NOBODY`].
+    /// The index of each slot's owner, or [`VACANT`].
     owners: Vec<u32>,
-    /// The numbers of who else holds each slot, in `copies - 1` places, of which the vacant ones come last.
+    /// The indices of each slot's other replicas, in `copies - 1` positions. Vacant positions come last.
     replicas: Vec<u32>,
     copies: u32,
-    /// The zones that plans keep copies apart by, in the order of ids; none if all are alike.
+    /// Each node's zone, in ID order. Empty if all nodes are in one zone.
     zones: Vec<(NodeId, u32)>,
     /// How many nodes can own keys.
     live: usize,
@@ -115,8 +115,8 @@ impl Slots {
         let blank = Self {
             nodes: Vec::new(),
             ids: Vec::new(),
-            owners: vec![NOBODY; count as usize],
-            replicas: vec![NOBODY; (count * (copies - 1)) as usize],
+            owners: vec![VACANT; count as usize],
+            replicas: vec![VACANT; (count * (copies - 1)) as usize],
             copies,
             zones: Vec::new(),
             live: 0,
@@ -374,15 +374,14 @@ impl Slots {
             _ => Err(Error::UnknownNode(*id)),
         };
         let mut numbers = step.after.iter().map(number).collect::<Result<Vec<u32>, _>>()?;
-        numbers.resize(self.copies as usize, NOBODY);
+        numbers.resize(self.copies as usize, VACANT);
         let places = self.copies as usize - 1;
         self.owners[slot] = numbers[0];
         self.replicas[slot * places..(slot + 1) * places].copy_from_slice(&numbers[1..]);
         Ok(())
     }
 
-    /// Numbers the nodes again after a change: members first, and then those that are none and hold slots still. Others are
-    /// forgotten.
+    /// Reindexes the nodes after a change: members first, then former members that still hold slots. Drops the others.
     fn renumber(&mut self) {
         let mut holds = vec![false; self.ids.len()];
         for number in self.owners.iter().chain(&self.replicas) {
@@ -398,16 +397,16 @@ impl Slots {
         let draining = holders().filter(idle).count();
         let live = self.nodes.iter().filter(|node| node.weight > 0).count() + draining + leaving.len();
         let left = |id| leaving.binary_search(id).map(|at| self.nodes.len() + at);
-        let number = |id| member(id).or_else(|_| left(id)).map_or(NOBODY, |at| at as u32);
+        let number = |id| member(id).or_else(|_| left(id)).map_or(VACANT, |at| at as u32);
         let numbers: Vec<u32> = self.ids.iter().map(number).collect();
         for number in self.owners.iter_mut().chain(&mut self.replicas) {
-            *number = numbers.get(*number as usize).copied().unwrap_or(NOBODY);
+            *number = numbers.get(*number as usize).copied().unwrap_or(VACANT);
         }
         self.ids = self.nodes.iter().map(|node| node.id).chain(leaving).collect();
         self.live = live;
     }
 
-    /// What tells two tables apart. For the life of a plan in one process: it goes into no encoding.
+    /// Identifies the table that a plan was made for. It is never encoded, so it need not be stable.
     fn digest(&self) -> u64 {
         xxh3_64(&self.encode())
     }
@@ -466,5 +465,5 @@ impl Placement for Slots {
     }
 }
 
-/// The number of a vacant place.
-const NOBODY: u32 = u32::MAX;
+/// The index that marks a vacant position.
+const VACANT: u32 = u32::MAX;

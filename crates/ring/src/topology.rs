@@ -26,14 +26,14 @@ impl Location {
 /// The zones and racks of a ring's nodes. Picks replicas from a ring walk that yields node indices.
 #[derive(Clone, Debug)]
 pub(crate) struct Topology {
-    /// By the nodes' numbers.
+    /// By node index.
     places: Vec<Place>,
     zones: Vec<Zone>,
     /// How many racks there are in all zones.
     racks: usize,
-    /// How many nodes can own something.
+    /// The number of nodes that can own keys.
     nodes: usize,
-    /// How many zones have more than no, one, two nodes and so on.
+    /// Entry `i` is the number of zones with more than `i` nodes.
     larger: Vec<usize>,
 }
 
@@ -48,11 +48,11 @@ struct Place {
 struct Zone {
     name: String,
     racks: usize,
-    /// Nodes that can own something.
+    /// The number of nodes that can own keys.
     nodes: usize,
 }
 
-/// What a zone gives to one lookup: its first nodes of each rack in the first rounds, and those passed over in the others.
+/// A zone's part in one lookup: the first node of each rack, and then the nodes that were skipped.
 #[derive(Clone)]
 struct Quota {
     order: usize,
@@ -67,7 +67,8 @@ struct Picked {
 }
 
 impl Topology {
-    /// The places of these nodes, which can own something, with their numbers. Places of others are ignored.
+    /// Builds the topology of these nodes, which can own keys, with their indices. Ignores the locations of other
+    /// nodes.
     pub(crate) fn new(
         nodes: impl Iterator<Item = (usize, NodeId)>,
         places: impl IntoIterator<Item = (NodeId, Location)>,
@@ -113,20 +114,21 @@ impl Topology {
         self.places[number] = place;
     }
 
-    /// How many nodes can own something.
+    /// The number of nodes that can own keys.
     pub(crate) fn len(&self) -> usize {
         self.nodes
     }
 
-    /// How many nodes of the zone can own something.
+    /// The number of the zone's nodes that can own keys.
     pub(crate) fn nodes_in(&self, name: &str) -> usize {
         self.zones.iter().find(|zone| zone.name == name).map_or(0, |zone| zone.nodes)
     }
 
-    /// So many nodes in all, dealt over the zones in the order in which the walk meets them, in rounds, while they have nodes.
+    /// Picks the replicas round-robin from the zones that have nodes left, in the order in which the walk reaches them.
     pub(crate) fn spread(&self, walk: impl Iterator<Item = usize>, count: usize) -> Vec<NodeId> {
         let count = count.min(self.nodes);
-        // In whole rounds every zone gives a node while it has one, and in the last round those that are met first.
+        // A full round takes a node from each zone that has one left. The last round takes from the zones reached
+        // first.
         let (rounds, mut last) = rounds(&self.larger, count);
         let mut met = 0;
         let mut picked = self.pick(walk, count, |zone| {
@@ -139,7 +141,7 @@ impl Topology {
         picked.into_iter().map(|picked| picked.node).collect()
     }
 
-    /// A number in each of these zones, in the order given. A zone gives no more than it has nodes.
+    /// Picks the requested number of replicas from each zone, in the given order, limited to the zone's nodes.
     pub(crate) fn within(
         &self,
         walk: impl Iterator<Item = usize>,
@@ -160,8 +162,8 @@ impl Topology {
         Ok(picked.into_iter().map(|picked| picked.node).collect())
     }
 
-    /// So many nodes in all, and from each zone its quota: the first of each rack, then those passed over. A zone is asked for
-    /// its place in an order and its quota when the walk meets it, which ends as soon as all are found.
+    /// Picks each zone's quota: the first node of each rack, then the skipped nodes. A zone's rank and quota are
+    /// requested when the walk first reaches it. The walk ends as soon as all replicas are found.
     fn pick(
         &self,
         mut walk: impl Iterator<Item = usize>,
@@ -188,8 +190,8 @@ impl Topology {
     }
 }
 
-/// How many whole rounds deal so many nodes over zones that give one in each, and how many are left for the next one. The zones are
-/// told by how many have more than no, one, two nodes and so on.
+/// The number of full round-robin rounds for this many replicas, and the remainder. Entry `i` of the input is the
+/// number of zones with more than `i` nodes.
 pub(crate) fn rounds(larger: &[usize], mut count: usize) -> (usize, usize) {
     let whole = larger.iter().take_while(|zones| {
         let gives = **zones > 0 && **zones <= count;
@@ -205,7 +207,7 @@ mod tests {
 
     #[test]
     fn walks_end_as_soon_as_the_replicas_are_found() {
-        // Two large zones in turns, and a lone node that the walk meets last.
+        // Two large zones alternate, and the walk reaches the third zone's only node last.
         let zone = |node: u64| if node == 999 { "lone" } else { ["east", "west"][node as usize % 2] };
         let nodes = || (0..1000).map(|node| (node as usize, NodeId::new(node)));
         let places = nodes().map(|(_, node)| (node, Location::new(zone(node.get()), "rack")));

@@ -1,5 +1,5 @@
-//! How evenly each algorithm shares out keys, and how many move when a node comes or goes. The crate page's table
-//! gives these figures; run with `--nocapture` to see them.
+//! Each algorithm's balance, and its key movement when a node joins or leaves. Run with `--nocapture` to print the
+//! figures.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use quorate_ring::*;
 
 const KEYS: u32 = 1_000_000;
 
-/// Peak over mean of exact shares.
+/// The peak-to-mean ratio of the exact shares.
 fn peak(shares: impl Iterator<Item = f64> + Clone) -> f64 {
     let count = shares.clone().count() as f64;
     let sum: f64 = shares.clone().sum();
     shares.fold(0.0, f64::max) * count / sum
 }
 
-/// Peak over mean of keys counted.
+/// The peak-to-mean ratio of counted keys.
 fn counted(placement: &impl Placement, keys: u32) -> f64 {
     let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
     for key in 0..keys {
@@ -31,7 +31,7 @@ fn check(name: &str, peaks: [f64; 3], most: [f64; 3]) {
 const SIZES: [u64; 3] = [10, 100, 1_000];
 
 #[test]
-fn rings_peak_as_documented() {
+fn the_peak_load_of_rings_is_as_documented() {
     for (points_per_weight, most) in [(160, [1.10, 1.29, 1.27]), (1_024, [1.08, 1.10, 1.13])] {
         let config = RingConfig { points_per_weight, ..RingConfig::default() };
         let peaks = SIZES.map(|nodes| {
@@ -43,7 +43,7 @@ fn rings_peak_as_documented() {
 }
 
 #[test]
-fn tables_peak_as_documented() {
+fn the_peak_load_of_tables_is_as_documented() {
     let peaks = SIZES.map(|nodes| {
         let maglev = Maglev::new(1..=nodes).unwrap();
         peak(
@@ -65,8 +65,8 @@ fn tables_peak_as_documented() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn hashed_choices_peak_as_chance_does() {
-    // 1,000 keys a node: a deviation of 3.2 %, whose greatest among 10, 100 and 1,000 is some 5, 8 and 10 %.
+fn the_peak_load_of_hashed_placements_is_within_random_variation() {
+    // With 1,000 keys per node the deviation is 3.2%. Its maximum over 10, 100 and 1,000 nodes is about 5, 8 and 10%.
     let most = [1.06, 1.10, 1.14];
     let keys = |nodes: u64| (nodes * 1_000) as u32;
     check("rendezvous", SIZES.map(|nodes| counted(&Rendezvous::new(1..=nodes).unwrap(), keys(nodes))), most);
@@ -79,7 +79,7 @@ fn hashed_choices_peak_as_chance_does() {
 }
 
 #[test]
-fn weights_share_in_proportion() {
+fn shares_are_proportional_to_weights() {
     let weights = [(1u64, 100), (2, 200), (3, 50), (4, 400), (5, 250)];
     let placements: [(&str, Box<dyn Placement>, f64); 4] = [
         (
@@ -94,8 +94,8 @@ fn weights_share_in_proportion() {
         ("maglev", Box::new(Maglev::new(weights).unwrap()), 0.0),
         ("slots", Box::new(Slots::new(16_384, weights).unwrap()), 0.0),
     ];
-    // Chance explains what these deviate by, but for the granularity of the tables: chi-square with four degrees of
-    // freedom passes 18.5 once in a thousand such tests, whose keys are always the same.
+    // Apart from the tables' granularity, the deviations are random. Chi-square with four degrees of freedom exceeds
+    // 18.5 with probability 0.001, and the keys are fixed.
     let chi_square_max = 18.5;
     for (name, placement, tolerance) in &placements {
         let mut counts: BTreeMap<u64, f64> = BTreeMap::new();
@@ -162,7 +162,7 @@ fn movement_is_within_five_percent_of_the_ideal() {
     near("ring leaves", moved(&|key| ring.owner(key), &|key| left.owner(key), 7, 1.0 / 20.0));
 }
 
-/// What moves when a node joins or leaves is its share, so this holds every such change of these rings to the bound.
+/// A join or leave moves exactly the node's share, so this also bounds the movement of each such change.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn every_node_of_an_even_ring_has_its_share_within_five_percent() {
@@ -196,7 +196,7 @@ fn rings_take_sixteen_bytes_a_point() {
         let bytes = ring.memory() as f64 / ring.points().len() as f64;
         assert!(bytes <= 16.0, "{bytes} bytes a point with {nodes} nodes");
     }
-    // Updates keep lines that are a little too many, and places of nodes that left.
+    // Updates keep a few surplus lines, and the slots of removed nodes.
     let mut ring = Ring::new(0..300).unwrap();
     for node in 0..298 {
         ring = ring.without(NodeId::new(node)).unwrap();
@@ -206,8 +206,8 @@ fn rings_take_sixteen_bytes_a_point() {
 }
 
 #[test]
-fn rings_that_shrink_forget_who_left() {
-    // Lookups take a second cache line while there are places for more than 65,536 nodes.
+fn shrinking_rings_free_the_memory_of_removed_nodes() {
+    // Lookups read a second cache line while there are over 65,536 slots.
     let config = RingConfig { points_per_weight: 2, ..RingConfig::default() };
     let large = Ring::with_config(config, 0..70_000).unwrap();
     let leave: Vec<Change> = (0..5_000).map(|node| Change::Remove(NodeId::new(node))).collect();
@@ -217,15 +217,16 @@ fn rings_that_shrink_forget_who_left() {
 }
 
 #[test]
-fn very_unequal_weights_fill_tables_at_once() {
-    // In turns this would be a thousand million rounds of a thousand nodes.
+fn very_unequal_weights_fill_tables_quickly() {
+    // A naive round-robin would take a billion rounds over a thousand nodes.
     let nodes = (0..1_000u64).map(|id| (id, if id == 0 { u32::MAX } else { 1 + id as u32 % 7 }));
     let maglev = Maglev::new(nodes).unwrap();
     let entries = maglev.entries();
     assert_eq!(entries[0].1, Maglev::TABLE_SIZE);
     let nodes = (0..1_000u64).map(|id| (id, if id == 0 { 1_000_000 } else { 1_000 }));
     let entries = Maglev::new(nodes).unwrap().entries();
-    // One entry a round, and one in every thousandth for each other node, until the table is full in round 33,000.
+    // The heavy node takes an entry in each round and the others in every thousandth, until the table fills in round
+    // 33,000.
     assert_eq!(entries[0].1, 33_000);
     assert!(entries[1..].iter().all(|(_, own)| (32..=33).contains(own)));
 }

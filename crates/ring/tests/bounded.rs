@@ -1,4 +1,4 @@
-//! Loads stay within their bounds, whatever is asked for.
+//! Loads stay within their bounds for any request pattern.
 
 use quorate_core::Rng;
 use quorate_ring::{Bounded, Error, NodeId, Ring};
@@ -8,7 +8,7 @@ fn bound(total: u64, nodes: u64, permille: u64) -> u64 {
 }
 
 #[test]
-fn no_node_passes_its_bound() {
+fn no_node_exceeds_its_bound() {
     for permille in [1, 100, 250, 1000] {
         let bounded = Bounded::new(Ring::new(0..20).unwrap(), permille).unwrap();
         let mut held = Vec::new();
@@ -39,7 +39,7 @@ fn bounds_follow_weights() {
 
 #[test]
 fn a_hot_key_spills_over_many_nodes() {
-    // On a plain walk the neighbour would take all that the owner can't, up to its own bound.
+    // With a plain ring walk, the owner's successor would take all the overflow, up to its own bound.
     let bounded = Bounded::new(Ring::new(0..50).unwrap(), 250).unwrap();
     let background: Vec<_> = (0..5_000u32).map(|key| bounded.hold(&key.to_be_bytes()).unwrap()).collect();
     let hot: Vec<_> = (0..500).map(|_| bounded.hold(b"hot").unwrap()).collect();
@@ -54,7 +54,7 @@ fn a_hot_key_spills_over_many_nodes() {
 #[test]
 fn owners_with_room_keep_their_keys() {
     let ring = Ring::new(0..10).unwrap();
-    // Nodes that come and go leave the ring's slots in another order than the ids.
+    // After joins and removals, the ring's slots are not in ID order.
     let changed =
         ring.without(NodeId::new(3)).unwrap().with((5, 0)).unwrap().with(20).unwrap().with(12).unwrap();
     for ring in [ring, changed] {
@@ -86,7 +86,7 @@ fn threads_share_one_counter() {
 }
 
 #[test]
-fn no_node_is_an_error() {
+fn an_empty_ring_is_an_error() {
     let bounded = Bounded::new(Ring::new([(1, 0)]).unwrap(), 250).unwrap();
     assert_eq!(bounded.hold(b"key").unwrap_err(), Error::NoNode);
     assert_eq!(bounded.total(), 0);
@@ -94,7 +94,7 @@ fn no_node_is_an_error() {
 }
 
 #[test]
-fn owned_requests_outlive_what_placed_them() {
+fn owned_requests_outlive_their_ring() {
     let bounded = Bounded::new(Ring::new(0..4).unwrap(), 250).unwrap();
     let held = bounded.hold_owned(b"key").unwrap();
     let node = held.node();
@@ -107,7 +107,7 @@ fn owned_requests_outlive_what_placed_them() {
 }
 
 #[test]
-fn requests_that_last_keep_only_their_own_node() {
+fn a_long_request_retains_only_its_own_node() {
     let mut bounded = Bounded::new(Ring::new(0..8).unwrap(), 250).unwrap();
     let mut held = Vec::new();
     for left in 0..4 {
@@ -125,7 +125,7 @@ fn requests_that_last_keep_only_their_own_node() {
 }
 
 #[test]
-fn loads_go_with_their_nodes_to_another_ring() {
+fn loads_carry_over_to_a_new_ring() {
     let before = Bounded::new(Ring::new(0..4).unwrap(), 250).unwrap();
     let held: Vec<_> = (0..40u32).map(|key| before.hold(&key.to_be_bytes()).unwrap()).collect();
     let loads = [0, 1, 2, 3].map(|node| before.load(NodeId::new(node)));
@@ -142,7 +142,7 @@ fn loads_go_with_their_nodes_to_another_ring() {
 }
 
 #[test]
-fn nodes_that_leave_tell_what_is_under_way() {
+fn removed_nodes_report_their_requests_in_flight() {
     let before = Bounded::new(Ring::new(0..4).unwrap(), 250).unwrap();
     let held: Vec<_> = (0..40u32).map(|key| before.hold(&key.to_be_bytes()).unwrap()).collect();
     let drained = before.with_ring(before.ring().with((3, 0)).unwrap());
@@ -157,7 +157,7 @@ fn nodes_that_leave_tell_what_is_under_way() {
 }
 
 #[test]
-fn requests_that_come_late_count_on_nodes_that_left() {
+fn requests_placed_by_an_old_ring_count_on_removed_nodes() {
     let node = NodeId::new(3);
     let before = Bounded::new(Ring::new(0..4).unwrap(), 250).unwrap();
     let after = before.with_ring(before.ring().without(node).unwrap());
@@ -166,7 +166,7 @@ fn requests_that_come_late_count_on_nodes_that_left() {
         (0..100u32).map(|key| before.hold(&key.to_le_bytes()).unwrap()).find(|held| held.node() == node);
     assert!(late.is_some());
     assert_eq!((after.load(node), after.total()), (1, 1));
-    // It comes back with what it has.
+    // A node that rejoins keeps its load.
     assert_eq!(after.with_ring(before.ring().clone()).load(node), 1);
     drop(late);
     assert!(!after.is_drained(node));

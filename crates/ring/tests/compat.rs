@@ -1,5 +1,5 @@
-//! The rings that agree with other systems, held to the vectors of the originals' own tests. What the originals themselves
-//! answered is in `originals.rs`.
+//! The compatible rings, checked against the test vectors of the original implementations. `originals.rs` checks their
+//! recorded output.
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, Location, NodeId, Placement, jump};
@@ -47,8 +47,8 @@ fn libmemcached_vectors_hold() {
 
 #[test]
 fn libketama_labels_carry_the_port() {
-    // On another port than the default the two originals hash the same text, so that with equal weights, where both
-    // give 160 points, they agree in every key.
+    // On a non-default port, both originals hash the same text. With equal weights both use 160 points, so they agree
+    // on every key.
     let servers: Vec<Server> = (1..=5).map(|id| server(id, &format!("10.0.1.{id}"), 11_212, 1)).collect();
     let libketama = KetamaRing::libketama(servers.clone()).unwrap();
     let libmemcached = KetamaRing::libmemcached(servers).unwrap();
@@ -124,7 +124,7 @@ fn nodes_without_points_do_not_count() {
     assert_eq!(CassandraRing::new(many).unwrap().len(), 100_000);
 }
 
-/// Envoy's own loop word for word, with all its rounds.
+/// A literal port of Envoy's loop, which skips no rounds.
 #[test]
 fn envoy_maglev_skips_rounds_as_envoy_does() {
     use xxhash_rust::xxh64::xxh64;
@@ -315,7 +315,7 @@ fn redis_vectors_hold() {
     assert_eq!(redis_slot(b"foo"), 12_182);
     assert_eq!(redis_slot(b""), 0);
     assert_eq!(redis_slot(b"{user1000}.following"), redis_slot(b"user1000"));
-    // An empty tag is none; of several braces the first two count.
+    // An empty tag is ignored, and only the first pair of braces counts.
     assert_ne!(redis_slot(b"foo{}{bar}"), redis_slot(b"bar"));
     assert_eq!(redis_slot(b"foo{{bar}}zap"), redis_slot(b"{bar"));
     assert_eq!(redis_slot(b"foo{bar}{zap}"), redis_slot(b"bar"));
@@ -339,7 +339,7 @@ fn cassandra_vectors_hold() {
     assert_eq!(cassandra_token(b"test"), -6017608668500074083);
     assert_eq!(cassandra_token(b"xd"), 4507812186440344727);
     assert_eq!(cassandra_token(b"primary_key"), -1632642444691073360);
-    // Two bytes above 127 behind the last block: only signed bytes give this.
+    // Two bytes above 127 follow the last block, so the result depends on sign extension.
     assert_eq!(cassandra_token("kremówki".as_bytes()), 4354931215268080151);
     // From cqlsh: `select token(id)` where the bigint id is 7386436132013076480.
     assert_eq!(cassandra_token(&7386436132013076480i64.to_be_bytes()), -1446046784528965222);
@@ -348,7 +348,7 @@ fn cassandra_vectors_hold() {
 }
 
 #[test]
-fn cassandra_tokens_own_up_to_themselves() {
+fn a_cassandra_token_range_includes_its_end() {
     let node = NodeId::new;
     let ring = CassandraRing::new([(node(1), vec![-100, 100]), (node(2), vec![0])]).unwrap();
     for (token, owner) in [(i64::MIN, 1), (-100, 1), (-99, 2), (0, 2), (1, 1), (100, 1), (101, 1)] {
@@ -403,7 +403,7 @@ fn guava_integers_follow_its_doubles() {
 }
 
 #[test]
-fn no_server_and_bad_servers_are_answered() {
+fn empty_and_invalid_server_lists_are_handled() {
     assert_eq!(NginxRing::new([]).unwrap().owner(b"key"), None);
     assert_eq!(EnvoyRing::new([]).unwrap().owner(b"key"), None);
     assert_eq!(EnvoyMaglev::new([]).unwrap().owner(b"key"), None);

@@ -1,4 +1,4 @@
-//! What the examples write, and what the docs show of it.
+//! The examples' output matches the docs.
 
 #[expect(dead_code, reason = "its main is not run here")]
 #[path = "../examples/ring_picture.rs"]
@@ -42,7 +42,7 @@ fn the_report_names_what_it_can_not_read() {
 }
 
 #[test]
-fn the_report_finds_a_number_for_the_next_node() {
+fn the_report_finds_an_unused_id_for_the_new_node() {
     let report = |last: u64| report(&["0", "1", &last.to_string()]).unwrap();
     assert!(report(9).contains("a node 10 of weight 1"));
     assert!(report(u64::MAX).contains("a node 2 of weight 1"));

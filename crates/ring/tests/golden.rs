@@ -1,4 +1,4 @@
-//! Placements that must never change: a failure here means that two versions would disagree on who owns what.
+//! Placements that must never change. A failure means that two versions would disagree on a key's owner.
 
 use std::fmt::Write;
 
@@ -88,11 +88,11 @@ fn many_owners_are_frozen() {
     assert_eq!(text, include_str!("golden/many.txt"));
 }
 
-/// Who stands in for a full owner, and how replicas are spread over zones and racks.
+/// The fallback node for a full owner, and the spread of replicas over zones and racks.
 #[test]
-fn choices_are_frozen() {
+fn fallback_and_replica_choices_are_frozen() {
     let mut text = String::new();
-    // With hardly any slack most nodes are full, and after the draws the nodes are gone through.
+    // With almost no slack most nodes are full, which exercises the scan that follows the hashed attempts.
     for (nodes, slack_permille) in [(10, 250), (100, 1)] {
         let bounded = Bounded::new(Ring::new(0..nodes).unwrap(), slack_permille).unwrap();
         let held: Vec<_> = (0..nodes * 2).map(|_| bounded.hold(b"hot").unwrap()).collect();
@@ -132,7 +132,7 @@ fn encodings_are_frozen() {
     assert_eq!(Diff::decode(&change.encode()).unwrap(), change);
 }
 
-/// Two versions of the crate compare them.
+/// Different versions of the crate compare these digests.
 #[test]
 fn digests_are_frozen() {
     let nodes = || [(300, 200), (1, 1)];
@@ -155,7 +155,7 @@ fn digests_are_frozen() {
     assert!(others.iter().all(|other| !digests.contains(other)));
 }
 
-/// What a plan chooses is not frozen, but the tables that were sent stay readable.
+/// A plan's choices are not frozen, but encoded tables must stay readable.
 #[test]
 fn tables_of_slots_are_read_as_they_were_written() {
     let table = include_str!("golden/slots.txt").trim();
@@ -171,7 +171,7 @@ fn tables_of_slots_are_read_as_they_were_written() {
 }
 
 #[test]
-fn damage_and_later_versions_are_told_apart() {
+fn corruption_and_later_versions_are_different_errors() {
     let bytes = Ring::new([1, 2, 3]).unwrap().encode();
     for at in 0..bytes.len() {
         let mut damaged = bytes.clone();

@@ -1,4 +1,4 @@
-//! What every placement promises, for drawn nodes, weights and keys, and against a naive ring.
+//! Properties of all placements, for random nodes, weights and keys, and a comparison with a naive ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ fn naive_points(nodes: &[Node], points_per_weight: u32) -> Vec<(u64, NodeId)> {
     points
 }
 
-/// The rule of the ring word for word: the owners of the points from the first at or after the hash on.
+/// The ring's definition: the owners of the points, starting from the first at or after the hash.
 fn naive_owners(nodes: &[Node], points_per_weight: u32, hash: u64) -> Vec<NodeId> {
     let points = naive_points(nodes, points_per_weight);
     let start = points.partition_point(|(position, _)| *position < hash >> 24);
@@ -66,7 +66,7 @@ proptest! {
     #![proptest_config(config(64))]
 
     #[test]
-    fn rings_follow_the_rule(nodes in nodes(), points in 1..40u32, hashes in prop::collection::vec(any::<u64>(), 20)) {
+    fn rings_agree_with_the_naive_ring(nodes in nodes(), points in 1..40u32, hashes in prop::collection::vec(any::<u64>(), 20)) {
         let ring = Ring::with_config(small(points), nodes.clone()).unwrap();
         for hash in hashes {
             let naive = naive_owners(&nodes, points, hash);
@@ -104,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn updates_lead_where_building_leads(
+    fn an_updated_ring_equals_a_rebuilt_one(
         nodes in nodes(),
         steps in prop::collection::vec(prop::collection::vec((0..25u64, 0..5u32), 1..4), 1..8),
     ) {
@@ -135,11 +135,11 @@ proptest! {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn changes_one_by_one_lead_where_building_leads(
+    fn incremental_changes_equal_a_rebuild(
         nodes in 100..140u64,
         steps in prop::collection::vec((0..160u64, 1..3u32), 1..12),
     ) {
-        // One change in two or three fits into the lines that there are, and the others need more or fewer.
+        // One change in two or three keeps the number of lines. The others need more or fewer.
         let mut ring = Ring::with_config(small(30), 0..nodes).unwrap();
         let mut members: BTreeMap<u64, u32> = (0..nodes).map(|id| (id, 1)).collect();
         for (id, weight) in steps {
@@ -161,11 +161,11 @@ proptest! {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn weights_share_in_proportion(weights in prop::collection::vec(1..400u32, 1..12)) {
+    fn shares_are_proportional_to_weights(weights in prop::collection::vec(1..400u32, 1..12)) {
         let nodes = || (0u64..).zip(weights.iter().copied());
         let total: f64 = weights.iter().map(|weight| f64::from(*weight)).sum();
         let shares: Vec<f64> = weights.iter().map(|weight| f64::from(*weight) / total).collect();
-        // An arc is as long as chance has it, and so is its sum's deviation: six of them are left to it.
+        // Arc lengths are random, so allow their sum six standard deviations.
         let ring = Ring::with_config(small(8), nodes()).unwrap();
         for ((id, width), (share, weight)) in ring.shares().into_iter().zip(shares.iter().zip(&weights)) {
             let ratio = width as f64 / (1u128 << 64) as f64 / share;
@@ -231,7 +231,7 @@ proptest! {
             }
             let mut read = Anchor::decode(&anchor.encode()).unwrap();
             prop_assert_eq!(read.encode(), anchor.encode());
-            // It goes on as the one that was encoded would.
+            // The decoded anchor behaves like the original in later changes.
             let mut next = anchor.clone();
             for anchor in [&mut read, &mut next] {
                 anchor.add(99u64).unwrap();
@@ -245,7 +245,7 @@ proptest! {
     }
 
     #[test]
-    fn diffs_tell_what_lookups_tell(nodes in nodes(), others in nodes(), count in 0..4usize) {
+    fn diffs_agree_with_lookups(nodes in nodes(), others in nodes(), count in 0..4usize) {
         let before = Ring::with_config(small(8), nodes).unwrap();
         let after = Ring::with_config(small(8), others).unwrap();
         let change = diff(&before, &after);
@@ -318,7 +318,7 @@ proptest! {
 }
 
 #[test]
-fn diffs_are_sent_in_few_bytes() {
+fn diffs_encode_compactly() {
     let ring = Ring::new(0..100).unwrap();
     let change = diff(&ring, &ring.with(100).unwrap());
     let bytes = change.encode();
@@ -336,7 +336,7 @@ fn diffs_are_sent_in_few_bytes() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn few_bytes_make_few_points() {
+fn a_short_encoding_cannot_allocate_many_points() {
     let ring = Ring::new([(1, 50_000)]).unwrap();
     let bytes = ring.encode();
     assert!(bytes.len() < 30);
@@ -375,7 +375,7 @@ fn threads_and_order_of_building_make_no_difference() {
 }
 
 #[test]
-fn hashes_are_looked_up_as_their_keys_are() {
+fn lookups_by_hash_and_by_key_agree() {
     let (key, hash) = (b"key", KeyHash::of(b"key"));
     macro_rules! check {
         ($placement:expr) => {{
@@ -405,7 +405,7 @@ fn epochs_are_set_without_a_copy() {
 }
 
 #[test]
-fn rings_about_each_limit_are_in_order() {
+fn rings_around_each_size_threshold_are_sorted() {
     // One line and several, one part of 64 lines and several.
     for points in [2u32, 12, 14, 500, 590, 600, 1_200, 40_000] {
         let ring = Ring::with_config(small(points / 2), [1, 2]).unwrap();
@@ -424,7 +424,7 @@ fn shares_sum_to_the_whole_keyspace() {
 }
 
 #[test]
-fn no_node_and_one_node_are_answered() {
+fn empty_and_single_node_placements_work() {
     for placement in placements(&[]) {
         assert!(placement.is_empty());
         assert_eq!(placement.owner(b"key"), None);
@@ -478,8 +478,8 @@ fn seventy_thousand_nodes_are_placed_right() {
 }
 
 #[test]
-fn vector_and_scalar_rendezvous_are_one() {
-    // `owner` compares whole blocks and settles ties; `owners` scores node by node. Around every block's edge.
+fn vector_and_scalar_rendezvous_agree() {
+    // `owner` compares whole chunks and breaks ties, while `owners` scores each node. Test around each chunk boundary.
     for count in [1, 2, 15, 16, 17, 31, 33, 100, 127, 128, 129, 130, 255, 257, 700] {
         let nodes = Rendezvous::new(0..count).unwrap();
         let doubled = Rendezvous::new((0..count).map(|id| (id, 2))).unwrap();
@@ -493,8 +493,8 @@ fn vector_and_scalar_rendezvous_are_one() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn large_rings_update_as_they_build() {
-    // As many lines as before, which are patched, and so many more or fewer that all are dealt anew.
+fn an_updated_large_ring_equals_a_rebuilt_one() {
+    // Some changes patch the existing lines, and others change their number and rebuild them.
     let mut ring = Ring::new(0..100).unwrap();
     let mut members: BTreeSet<u64> = (0..100).collect();
     for (from, to) in [(100, 130), (130, 131), (131, 132), (132, 140), (140, 250), (250, 252), (252, 500)] {
@@ -508,7 +508,7 @@ fn large_rings_update_as_they_build() {
             assert_eq!(owner, built.owner_of(hash));
             assert_eq!(owner, ring.walk(hash).next());
         }
-        // The hashes about every point, where one off would show.
+        // Test the hashes around each point, where an off-by-one error would show.
         for (end, node) in built.points() {
             assert_eq!(ring.owner_of(end), Some(node));
             assert_eq!(ring.owner_of(end), built.owner_of(end));
@@ -530,8 +530,8 @@ fn large_rings_update_as_they_build() {
 }
 
 #[test]
-fn sparse_indices_update_as_they_build() {
-    // More nodes than a line can name.
+fn an_updated_sparse_ring_equals_a_rebuilt_one() {
+    // More nodes than a line's first half can address.
     let ring = Ring::with_config(small(1), 0..65_530).unwrap();
     let changes: Vec<Change> = (65_530..65_560).map(|id| Change::Set(Node::from(id))).collect();
     let joined = ring.update(&changes).unwrap();

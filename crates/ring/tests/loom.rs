@@ -46,12 +46,12 @@ fn loads_stay_within_the_bound() {
 }
 
 #[test]
-fn what_is_released_is_gone() {
+fn released_requests_leave_no_load() {
     explore(1, 1, true);
 }
 
 #[test]
-fn what_is_released_makes_room_again() {
+fn released_requests_free_capacity() {
     loom::model(|| {
         let bounded =
             Arc::new(Bounded::new(Ring::new([1, 2]).expect("two nodes"), 1).expect("a slack in range"));
@@ -69,7 +69,7 @@ fn what_is_released_makes_room_again() {
 }
 
 #[test]
-fn drained_nodes_get_nothing_from_who_has_the_ring_before() {
+fn a_drained_node_gets_no_request_from_the_previous_ring() {
     loom::model(|| {
         let node = NodeId::new(2);
         let ring = Ring::new([1, 2]).expect("two nodes");

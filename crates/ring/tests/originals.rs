@@ -1,10 +1,10 @@
-//! The compatible rings beside answers that the originals themselves gave, recorded in `tests/vectors`: keys of all lengths and
-//! bytes, odd ports, weights and hash tags.
+//! The compatible rings, checked against output of the original implementations recorded in `tests/vectors`. It covers
+//! keys of all lengths and bytes, unusual ports, weights and hash tags.
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, NodeId, Placement};
 
-/// The lines of a recording, in words.
+/// The lines of a recording, split into words.
 fn lines(recording: &str) -> impl Iterator<Item = Vec<&str>> {
     recording.lines().filter(|line| !line.starts_with('#')).map(|line| line.split(' ').collect())
 }

@@ -1,4 +1,4 @@
-//! Replicas stand apart: nodes, then zones, then racks.
+//! Replicas are spread over nodes, then zones, then racks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,8 +44,8 @@ fn cassandra(walk: &[NodeId], places: &BTreeMap<u64, (u8, u8)>, zone: u8, count:
     picked
 }
 
-/// The rule in plain steps: the zones in the order of the whole walk are dealt the replicas in rounds, and each gives the first
-/// node of each rack and then those passed over.
+/// The reference rule: replicas go round-robin to the zones in walk order. Each zone uses the first node of each rack,
+/// then the skipped nodes.
 fn dealt(walk: &[NodeId], places: &BTreeMap<u64, (u8, u8)>, count: usize) -> Vec<NodeId> {
     let place = |node: &NodeId| places[&node.get()];
     let mut zones: Vec<(u8, usize)> = Vec::new();
@@ -123,7 +123,7 @@ proptest! {
 }
 
 #[test]
-fn replica_diffs_tell_what_lookups_tell() {
+fn replica_diffs_agree_with_lookups() {
     let places: BTreeMap<u64, (u8, u8)> = (0..9).map(|id| (id, (id as u8 % 3, id as u8 % 2))).collect();
     let before = replicas(&places);
     // One node leaves, one joins and one changes its zone.

@@ -1,4 +1,4 @@
-//! Slot tables balance exactly, move least, and follow what has moved.
+//! Slot tables are exactly balanced, move the fewest slots, and track the progress of a migration.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn plans_are_taken_over_midway(
+    fn another_planner_can_resume_a_plan(
         nodes in nodes(),
         steps in prop::collection::vec((0..20u64, 0..5u32, any::<prop::sample::Index>()), 1..8),
         count in 1..100u32,
@@ -73,7 +73,7 @@ proptest! {
             for step in &plan.moves()[..done.index(plan.moves().len() + 1)] {
                 table = table.moved(step).unwrap();
             }
-            // Another plans on from the bytes, sometimes after a further change.
+            // Another planner continues from the encoded table, sometimes after a further change.
             slots = Slots::decode(&table.encode()).unwrap();
             prop_assert_eq!(&slots, &table);
             prop_assert_eq!(slots.nodes(), plan.nodes());
@@ -92,7 +92,8 @@ fn holders(slots: &Slots, slot: u32) -> Vec<NodeId> {
     slots.holders(slot).collect()
 }
 
-/// That all who own, and all who hold besides, have their shares to one slot, and hold each slot once.
+/// Checks that each node's primaries and replicas are within one slot of its share, and that no node holds a slot
+/// twice.
 fn check_balance(slots: &Slots) {
     let live: Vec<Node> = slots.nodes().iter().copied().filter(|node| node.weight > 0).collect();
     let each = live.len().min(slots.copies() as usize);
@@ -115,7 +116,7 @@ fn check_balance(slots: &Slots) {
     assert!(
         live.iter().zip(&owned).all(|(node, owned)| near(*owned, f64::from(node.weight) / total * count))
     );
-    // Nodes that would hold slots twice are full, and the others share the rest.
+    // Cap the nodes whose share would exceed one copy of each slot. The others share the rest.
     let mut shares = vec![None; live.len()];
     let mut left = count * (each - 1) as f64;
     loop {
@@ -136,15 +137,15 @@ fn check_balance(slots: &Slots) {
     }
 }
 
-/// The fewest slots that can change their owner, from the shares alone: what nodes own above their floors has to go, but for
-/// one slot at each of as many nodes as get one more than their floor; and what belongs to nobody who stays.
+/// A lower bound on the ownership changes: the slots above each node's rounded-down share, less one for each share that
+/// is rounded up, plus the slots without a remaining owner.
 fn fewest_moves(before: &Slots, nodes: &[Node]) -> u64 {
     let total: u64 = nodes.iter().map(|node| u64::from(node.weight)).sum();
     let count = u64::from(before.slots());
     let held = |id: NodeId| u64::from(before.count(id));
     let stay: u64 = nodes.iter().map(|node| held(node.id)).sum();
     if total == 0 {
-        // Everything that has an owner becomes nobody's.
+        // Every owned slot loses its owner.
         return (0..before.slots()).filter(|slot| before.owner_of_slot(*slot).is_some()).count() as u64;
     }
     let floor = |node: &Node| u64::from(node.weight) * count / total;
@@ -154,7 +155,7 @@ fn fewest_moves(before: &Slots, nodes: &[Node]) -> u64 {
     above - left.min(nodes.iter().filter(keeps).count() as u64) + (count - stay)
 }
 
-/// The table after a plan that was carried out slot by slot, with the epoch of one that was applied at once.
+/// Applies a plan slot by slot, and gives the result the epoch of a plan applied at once.
 fn step_by_step(slots: &Slots, plan: &SlotPlan) -> Slots {
     let mut table = slots.begin(plan).expect("a fresh plan");
     for step in plan.moves() {
@@ -166,7 +167,7 @@ fn step_by_step(slots: &Slots, plan: &SlotPlan) -> Slots {
     at_epoch(&table, slots.epoch() + 1)
 }
 
-/// The same table under another epoch, which stands behind the head of five bytes as a number of one byte here.
+/// The same table with another epoch, which here is one byte after the five-byte header.
 fn at_epoch(slots: &Slots, epoch: u64) -> Slots {
     let bytes = slots.encode();
     let wide = bytes[5..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
@@ -178,7 +179,7 @@ fn at_epoch(slots: &Slots, epoch: u64) -> Slots {
 }
 
 #[test]
-fn nobody_is_named_for_data_that_was_not_sent() {
+fn a_node_holds_a_slot_only_after_its_transfer() {
     let slots = Slots::with_copies(1024, 3, 1..=5).unwrap();
     let plan = slots.plan_with(6).unwrap();
     let mut table = slots.begin(&plan).unwrap();
@@ -193,7 +194,7 @@ fn nobody_is_named_for_data_that_was_not_sent() {
 }
 
 #[test]
-fn data_is_copied_to_who_joins_and_for_who_leaves() {
+fn slots_are_copied_to_joining_nodes_and_away_from_leaving_ones() {
     for (count, copies, nodes) in [(1024, 2, 3), (1024, 3, 5), (16_384, 3, 100), (999, 4, 7)] {
         let slots = Slots::with_copies(count, copies, 1..=nodes).unwrap();
         let sent = |plan: &SlotPlan| plan.moves().iter().flat_map(SlotMove::gained).collect::<Vec<_>>();
@@ -201,7 +202,7 @@ fn data_is_copied_to_who_joins_and_for_who_leaves() {
         let to_others = joins.iter().filter(|node| node.get() <= nodes).count();
         println!("{count} slots of {copies}, {nodes} nodes: {} copies, {to_others} to others", joins.len());
         assert!(to_others * 100 <= joins.len(), "{to_others} of {}", joins.len());
-        // Who leaves held that many, and each needs one new holder. Those who hold it already come first as owners.
+        // Each slot of the removed node needs one new holder. Existing replicas are preferred as owners.
         let held = (0..count).filter(|slot| holders(&slots, *slot).contains(&NodeId::new(2))).count();
         let leaves = sent(&slots.plan_without(NodeId::new(2)).unwrap()).len();
         println!("  one leaves that held {held}: {leaves} copies");
@@ -218,8 +219,8 @@ fn an_owner_of_all_slots_leaves_the_copies_to_others() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn large_tables_and_unequal_weights_are_planned_at_once() {
-    // Places that no short node can take are settled by a search, which mustn't go through all slots for each.
+fn large_tables_and_unequal_weights_are_planned_quickly() {
+    // Positions that no node with a deficit can take need a search, which must not scan all slots each time.
     for weights in [[500, 1, 1, 1, 1, 1], [40, 30, 20, 5, 4, 1], [3, 3, 3, 1, 1, 1]] {
         for copies in [2, 3, 5] {
             let nodes = (0u64..).zip(weights).map(Node::from);
@@ -231,7 +232,7 @@ fn large_tables_and_unequal_weights_are_planned_at_once() {
 }
 
 #[test]
-fn one_nodes_slots_are_replicated_all_over() {
+fn one_nodes_slots_are_replicated_on_all_others() {
     let slots = Slots::with_copies(16_384, 2, 1..=10).unwrap();
     for owner in 1..=10 {
         let mut seconds = [0; 11];
@@ -281,17 +282,18 @@ fn tables_have_one_encoding() {
         let error = reseal(rest).unwrap_err();
         assert!(error.contains(&format!(": {reason};")), "{error}");
     };
-    // Epoch 0, nodes 1 and 2 of weights 1 and 0, nobody who leaves, four slots of one copy: one run of node 1.
+    // Epoch 0, nodes 1 and 2 with weights 1 and 0, no leaving nodes, and four single-copy slots in one run of node 1.
     assert!(reseal(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1]).is_ok());
     refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 2, 1, 2, 1], "adjacent runs of slots have the same node");
     refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 3], "a slot's node index is out of range");
-    // Node 3 leaves, and holds two slots; or none; or is a member.
+    // Node 3 is leaving and holds two slots, or holds none, or is also a member.
     let leaving = reseal(&[0, 1, 1, 1, 1, 3, 4, 1, 2, 1, 2, 2]).unwrap();
     assert_eq!(leaving.leaving(), [NodeId::new(3)]);
     let idle = "a leaving node is also a member or holds no slot";
     refused(&[0, 1, 1, 1, 1, 3, 4, 1, 4, 1], idle);
     refused(&[0, 1, 1, 1, 1, 1, 4, 1, 2, 1, 2, 2], idle);
-    // Nodes 1 and 2 in zones 0 and 1; or only one of them; or nobody in zone 0; or no zones, which nothing stands for.
+    // Nodes 1 and 2 in zones 0 and 1; a zone for only one; an empty zone 0; and an empty zone list, which is never
+    // encoded.
     let table = [0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1];
     let zones = |zones: &[u8]| [&table, zones].concat();
     assert!(reseal(&zones(&[2, 1, 0, 1, 1])).is_ok());
@@ -310,7 +312,7 @@ proptest! {
 
     #[test]
     #[cfg_attr(debug_assertions, ignore = "slow")]
-    fn copies_stand_in_different_zones(
+    fn copies_are_in_different_zones(
         zones in prop::collection::vec(0..4u32, 12),
         members in prop::collection::btree_set(0..12u64, 0..12),
         steps in prop::collection::vec((0..12u64, any::<bool>()), 1..6),
@@ -336,9 +338,10 @@ proptest! {
     }
 }
 
-/// Histories after whose last plan another slot was found to move: which share is rounded up depends on who holds what.
+/// Regression cases in which a finished plan left a slot to move, because the rounding of shares depends on the
+/// assignment.
 #[test]
-fn plans_in_zones_leave_nothing_to_do() {
+fn a_finished_plan_with_zones_needs_no_further_moves() {
     let check = |count, copies, zones: &[u32], weights: &[u32], steps: &[(u64, u32)]| {
         let zones = (0..).map(NodeId::new).zip(zones.iter().map(u32::to_string));
         let members = (0..).zip(weights.iter().copied()).filter(|(_, weight)| *weight > 0);
@@ -355,8 +358,8 @@ fn plans_in_zones_leave_nothing_to_do() {
     check(8, 5, &[2, 3, 3, 0, 2, 1, 0, 0, 2], &[1, 1, 1, 1, 3, 3, 1, 3, 0], &[(4, 3), (7, 0)]);
 }
 
-/// That no zone holds two copies more of a slot than another that has a node left, and that the nodes of a zone, which have equal
-/// weights, hold about as much as each other.
+/// Checks that no zone has two more copies of a slot than a zone with a spare node, and that a zone's equally weighted
+/// nodes hold about equally many.
 fn check_zones(slots: &Slots, zone: impl Fn(NodeId) -> u32) {
     let nodes: Vec<NodeId> = slots.nodes().iter().map(|node| node.id).collect();
     let size = |of: u32| nodes.iter().filter(|node| zone(**node) == of).count();
@@ -378,7 +381,7 @@ fn check_zones(slots: &Slots, zone: impl Fn(NodeId) -> u32) {
 }
 
 #[test]
-fn every_member_needs_a_zone_where_there_are_some() {
+fn zones_must_be_given_for_all_members_or_none() {
     let slots = Slots::with_copies(8, 2, [1, 2]).unwrap();
     let zone = |node| (NodeId::new(node), "east");
     assert_eq!(slots.in_zones([zone(1)]).unwrap_err(), Error::NoZone(NodeId::new(2)));
@@ -411,7 +414,7 @@ fn zones_cost_few_copies() {
     }
 }
 
-/// That the nodes of each zone, which their ids tell, hold equal numbers of slots beside their own.
+/// Checks that the nodes of each zone, derived from their IDs, hold equally many non-primary replicas.
 fn check_level(slots: &Slots, zones: u64) {
     let mut others = vec![0u32; slots.nodes().len()];
     for slot in 0..slots.slots() {

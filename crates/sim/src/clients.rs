@@ -156,7 +156,7 @@ impl<I, O> Clients<I, O> {
         mut ask: impl FnMut(&mut Rng, RequestId) -> Asked<I, N::Task>,
     ) -> Result<(), Violation> {
         for client in &mut self.clients {
-            // Not all at once, and none before the run goes on.
+            // Stagger the clients' first requests, starting from the current time.
             let first = world.now() + self.rng.duration(Duration::ZERO..self.think.end);
             client.next = if client.asked.is_some() { client.next } else { first };
         }
@@ -221,14 +221,14 @@ impl<I, O> Clients<I, O> {
         client.next = world.now() + soon(self.rng.duration(self.think.clone()));
         if nodes.is_empty() {
             // Wait for a node to restart.
-            client.next = client.next.max(world.now() + NOBODY);
+            client.next = client.next.max(world.now() + ALL_DOWN_RETRY);
             return;
         }
         let node = nodes[self.rng.index(nodes.len())];
         self.requests += 1;
         let request = RequestId(self.requests);
         let Asked { key, call, task } = ask(&mut self.rng, request);
-        // What shrinking leaves out was never asked.
+        // A request that shrinking removed is not recorded in the history.
         if world.task(node, Duration::ZERO, task) {
             let ticket = self.recorder.invoke(client.process, key, call);
             client.asked = Some((request, ticket));
@@ -273,4 +273,4 @@ fn soon(duration: Duration) -> Duration {
 }
 
 /// Retry delay while all nodes are down.
-const NOBODY: Duration = Duration::from_millis(1);
+const ALL_DOWN_RETRY: Duration = Duration::from_millis(1);

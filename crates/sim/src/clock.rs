@@ -25,13 +25,13 @@ impl WallClock {
 /// The mapping from global time to a node's clocks.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock {
-    // At this moment of the world the node's monotonic clock showed that.
+    // A reference point: a global time, and the node's monotonic time at that instant.
     world: Time,
     local: Time,
     drift_ppm: i64,
-    // What the wall clock shows beyond the monotonic one, in nanoseconds.
+    // The wall clock's offset from the monotonic clock, in nanoseconds.
     wall_ahead: i64,
-    // How wrong the wall clock is at most, in nanoseconds.
+    // The bound on the wall clock's error, in nanoseconds.
     wall_error_max: Option<i64>,
     wall: WallClock,
     is_true: bool,
@@ -82,7 +82,7 @@ impl Clock {
         }
         let run = i128::from(local.since(self.local).as_nanos() as u64);
         let rate = i128::from(1_000_000 + self.drift_ppm);
-        // Rounded up: a timer that rings early would have to be set again.
+        // Round up, because a timer that fires early would have to be set again.
         let passed = (run * 1_000_000 + rate - 1) / rate;
         let at = self.world + Duration::from_nanos(passed.clamp(0, i128::from(u64::MAX)) as u64);
         if self.local(at) < local { at + Duration::from_nanos(1) } else { at }
@@ -97,7 +97,7 @@ impl Clock {
         self.is_true = self.drift_ppm == 0 && self.local == self.world;
     }
 
-    /// The monotonic clock leaps ahead, as after a machine has slept.
+    /// Advances the monotonic clock, as after a machine resumes from suspend.
     pub(crate) fn leap(&mut self, now: Time, by: Duration) {
         self.local = self.local(now) + by;
         self.world = now;
@@ -114,7 +114,7 @@ impl Clock {
         self.wall_error_max = self.wall_error_max.map(|most| most.saturating_add(nanos));
     }
 
-    /// Nothing bounds the wall clock any more.
+    /// Removes the bound on the wall clock's error.
     pub(crate) fn unbind(&mut self) {
         self.wall_error_max = None;
     }
@@ -132,12 +132,12 @@ impl Clock {
     }
 }
 
-/// What a wall clock shows at the start: far enough from zero that it can be set back.
+/// The initial wall-clock time. It is far enough from zero to be set back.
 const WALL_START: Duration = Duration::from_secs(1 << 30);
 const DRIFT_MAX_PPM: i64 = 500_000;
 
-/// A number from minus `most` to `most`.
-pub(crate) fn either_way(rng: &mut Rng, most: i64) -> i64 {
+/// A random number from `-most` to `most`.
+pub(crate) fn random_offset(rng: &mut Rng, most: i64) -> i64 {
     let most = most.unsigned_abs();
     rng.range(0..most.saturating_mul(2).saturating_add(1)).wrapping_sub(most) as i64
 }

@@ -178,7 +178,7 @@ impl Faults {
 impl Clocks {
     /// Whether there are no clock faults.
     #[cfg(feature = "tokio")]
-    pub(crate) fn are_true(&self) -> bool {
+    pub(crate) fn are_exact(&self) -> bool {
         self.skew_max.is_zero() && self.drift_ppm_max == 0 && self.jumps.is_none()
     }
 }

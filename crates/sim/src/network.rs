@@ -60,13 +60,13 @@ pub struct Network {
 #[derive(Clone, Copy, Debug, Default)]
 struct Lane {
     carried: u64,
-    // When the last message arrives that keeps the order.
+    // The arrival time of the last in-order message.
     last: Time,
 }
 
-/// When a message arrives: never, once or twice.
+/// The arrivals of a message: none, one or two.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Fate {
+pub(crate) struct Deliveries {
     pub(crate) first: Option<Arrival>,
     pub(crate) second: Option<Arrival>,
 }
@@ -75,8 +75,7 @@ pub(crate) struct Fate {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Arrival {
     pub(crate) at: Time,
-    /// The seed of its damage, if there is any. Each copy has its own, so that a damaged one may be followed by a
-    /// clean one.
+    /// The seed of this copy's corruption, if any. Each copy has its own, so a clean copy may follow a corrupt one.
     pub(crate) damage: Option<u64>,
 }
 
@@ -120,7 +119,7 @@ impl Network {
         self.clogs.insert(number, (links, until));
     }
 
-    /// Whether anything is cut, slow or clogged under this number.
+    /// Whether a link fault with this ID is active.
     pub(crate) fn has(&self, number: u64) -> bool {
         self.partitions.contains_key(&number)
             || self.slow.contains_key(&number)
@@ -148,8 +147,8 @@ impl Network {
         self.cuts.is_empty() || !self.cuts.contains(&(from, to))
     }
 
-    /// What becomes of a message that is sent now.
-    pub(crate) fn send(&mut self, now: Time, from: NodeId, to: NodeId) -> Fate {
+    /// Decides the loss, duplication and delay of a message that is sent now.
+    pub(crate) fn send(&mut self, now: Time, from: NodeId, to: NodeId) -> Deliveries {
         let lane = self.lanes.entry((from, to)).or_default();
         lane.carried += 1;
         let mut rng = Rng::from_seed(
@@ -159,7 +158,7 @@ impl Network {
                 ^ lane.carried.wrapping_mul(NTH),
         );
         if !self.passes(from, to) || rng.chance(self.link.loss) {
-            return Fate { first: None, second: None };
+            return Deliveries { first: None, second: None };
         }
         let again = rng.chance(self.link.duplication);
         let mut copy = |network: &mut Self| {
@@ -169,7 +168,7 @@ impl Network {
         };
         let first = copy(self);
         let second = again.then(|| copy(self));
-        Fate { first: Some(first), second }
+        Deliveries { first: Some(first), second }
     }
 
     fn arrival(&mut self, now: Time, from: NodeId, to: NodeId, rng: &mut Rng) -> Time {
@@ -193,7 +192,7 @@ impl Network {
         }
         let lane = self.lanes.entry((from, to)).or_default();
         at = at.max(lane.last);
-        // A straggler may be overtaken: otherwise it would hold up all that comes after it.
+        // Later messages may overtake a straggler. Otherwise it would delay all of them.
         if !straggles {
             lane.last = at;
         }
@@ -205,9 +204,9 @@ impl Network {
     }
 }
 
-/// Marks the numbers of the world's own faults, so that they never meet those a test chooses.
+/// Marks the IDs of the world's own faults, so that they cannot collide with a test's IDs.
 pub(crate) const OWN: u64 = 1 << 63;
-// Odd numbers without a pattern, so that no two small triples of sender, receiver and count meet.
+// Arbitrary odd multipliers, so that small (sender, receiver, count) triples do not collide.
 const FROM: u64 = 0xd6e8_feb8_6659_fd93;
 const TO: u64 = 0xa076_1d64_78bd_642f;
 const NTH: u64 = 0xe703_7ed1_a0b4_28db;

@@ -3,9 +3,9 @@ use std::collections::BinaryHeap;
 
 use quorate_core::Time;
 
-/// What is to happen, ordered by time and then by the order of scheduling, so that no two runs can differ.
+/// The event queue. It is ordered by time and then by insertion, which makes runs deterministic.
 ///
-/// The items lie in a slab, because sifting a heap of whole messages would move them about.
+/// The items are stored in a slab, so that sifting the heap does not move whole messages.
 pub(crate) struct Queue<T> {
     order: BinaryHeap<Reverse<(Time, u64, usize)>>,
     items: Vec<Option<T>>,

@@ -91,7 +91,7 @@ impl<I, O> Recorder<I, O> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<I, O>> {
-        // Every change is a single call, so a panic elsewhere leaves it whole.
+        // Each update is a single call, so a poisoned lock still holds consistent data.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -134,7 +134,8 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
                 trace.note_undecided();
                 Ok(())
             }
-            // A smaller part takes long to find, and is for those who read it: a run that fails is run again for them.
+            // Minimization is slow and only serves the report, so it waits until the failing run is replayed with
+            // recording on.
             Verdict::Violated(found) if !trace.is_verbose() => {
                 let detail = format!("no valid operation order for key {}", found.key);
                 Err(Violation::new("history is linearizable", detail))

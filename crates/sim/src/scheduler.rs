@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
 
-use crate::clock::{either_way, nanos};
+use crate::clock::{nanos, random_offset};
 use crate::faults::{Faults, Victim};
 use crate::partition::{Partition, PartitionKind};
 use crate::reduction::{Reduction, Strike, StrikeKind};
@@ -114,7 +114,7 @@ impl Scheduler {
             }
             StrikeKind::Jump => {
                 let ahead = rng.duration(Duration::ZERO..faults.clocks.jump_max);
-                let wall = either_way(rng, nanos(faults.clocks.jump_max));
+                let wall = random_offset(rng, nanos(faults.clocks.jump_max));
                 Effect::Jump { node: victims(Victim::One, running, rng).pop()?, ahead, wall }
             }
             StrikeKind::Coup => return None,

@@ -131,7 +131,7 @@ impl Seeds {
         if let Some(seed) = variable("QUORATE_SEED", |text| text.parse::<u64>())? {
             seeds.range = seed..seed.saturating_add(1);
             seeds.single = true;
-            // A range has an end that it does not reach, and no number is beyond the last.
+            // The range's end is exclusive, so it cannot include the largest seed.
             let error = || SeedsError { variable: "QUORATE_SEED", value: seed.to_string() };
             if seeds.range.is_empty() {
                 return Err(error());
@@ -267,7 +267,7 @@ impl Seeds {
             if seed > lowest.load(Ordering::Relaxed) {
                 return;
             }
-            let Course { run, result, panicked_at } = self.once(scenario, seed, 0, &self.reduction);
+            let RunResult { run, result, panicked_at } = self.once(scenario, seed, 0, &self.reduction);
             let result = result.and_then(|()| match repeat {
                 Repeat::Once => Ok(()),
                 Repeat::Twice => self.replays(scenario, seed, &run.trace),
@@ -341,24 +341,24 @@ impl Seeds {
     where
         S: Fn(&mut Run) -> Result<(), Violation>,
     {
-        // What panics has said so once.
+        // The first run has already printed the panic.
         let _quiet = panics::Quiet::new();
         let first = self.once(scenario, found.seed, self.lines, &self.reduction);
         let second = self.once(scenario, found.seed, self.lines, &self.reduction);
-        // The run that is read may say more of what was broken.
+        // The recorded run may describe the violation in more detail.
         let told =
             first.result.as_ref().err().filter(|told| told.invariant == found.violation.invariant).cloned();
         let replayed = told.is_some()
             && first.run.trace.hash() == found.hash
-            // The hash has but a part of what messages and tasks say.
+            // The hash covers only part of the messages' and tasks' contents.
             && first.run.trace.records() == second.run.trace.records();
-        // What does not even replay can't be shrunk, and a scenario that was put together wrongly says all at once.
+        // A run that does not replay cannot be shrunk, and a misconfigured scenario needs no shrinking.
         let is_shrinkable = replayed && found.violation.invariant != CARRIED_OUT;
         let runs = if is_shrinkable { self.shrink_runs } else { 0 };
         let shrunk = shrink::shrink(self, scenario, &found, &first.run, runs);
         let shrunk = shrunk.map(|reduction| {
             let reduced = Arc::new(reduction.clone());
-            let Course { run, result, .. } = self.once(scenario, found.seed, self.lines, &reduced);
+            let RunResult { run, result, .. } = self.once(scenario, found.seed, self.lines, &reduced);
             Shrunk {
                 options: run.swarm.to_string(),
                 events: run.trace.events(),
@@ -421,14 +421,14 @@ impl Seeds {
         format!("{reduce}QUORATE_SEED={seed} {}", self.replay)
     }
 
-    fn once<S>(&self, scenario: &S, seed: u64, lines: usize, reduction: &Arc<Reduction>) -> Course
+    fn once<S>(&self, scenario: &S, seed: u64, lines: usize, reduction: &Arc<Reduction>) -> RunResult
     where
         S: Fn(&mut Run) -> Result<(), Violation>,
     {
         self.traced(scenario, seed, Trace::new(lines), reduction)
     }
 
-    fn traced<S>(&self, scenario: &S, seed: u64, trace: Trace, reduction: &Arc<Reduction>) -> Course
+    fn traced<S>(&self, scenario: &S, seed: u64, trace: Trace, reduction: &Arc<Reduction>) -> RunResult
     where
         S: Fn(&mut Run) -> Result<(), Violation>,
     {
@@ -437,7 +437,7 @@ impl Seeds {
         }
         let mut run = Run { seed, swarm: Swarm::reduced(seed, reduction.clone()), trace };
         panics::watch();
-        // The run is only read after a panic, for what it says about how it came to that.
+        // After a panic, the run is only read for its trace.
         let result = catch_unwind(AssertUnwindSafe(|| scenario(&mut run)))
             .unwrap_or_else(|panic| Err(Violation::new("nothing panics", panic_text(panic.as_ref()))));
         let panicked_at = panics::place();
@@ -448,7 +448,7 @@ impl Seeds {
         if let Err(violation) = &result {
             run.trace.violated(None, violation);
         }
-        Course { run, result, panicked_at }
+        RunResult { run, result, panicked_at }
     }
 }
 
@@ -460,7 +460,7 @@ enum Repeat {
 }
 
 /// The outcome of a run.
-struct Course {
+struct RunResult {
     run: Run,
     result: Result<(), Violation>,
     panicked_at: Option<String>,
@@ -495,7 +495,7 @@ fn parse_range(text: &str) -> Result<Range<u64>, Unreadable> {
         Some((start, end)) => start.trim().parse()?..end.trim().parse()?,
         None => 0..text.parse()?,
     };
-    // To run no seed at all would pass for a success.
+    // Running no seeds would look like a pass.
     if range.is_empty() { Err(Unreadable) } else { Ok(range) }
 }
 

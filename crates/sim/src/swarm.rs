@@ -72,7 +72,7 @@ impl Swarm {
             |rng| rng.index(choices.len()) as u64,
             |index| {
                 let choice = &choices[index.min(most) as usize];
-                // Of equal choices the first stands for all, or shrinking would take one for another.
+                // Map equal choices to the first, or shrinking would confuse them.
                 let value = choice.to_string();
                 let first = choices.iter().position(|other| other.to_string() == value).unwrap_or(0);
                 (choice.clone(), value, first as u64)

@@ -42,7 +42,7 @@ struct Inner {
     recorded_max: u64,
     blame: Option<Blame>,
     lines_max: usize,
-    // What struck, and how many tasks the test gave: what shrinking can leave out.
+    // The injected faults and the number of submitted tasks, which shrinking can remove.
     strikes: Vec<Strike>,
     tasks: u64,
     undecided: u64,
@@ -163,10 +163,10 @@ impl Trace {
 
     /// Records a violation, unless it is already the last record.
     pub(crate) fn violated(&self, node: Option<NodeId>, violation: &Violation) {
-        let is_told = self.0.borrow().records.back().is_some_and(|last| {
+        let has_line = self.0.borrow().records.back().is_some_and(|last| {
             matches!(&last.what, What::Violated { invariant, .. } if *invariant == violation.invariant)
         });
-        if !is_told {
+        if !has_line {
             let Violation { invariant, detail } = violation.clone();
             self.record(|| What::Violated { node, invariant, detail });
         }
@@ -190,7 +190,7 @@ impl Trace {
     /// Formats the last `lines_max` events, oldest first.
     pub fn lines(&self) -> Vec<String> {
         let inner = self.0.borrow();
-        let told = inner.records.iter().rev().filter(|record| record.is_told());
+        let told = inner.records.iter().rev().filter(|record| record.has_line());
         let mut lines: Vec<_> = told.take(inner.lines_max).map(ToString::to_string).collect();
         lines.reverse();
         lines
@@ -246,7 +246,7 @@ impl Trace {
         self.0.borrow_mut().blame = Some(blame);
     }
 
-    /// Stops recording after so many records.
+    /// Stops recording after this many records.
     pub(crate) fn set_recorded_max(&self, records: u64) {
         self.0.borrow_mut().recorded_max = records;
     }
@@ -276,7 +276,7 @@ impl Trace {
         self.0.borrow().strikes.clone()
     }
 
-    /// The number of the task that the test is about to give.
+    /// The sequence number of the next submitted task.
     pub(crate) fn next_task(&self) -> u64 {
         let mut inner = self.0.borrow_mut();
         inner.tasks += 1;
@@ -317,7 +317,7 @@ pub(crate) fn cut(mut text: String) -> String {
     text
 }
 
-/// The node that a remark is about: it begins with its name.
+/// The node whose name starts a remark.
 pub(crate) fn subject(note: &str) -> Option<(NodeId, &str)> {
     let rest = note.strip_prefix('n')?;
     let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());

@@ -87,7 +87,7 @@ impl<C: Wiring> Node for Wired<C> {
     }
 
     fn poll(&mut self) -> Option<Action<Self>> {
-        // An output that asks for nothing must not end the polling.
+        // An output that maps to no action must not end the polling.
         loop {
             if let Some(action) = C::action(self.0.poll()?) {
                 return Some(action);

@@ -1,4 +1,4 @@
-//! Clients in a world: what they are told is recorded, and what they are not told is unknown.
+//! Simulated clients record responses, and record an unknown outcome if none arrives.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use quorate_sim::{
     World,
 };
 
-/// How a server treats its clients.
+/// How the test server behaves.
 #[derive(Clone, Copy, PartialEq)]
-enum Manners {
-    /// It keeps what it acknowledges.
+enum Behaviour {
+    /// Keeps acknowledged writes.
     Honest,
-    /// It forgets all in a crash.
+    /// Loses all writes in a crash.
     Forgetful,
-    /// It writes and says nothing.
+    /// Writes but never responds.
     Silent,
 }
 
 struct Server {
-    manners: Manners,
+    manners: Behaviour,
     value: Value,
     answers: Answers,
 }
@@ -34,7 +34,7 @@ impl Node for Server {
         match event {
             Event::Task((request, Call::Write(value))) => {
                 self.value = value;
-                if self.manners != Manners::Silent {
+                if self.manners != Behaviour::Silent {
                     self.answers.done(request, Value::Nil);
                 }
             }
@@ -57,11 +57,11 @@ fn ask(rng: &mut Rng, request: RequestId) -> Asked<Call, (RequestId, Call)> {
     Asked { key: Value::Nil, call: call.clone(), task: (request, call) }
 }
 
-fn scenario(run: &mut Run, manners: Manners) -> Result<Clients, Violation> {
+fn scenario(run: &mut Run, manners: Behaviour) -> Result<Clients, Violation> {
     let mut clients = Clients::new(&mut run.swarm, 3);
     let answers = clients.answers();
     let mut world = World::new(&mut run.swarm, &run.trace, move |start| {
-        let kept = start.previous.filter(|_| manners != Manners::Forgetful);
+        let kept = start.previous.filter(|_| manners != Behaviour::Forgetful);
         let value = kept.map_or(Value::Nil, |previous: Server| previous.value);
         Ok(Server { manners, value, answers: answers.clone() })
     });
@@ -78,19 +78,19 @@ fn scenario(run: &mut Run, manners: Manners) -> Result<Clients, Violation> {
 }
 
 #[test]
-fn an_honest_server_is_linearizable_and_a_forgetful_one_is_caught() {
-    Seeds::exactly(0..20, "").run_twice(|run| scenario(run, Manners::Honest).map(drop)).unwrap();
+fn a_durable_server_is_linearizable_and_a_volatile_one_is_not() {
+    Seeds::exactly(0..20, "").run_twice(|run| scenario(run, Behaviour::Honest).map(drop)).unwrap();
     let failure =
-        Seeds::exactly(0..20, "").run(|run| scenario(run, Manners::Forgetful).map(drop)).unwrap_err();
+        Seeds::exactly(0..20, "").run(|run| scenario(run, Behaviour::Forgetful).map(drop)).unwrap_err();
     assert_eq!((failure.violation.invariant.as_str(), failure.replayed), ("history is linearizable", true));
     let shrunk = failure.shrunk.as_ref().expect("few requests are enough");
     assert!(shrunk.tasks * 2 < failure.tasks && shrunk.faults < failure.faults, "{failure}");
 }
 
 #[test]
-fn what_is_not_answered_in_time_is_unknown_and_its_client_another() {
+fn a_timed_out_request_is_unknown_and_its_client_gets_a_new_process_id() {
     let silent = |run: &mut Run| {
-        let clients = scenario(run, Manners::Silent)?;
+        let clients = scenario(run, Behaviour::Silent)?;
         let history = clients.recorder().history();
         let operations = history.operations();
         assert!(operations.len() > 10 && clients.requests() >= operations.len() as u64);

@@ -1,4 +1,4 @@
-//! Drivers on a paused clock: raft's own, and a service with a bug that lies between its cores.
+//! Async drivers on a paused clock: Raft's driver, and a service with a bug outside its sans-IO cores.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 mod raft;
@@ -10,7 +10,7 @@ use quorate_core::NodeId;
 use quorate_sim::driver::{self, Boot, Plan, Program};
 use quorate_sim::{Clocks, Disks, Faults, Link, Partition, PartitionKind, Run, Seeds, Violation};
 
-/// Counts its lives, and sends nothing.
+/// Counts its starts and sends nothing.
 struct Quiet;
 
 impl Program for Quiet {
@@ -41,7 +41,7 @@ fn fails(
 }
 
 #[test]
-fn a_scenario_that_does_not_end_is_ended() {
+fn an_endless_scenario_is_stopped() {
     let failure = fails(async |cluster| {
         cluster.crash(2);
         std::future::pending().await
@@ -97,7 +97,7 @@ fn an_invariant_is_checked_while_the_scenario_waits() {
 }
 
 #[test]
-fn what_is_demanded_must_come_in_time() {
+fn a_liveness_check_has_a_deadline() {
     let failure = fails(async |cluster| {
         let cuts = Partition { kind: PartitionKind::Isolate, cuts: Default::default() };
         let number = cluster.cut(cuts);
@@ -108,7 +108,7 @@ fn what_is_demanded_must_come_in_time() {
 }
 
 #[test]
-fn a_fault_that_no_driver_has_is_not_tested() {
+fn a_fault_that_the_driver_does_not_support_fails_the_run() {
     let corrupting = Link { corruption: 1, ..Link::quiet() };
     let skewed = Clocks { skew_max: Duration::from_secs(1), ..Clocks::default() };
     for (faults, ignored) in [

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 use quorate_sim::{Action, CounterExample, Event, Explorer, NO_FINGERPRINT, Node, Violation};
 
-/// Does what its orders say, and counts what it takes.
+/// Executes its orders and counts the inputs that it receives.
 #[derive(Clone, Default)]
 struct Toy {
     /// What survives a crash.
@@ -23,9 +23,9 @@ struct Toy {
 
 #[derive(Clone, Debug)]
 enum Order {
-    /// Sends the text so often to node 2.
+    /// Sends the text to node 2 this many times.
     Send(&'static str, u64),
-    /// Has so many equal tasks.
+    /// Schedules this many equal tasks.
     After(u64),
     Count,
     /// Writes, in two urgent tasks.
@@ -35,11 +35,11 @@ enum Order {
     Urge,
     Hide,
     Hear,
-    /// Has these tasks.
+    /// Schedules these tasks.
     All(&'static [Order]),
-    /// Writes a digit behind what is durable, to the base of four.
+    /// Appends a base-4 digit to the durable value.
     Mark(u64),
-    /// Crashes, and wants more after that.
+    /// Crashes, and emits more actions afterwards.
     Fall,
 }
 
@@ -102,7 +102,7 @@ impl Node for Toy {
     }
 }
 
-/// Two of them; a crash keeps what is durable.
+/// Explores two nodes whose durable value survives a crash.
 fn explorer(deadlines_max: u64) -> Explorer<Toy> {
     Explorer::new([1u64, 2], move |start| {
         let durable = start.previous.map_or(0, |previous: Toy| previous.durable);
@@ -114,7 +114,7 @@ fn offered(order: Order) -> Explorer<Toy> {
     explorer(0).offer("has its turn", move || order.clone(), |_| true)
 }
 
-/// Looks for a state in which a node has more than this.
+/// Searches for a state in which a node's count exceeds the limit.
 fn more_than(explorer: Explorer<Toy>, most: u64, of: fn(&Toy) -> u64) -> Result<bool, Box<CounterExample>> {
     let explored = explorer
         .property("few", move |scene| match scene.nodes().find(|(_, toy)| of(toy) > most) {
@@ -141,16 +141,16 @@ fn two_equal_tasks_are_done_twice() {
 }
 
 #[test]
-fn more_than_can_be_counted_is_not_complete() {
+fn a_saturated_delivery_count_makes_the_search_incomplete() {
     assert!(more_than(offered(Order::Send("inc", 30)), 30, |toy| toy.heard).unwrap());
     assert!(!more_than(offered(Order::Send("inc", 31)), 31, |toy| toy.heard).unwrap());
-    // It goes on with those that are counted.
+    // The search continues with the deliveries that it can count.
     let found = more_than(offered(Order::Send("inc", 31)), 29, |toy| toy.heard).unwrap_err();
     assert_eq!((found.steps.len(), found.confirmed), (31, true), "{found}");
 }
 
 #[test]
-fn a_message_is_doubled_as_often_as_allowed() {
+fn a_message_is_duplicated_up_to_the_limit() {
     let heard = |toy: &Toy| toy.heard;
     assert!(more_than(offered(Order::Send("inc", 1)), 1, heard).unwrap());
     more_than(offered(Order::Send("inc", 1)).duplicates(1), 1, heard).unwrap_err();
@@ -159,14 +159,14 @@ fn a_message_is_doubled_as_often_as_allowed() {
 }
 
 #[test]
-fn crashes_come_as_often_as_allowed_and_take_tasks_with_them() {
+fn crashes_respect_their_limit_and_drop_pending_tasks() {
     let deadlines = |toy: &Toy| toy.deadlines;
     let without = more_than(explorer(1), 0, deadlines).unwrap_err();
     assert_eq!(without.steps, ["n1 deadline"]);
     let states = |crashes| explorer(1).crashes(crashes).run().unwrap().states;
     assert_eq!(states(0), 4, "each deadline has passed or not");
     assert!(states(1) > states(0) && states(2) > states(1));
-    // A task that waits is lost with its node, and what was done before is not.
+    // A crash loses pending tasks but keeps the effects of completed ones.
     let explored = offered(Order::After(1))
         .crashes(1)
         .goal("lost", |scene| scene.nodes().all(|(_, toy)| toy.tasks == 0))
@@ -184,7 +184,7 @@ fn a_crash_may_come_between_two_urgent_tasks() {
             None => Ok(()),
         })
     };
-    // What is torn is seen after the crash only: nothing else happens in between.
+    // A torn write is visible only after the crash, because nothing else runs in between.
     let found = torn(write()).crashes(1).run().unwrap_err();
     assert_eq!(found.steps, ["n1 has its turn, and crashes after 1 of the urgent tasks"]);
     assert!(found.confirmed, "{found}");
@@ -192,23 +192,23 @@ fn a_crash_may_come_between_two_urgent_tasks() {
 }
 
 #[test]
-fn urgent_tasks_die_with_their_life() {
+fn urgent_tasks_are_dropped_with_their_incarnation() {
     let orders = Order::All(&[Order::Crash, Order::Count]);
     let urgent = |orders: Order| offered(orders).urgent(|_| true);
     assert!(more_than(urgent(orders), 0, |toy| toy.tasks).unwrap(), "the new life has no tasks");
-    // And so it is when the path is walked once more.
+    // The replay that confirms the path uses the same order.
     let orders = Order::All(&[Order::Mark(1), Order::Crash, Order::Mark(1)]);
     let found = more_than(urgent(orders), 0, |toy| toy.durable).unwrap_err();
     assert!(found.confirmed && found.violation.detail == "n1 has 1", "{found}");
 }
 
 #[test]
-fn nothing_is_done_after_a_crash() {
+fn actions_after_a_crash_are_not_executed() {
     assert!(more_than(offered(Order::Fall), 0, |toy| toy.heard).unwrap());
 }
 
 #[test]
-fn what_an_urgent_task_leads_to_comes_before_its_siblings() {
+fn urgent_tasks_run_depth_first() {
     let orders = Order::All(&[Order::All(&[Order::Mark(1)]), Order::Mark(2), Order::Mark(3)]);
     let durable = |is: u64| {
         let explorer = offered(orders.clone()).urgent(|_| true).crashes(1);
@@ -226,7 +226,7 @@ fn what_an_urgent_task_leads_to_comes_before_its_siblings() {
 }
 
 #[test]
-fn a_path_is_confirmed_whatever_urgent_tasks_a_start_or_a_step_has() {
+fn a_path_with_urgent_tasks_is_confirmed_by_replay() {
     let found = Explorer::new([1u64, 2], |_| {
         let out = VecDeque::from([Action::After { delay: Duration::ZERO, task: Order::Half }]);
         Ok(Toy { out, deadlines_max: 1, is_known: true, ..Toy::default() })
@@ -234,7 +234,7 @@ fn a_path_is_confirmed_whatever_urgent_tasks_a_start_or_a_step_has() {
     .urgent(|order| matches!(order, Order::Half));
     let found = more_than(found, 1, |toy| toy.durable + toy.deadlines).unwrap_err();
     assert!(found.confirmed && found.steps == ["n1 deadline"], "{found}");
-    // Between two urgent tasks nobody looks.
+    // Invariants are not checked between two urgent tasks.
     let found = offered(Order::Write)
         .offer("writes another half", || Order::Half, |toy| toy.durable == 2)
         .urgent(|order| matches!(order, Order::Half))
@@ -254,13 +254,13 @@ fn the_shortest_path_is_found() {
 }
 
 #[test]
-fn a_limit_of_states_is_told() {
+fn reaching_the_state_limit_is_reported() {
     assert!(explorer(5).run().unwrap().complete);
     assert!(!explorer(5).states_max(10).run().unwrap().complete);
 }
 
 #[test]
-fn a_fingerprint_that_leaves_something_out_is_not_confirmed() {
+fn a_violation_from_an_incomplete_fingerprint_is_not_confirmed() {
     // Both orders leave the node with one fingerprint, and only one of them with a secret. The explorer keeps the
     // node's state from the first order, so it wrongly reports a violation on the path that the second order opens.
     let found = Explorer::new([2u64], |_| Ok(Toy { is_known: true, ..Toy::default() }))
@@ -297,20 +297,20 @@ fn a_node_that_crashes_for_ever_is_a_violation() {
 }
 
 #[test]
-fn nodes_that_are_alike_need_but_one_beginning() {
+fn symmetric_nodes_need_only_one_first_step() {
     let plain = explorer(2).run().unwrap();
     let alike = explorer(2).alike().run().unwrap();
     assert!(alike.complete && alike.states < plain.states, "{alike} of {plain}");
     let found = more_than(explorer(3).alike(), 2, |toy| toy.deadlines).unwrap_err();
     assert_eq!(found.steps, ["n1 deadline", "n1 deadline", "n1 deadline"]);
-    // A state that can only come about after the other's beginning is reached with the names exchanged.
+    // A state that needs the other node to start is reached with the node IDs swapped.
     let both = explorer(1).alike().goal("both", |scene| scene.nodes().all(|(_, toy)| toy.deadlines == 1));
     assert_eq!(both.run().unwrap().reached["both"], 1);
 }
 
 #[test]
-fn what_is_spent_is_forgotten_and_nothing_else() {
-    // A message that is never heard again once one was: all that lasts is that it is.
+fn only_obsolete_messages_are_pruned() {
+    // After the first delivery, the message is a permanent no-op.
     let lasts = |toy: &Toy, _: &&'static str| toy.heard > 3;
     let plain = offered(Order::Send("inc", 1)).duplicates(2);
     let spent = offered(Order::Send("inc", 1)).duplicates(2).spent(lasts);

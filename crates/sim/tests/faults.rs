@@ -1,4 +1,4 @@
-//! Each fault by its name: what it does where it is sure, and that nothing of it happens where it is not there.
+//! Each fault has its effect at probability 1, and none when it is disabled.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use quorate_sim::{
 
 use crate::support::{Order, Scribe, id, ms, order, run_for, texts, world};
 
-/// Sends a, b, c and d from one node to the other over such links, and tells what arrives.
+/// Sends a, b, c and d between two nodes over these links, and returns what arrives.
 fn over(link: Link) -> Vec<String> {
     let (mut world, heard) = world(2);
     world.unleash(Faults { link, ..Faults::none() });
@@ -29,18 +29,18 @@ fn quiet(change: impl FnOnce(&mut Link)) -> Link {
 const SURE: u32 = 1_000_000;
 
 #[test]
-fn sure_loss_loses_all_and_none_loses_nothing() {
+fn full_loss_drops_all_messages_and_zero_loss_none() {
     assert!(over(quiet(|link| link.loss = SURE)).is_empty());
     assert_eq!(over(Link::quiet()), ["a", "b", "c", "d"]);
 }
 
 #[test]
-fn sure_duplication_doubles_all_in_order() {
+fn full_duplication_delivers_each_message_twice_in_order() {
     assert_eq!(over(quiet(|link| link.duplication = SURE)), ["a", "a", "b", "b", "c", "c", "d", "d"]);
 }
 
 #[test]
-fn sure_reordering_lets_messages_overtake() {
+fn full_reordering_lets_messages_overtake() {
     let latency = ms(1)..ms(100);
     let overtaken = over(quiet(|link| (link.reordering, link.latency) = (SURE, latency.clone())));
     let mut sorted = overtaken.clone();
@@ -51,7 +51,7 @@ fn sure_reordering_lets_messages_overtake() {
 }
 
 #[test]
-fn sure_straggling_holds_up_beyond_the_latency() {
+fn stragglers_are_delayed_beyond_the_latency() {
     let (mut world, heard) = world(2);
     let link = quiet(|link| (link.straggling, link.straggle_max) = (SURE, ms(1_000)));
     world.unleash(Faults { link, ..Faults::none() });
@@ -63,7 +63,7 @@ fn sure_straggling_holds_up_beyond_the_latency() {
 }
 
 #[test]
-fn sure_corruption_damages_what_is_not_checked_and_loses_what_is() {
+fn corruption_damages_unchecked_messages_and_drops_checked_ones() {
     assert_eq!(over(quiet(|link| link.corruption = SURE)), ["damaged"; 4]);
     let (mut world, heard) = world(2);
     world.unleash(Faults { link: quiet(|link| link.corruption = SURE), ..Faults::none() });
@@ -159,7 +159,7 @@ fn a_pause_within_a_stall_and_a_stall_within_a_pause_keep_the_order() {
 }
 
 #[test]
-fn a_crash_takes_what_waits_with_it() {
+fn a_crash_drops_deferred_events() {
     let (mut world, heard) = world(2);
     world.pause(id(2), ms(50));
     order(&mut world, 1, Order::Send(2, "lost"));
@@ -172,7 +172,7 @@ fn a_crash_takes_what_waits_with_it() {
 }
 
 #[test]
-fn a_healed_node_goes_on_at_once() {
+fn a_healed_node_resumes_immediately() {
     let (mut world, heard) = world(2);
     world.pause(id(2), ms(5_000));
     world.stall(id(1), ms(5_000));
@@ -185,7 +185,7 @@ fn a_healed_node_goes_on_at_once() {
 }
 
 #[test]
-fn other_faults_strand_neither_nodes_nor_cuts() {
+fn changing_the_faults_keeps_pending_restarts_and_heals() {
     let (mut world, heard) = world(3);
     let crashes = Some(Rhythm { every: ms(10), lasting: ms(50)..ms(60) });
     let partitions = Some(Rhythm { every: ms(10), lasting: ms(50)..ms(60) });
@@ -208,7 +208,7 @@ fn other_faults_strand_neither_nodes_nor_cuts() {
 }
 
 #[test]
-fn a_node_that_ends_itself_comes_back_whatever_is_let_loose() {
+fn a_node_that_crashes_itself_restarts_under_any_faults() {
     let (mut world, _) = world(1);
     order(&mut world, 1, Order::Crash(20));
     run_for(&mut world, 1);
@@ -219,7 +219,7 @@ fn a_node_that_ends_itself_comes_back_whatever_is_let_loose() {
 }
 
 #[test]
-fn a_restart_is_of_the_life_that_crashed() {
+fn a_restart_applies_only_to_the_incarnation_that_crashed() {
     let (mut world, _) = world(1);
     order(&mut world, 1, Order::Crash(20));
     run_for(&mut world, 1);
@@ -230,7 +230,7 @@ fn a_restart_is_of_the_life_that_crashed() {
 }
 
 #[test]
-fn pauses_by_rhythm_stop_a_node_and_let_it_go_on() {
+fn recurring_pauses_stop_and_resume_a_node() {
     let (mut world, heard) = world(1);
     let pauses = Some(Rhythm { every: ms(20), lasting: ms(15)..ms(16) });
     world.unleash(Faults { pauses, ..Faults::none() });
@@ -249,7 +249,7 @@ fn wall_clocks_stay_within_skew_and_jumps_however_clocks_drift() {
         let jumps = (!jump_max.is_zero()).then(|| Rhythm { every: ms(100), lasting: ms(0)..ms(0) });
         let clocks = Clocks { skew_max, drift_ppm_max: 100_000, jumps, jump_max };
         let (mut world, _) = world(5);
-        // Letting faults loose again must not add one error to the other.
+        // Restarting fault injection must not accumulate clock errors.
         for turn in 0..40u64 {
             if turn % 10 == 0 {
                 world.unleash(Faults { clocks: clocks.clone(), ..Faults::none() });
@@ -272,7 +272,7 @@ fn wall_clocks_stay_within_skew_and_jumps_however_clocks_drift() {
 }
 
 #[test]
-fn a_node_that_comes_later_has_wrong_clocks_too() {
+fn a_node_added_later_gets_clock_faults_too() {
     let (mut world, _) = world(1);
     let clocks = Clocks { drift_ppm_max: 100_000, ..Clocks::default() };
     world.unleash(Faults { clocks, ..Faults::none() });
@@ -282,7 +282,7 @@ fn a_node_that_comes_later_has_wrong_clocks_too() {
 }
 
 #[test]
-fn jumps_by_rhythm_take_clocks_ahead() {
+fn recurring_jumps_advance_the_clocks() {
     let (mut world, _) = world(1);
     let jumps = Some(Rhythm { every: ms(50), lasting: ms(0)..ms(0) });
     world.unleash(Faults {
@@ -294,7 +294,7 @@ fn jumps_by_rhythm_take_clocks_ahead() {
 }
 
 #[test]
-fn a_small_skew_is_drawn_and_a_drawn_jump_has_a_length() {
+fn a_small_skew_is_applied_and_a_random_jump_is_not_zero() {
     let skew_max = Duration::from_micros(500);
     let clocks = ClockPromise { skew_max, drift_ppm_max: 0, jump_max: Duration::from_micros(50) };
     let promise = Promise { clocks, ..Promise::nothing() };
@@ -312,7 +312,7 @@ fn drawn(kind: PartitionKind) -> Vec<Partition> {
     (0..30).map(|seed| Partition::draw(kind, &nodes, Swarm::from_seed(seed).rng())).collect()
 }
 
-/// To how many others each node reaches, and from how many it hears.
+/// The numbers of nodes that each node can send to and receive from.
 fn reach(partition: &Partition) -> Vec<(usize, usize)> {
     let passes = |a, b| a != b && !partition.cuts.contains(&(id(a), id(b)));
     (1..=5)
@@ -363,7 +363,7 @@ fn partial_partitions_cut_both_ways_and_one_way_ones_do_not() {
     assert!(drawn(PartitionKind::Partial).iter().any(|p| p.cuts.len() < 20 && !p.cuts.is_empty()));
 }
 
-/// Which kinds of faults there are, by name.
+/// The names of the enabled faults.
 fn present(faults: &Faults) -> BTreeSet<&'static str> {
     let Faults { link, clocks, disks, .. } = faults;
     let there = [
@@ -394,7 +394,7 @@ fn present(faults: &Faults) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn each_flag_of_a_promise_allows_its_faults_and_no_others() {
+fn each_fault_model_flag_enables_only_its_faults() {
     let nothing = Promise::nothing;
     let disks = |disks| Promise { disks, ..nothing() };
     let none = DiskPromise::default();
@@ -437,7 +437,7 @@ fn each_flag_of_a_promise_allows_its_faults_and_no_others() {
 }
 
 #[test]
-fn a_node_asks_before_it_lets_its_disk_fail() {
+fn disk_failures_respect_the_failure_budget() {
     let (mut world, _) = world(3);
     assert!(world.allowance().one_more(), "without faults there is no bound");
     world.unleash(Faults { down_max: Some(1), ..Faults::none() });
@@ -449,7 +449,7 @@ fn a_node_asks_before_it_lets_its_disk_fail() {
 }
 
 #[test]
-fn faults_of_the_test_and_of_the_world_have_numbers_of_their_own() {
+fn manual_and_scheduled_link_faults_have_distinct_ids() {
     let (mut world, heard) = world(2);
     let cuts: BTreeSet<_> = [(id(1), id(2))].into();
     let links = || Partition { kind: PartitionKind::OneWay, cuts: cuts.clone() };
@@ -469,7 +469,7 @@ fn faults_of_the_test_and_of_the_world_have_numbers_of_their_own() {
 }
 
 #[test]
-fn a_rhythm_without_end_is_no_rhythm() {
+fn a_fault_with_an_infinite_interval_never_occurs() {
     let (mut world, _) = world(1);
     let crashes = Some(Rhythm { every: Duration::MAX, lasting: ms(1)..ms(2) });
     world.unleash(Faults { crashes, victims: vec![Victim::One], ..Faults::none() });

@@ -11,7 +11,7 @@ use quorate_sim::{
 use crate::support::{Heard, Order, Scribe, order, run_for, texts, world};
 
 #[test]
-fn one_moment_keeps_the_order_of_scheduling() {
+fn simultaneous_events_run_in_scheduling_order() {
     let (mut world, heard) = world(2);
     order(&mut world, 2, Order::Note("a"));
     order(&mut world, 1, Order::Note("b"));
@@ -31,7 +31,7 @@ fn a_quiet_network_loses_nothing_and_keeps_the_order() {
 }
 
 #[test]
-fn a_cut_link_loses_what_is_sent_and_what_is_under_way() {
+fn a_cut_link_drops_new_and_in_flight_messages() {
     let (mut world, heard) = world(2);
     order(&mut world, 1, Order::Send(2, "under way"));
     world.step(Time::MAX).unwrap();
@@ -61,7 +61,7 @@ fn a_crash_forgets_tasks_and_deadlines() {
 }
 
 #[test]
-fn a_node_that_stands_still_catches_up_in_order() {
+fn a_paused_node_catches_up_in_order() {
     let (mut world, heard) = world(2);
     world.pause(NodeId::new(2), Duration::from_millis(50));
     order(&mut world, 2, Order::Note("first"));
@@ -83,7 +83,7 @@ fn a_deadline_comes_once_and_on_time() {
 }
 
 #[test]
-fn time_that_stands_still_is_a_failure() {
+fn a_livelock_is_a_failure() {
     let (mut world, _) = world(1);
     order(&mut world, 1, Order::WakeForEver);
     let violation = world.run_until(Time::from_millis(1)).unwrap_err();
@@ -103,7 +103,7 @@ fn a_node_catches_up_with_any_number_of_events_in_one_instant() {
 }
 
 #[test]
-fn a_coup_hits_who_has_just_become_prominent() {
+fn a_leader_crash_hits_the_newly_elected_node() {
     let (mut world, _) = world(2);
     let no_time = Duration::ZERO..Duration::ZERO;
     let lasting = Duration::from_millis(50)..Duration::from_millis(50);
@@ -129,7 +129,7 @@ fn every_partition_cuts_something_and_no_node_from_itself() {
     }
 }
 
-/// A cluster in which numbers are passed on, under whatever faults the seed draws.
+/// A cluster that gossips numbers under the seed's faults.
 fn gossip(run: &mut Run) -> Result<(), Violation> {
     let sent = run.swarm.number("messages", 10..200);
     let promise = Promise { disks: Scribe::disk_faults(), ..Promise::default() };
@@ -179,7 +179,7 @@ fn a_panic_is_a_violation() {
 }
 
 #[test]
-fn a_scenario_that_does_not_replay_is_told() {
+fn a_scenario_that_does_not_replay_is_reported() {
     let runs = std::sync::atomic::AtomicU64::new(0);
     let failure = Seeds::exactly(0..1, "")
         .run(|_| {
@@ -192,7 +192,7 @@ fn a_scenario_that_does_not_replay_is_told() {
 }
 
 #[test]
-fn all_are_victims_of_a_power_failure() {
+fn a_power_failure_crashes_all_nodes() {
     let (mut world, _) = world(3);
     let rhythm = quorate_sim::Rhythm {
         every: Duration::from_millis(10),
@@ -205,7 +205,7 @@ fn all_are_victims_of_a_power_failure() {
     assert_eq!(world.alive().count(), 3);
 }
 
-/// The same on every machine: a change of this number is a change of what every recorded seed means.
+/// The hash is the same on every machine. If it changes, saved seeds no longer replay.
 #[test]
 fn the_hashes_of_a_hundred_seeds_are_frozen() {
     let summary = Seeds::exactly(0..100, "").run(gossip).unwrap();

@@ -1,4 +1,4 @@
-//! `quorate-check`, from outside.
+//! End-to-end tests of `quorate-check`.
 
 mod reports;
 mod transactions;
@@ -25,14 +25,14 @@ pub(crate) fn scratch(name: &str) -> PathBuf {
 }
 
 #[test]
-fn what_holds_exits_with_0() {
+fn a_valid_history_exits_with_0() {
     let output = run(&[&ours("cas-register.long-ok.log"), "--model", "cas-register"]);
     assert_eq!(output.status.code(), Some(0));
     assert!(String::from_utf8_lossy(&output.stdout).contains(": linearizable (120 operations)"));
 }
 
 #[test]
-fn what_is_violated_exits_with_1_and_says_why() {
+fn a_violation_exits_with_1_and_is_explained() {
     let output = run(&["--model=register", &ours("register.late-crash-bad.edn")]);
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stdout);
@@ -40,7 +40,7 @@ fn what_is_violated_exits_with_1_and_says_why() {
 }
 
 #[test]
-fn what_is_unknown_or_unreadable_exits_with_2() {
+fn an_unknown_verdict_or_unreadable_file_exits_with_2() {
     let file = ours("cas-register.long-bad.log");
     let missing = ours("no-such-file");
     let mut cases = vec![
@@ -111,7 +111,7 @@ fn transactions_are_checked_for_what_their_level_forbids() {
 }
 
 #[test]
-fn weaker_consistencies_have_switches() {
+fn weaker_consistency_models_can_be_selected() {
     let file = scratch("album.json");
     let event = |process: u8, kind: &str, call: &str, key: &str, value: &str| {
         format!(
@@ -157,7 +157,7 @@ fn weaker_consistencies_have_switches() {
 }
 
 #[test]
-fn every_consistency_knows_what_a_register_held_at_first() {
+fn every_consistency_model_uses_the_initial_value() {
     let file = scratch("initial.edn");
     let read = "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 5}\n";
     fs::write(&file, read).expect("a scratch file");
@@ -173,7 +173,7 @@ fn every_consistency_knows_what_a_register_held_at_first() {
 }
 
 #[test]
-fn of_a_long_history_a_person_reads_a_few_lines() {
+fn the_report_on_a_long_history_is_short() {
     let file = scratch("long.edn");
     let mut text = String::new();
     for number in 0..500 {

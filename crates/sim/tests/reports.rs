@@ -1,4 +1,4 @@
-//! What a failure leaves behind: a smaller run, a picture, a log; and the faults that the world carries out.
+//! A failure's shrunk run, diagram and log, and the faults that the world injects.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -110,7 +110,7 @@ fn a_failure_is_drawn_and_logged() {
 }
 
 #[test]
-fn a_draw_depends_on_its_name_alone() {
+fn a_swarm_choice_depends_only_on_its_name() {
     let mut plain = Swarm::from_seed(9);
     let mut other = Swarm::from_seed(9);
     other.number("something else", 0..1_000);
@@ -150,7 +150,7 @@ fn sum(world: &World<Adder>, node: u64) -> u64 {
 }
 
 #[test]
-fn a_clogged_link_holds_all_back_and_loses_nothing() {
+fn a_clogged_link_delays_all_messages_and_loses_none() {
     let mut world = adders(&mut Swarm::from_seed(1), &Trace::new(0), 2);
     world.network().clog(0, one_way(1, 2), Time::from_millis(50));
     (0..5).for_each(|_| assert!(world.task(NodeId::new(1), Duration::ZERO, 1)));
@@ -212,7 +212,7 @@ fn clocks_drift_and_leap_and_never_go_back() {
 }
 
 #[test]
-fn a_cluster_that_never_gets_there_breaks_the_demand() {
+fn a_cluster_that_never_converges_fails_the_liveness_check() {
     let mut world = adders(&mut Swarm::from_seed(1), &Trace::new(0), 2);
     let violation = world.demand("progress", Duration::from_secs(1), |_| false).unwrap_err();
     assert_eq!(violation.invariant, "progress");

@@ -10,7 +10,7 @@ use quorate_sim::{
     Seeds, Swarm, Trace, Violation, World,
 };
 
-/// Passes on what it is given, and more: something from outside of the run.
+/// A nondeterministic node: it forwards its input together with state from outside the run.
 struct Leaky {
     digests: bool,
     out: Option<u64>,
@@ -53,7 +53,7 @@ fn leaking(run: &mut Run, digests: bool, leak: &'static AtomicU64) -> Result<(),
 }
 
 #[test]
-fn contents_that_differ_are_found_with_a_digest_and_without() {
+fn nondeterministic_messages_are_detected_with_or_without_a_digest() {
     static LEAK: AtomicU64 = AtomicU64::new(0);
     for digests in [false, true] {
         let seeds = Seeds::exactly(0..3, "cargo test").with_shrink_runs(0);
@@ -70,7 +70,7 @@ fn contents_that_differ_are_found_with_a_digest_and_without() {
 }
 
 #[test]
-fn what_only_the_lines_show_is_found_when_a_seed_fails() {
+fn nondeterminism_outside_the_hash_is_detected_when_a_seed_fails() {
     static LEAK: AtomicU64 = AtomicU64::new(0);
     let fails = |run: &mut Run| {
         run.trace.line(|| format!("n1 has {}", LEAK.fetch_add(1, Ordering::Relaxed)));
@@ -81,7 +81,7 @@ fn what_only_the_lines_show_is_found_when_a_seed_fails() {
 }
 
 #[test]
-fn of_a_long_history_the_report_tells_what_was_held_before() {
+fn the_report_on_a_long_history_shows_the_starting_state() {
     let stale = |run: &mut Run| {
         let recorder = Recorder::new();
         for number in 0..40 {
@@ -97,7 +97,7 @@ fn of_a_long_history_the_report_tells_what_was_held_before() {
     assert!(failure.violation.detail.ends_with(told), "{failure}");
 }
 
-/// A core that panics when it hears of a large number, and a test that panics when it was given nothing to do.
+/// The node panics on a large number, and the scenario panics if it has no tasks.
 fn panics(run: &mut Run) -> Result<(), Violation> {
     let faults = Faults::draw(&mut run.swarm);
     let (mut world, _) = crate::support::world(2);
@@ -146,7 +146,7 @@ fn a_panic_shrinks_to_the_same_panic() {
 }
 
 #[test]
-fn a_run_that_fails_before_the_tasks_that_are_left_out_is_told_all_the_same() {
+fn a_run_that_fails_before_its_removed_tasks_is_still_reported() {
     let reduction = Reduction { without_tasks: (100..200).collect(), ..Reduction::default() };
     let failure = Seeds::exactly(0..1, "cargo test").with_reduction(reduction).run(panics).unwrap_err();
     assert_eq!(failure.shrunk.as_ref().expect("one task is enough").tasks, 1, "{failure}");
@@ -166,7 +166,7 @@ fn a_violation_that_the_scenario_returns_is_marked_in_the_report() {
     called_out(&Seeds::exactly(0..1, "").with_shrink_runs(0).run(plain).unwrap_err());
     let panic = |_: &mut Run| -> Result<(), Violation> { panic!("out of it") };
     called_out(&Seeds::exactly(0..1, "").with_shrink_runs(0).run(panic).unwrap_err());
-    // One that the world has told stands there once.
+    // A violation that the world has already recorded appears only once.
     let demand = |run: &mut Run| {
         let mut world = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));
         world.add(1)?;
@@ -191,7 +191,7 @@ fn a_run_that_never_ends_is_a_failure() {
     assert!(failure.events < 11_000);
 }
 
-/// Asks again a nanosecond later.
+/// Always sets a deadline one nanosecond ahead.
 struct Busy(Time);
 
 impl Node for Busy {
@@ -212,7 +212,7 @@ impl Node for Busy {
 }
 
 #[test]
-fn chaos_without_a_demand_is_counted() {
+fn faults_without_a_liveness_check_are_counted() {
     let chaos = |demands: bool| {
         move |run: &mut Run| {
             let mut world = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));
@@ -231,14 +231,14 @@ fn chaos_without_a_demand_is_counted() {
 }
 
 #[test]
-fn a_failure_travels_between_threads_and_into_boxed_errors() {
+fn a_failure_is_send_and_converts_to_a_boxed_error() {
     fn travels<E: std::error::Error + Send + Sync + 'static>(_: &E) {}
     let failure = Seeds::exactly(0..1, "").run(|_| Err(Violation::new("a", "b"))).unwrap_err();
     travels(&*failure);
 }
 
 #[test]
-fn a_task_that_is_left_out_was_never_asked() {
+fn a_request_removed_by_shrinking_is_not_in_the_history() {
     let reduction: Reduction = "without-tasks=0".parse().unwrap();
     let run = |run: &mut Run| {
         let mut world = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));
@@ -257,7 +257,7 @@ fn a_swarm_and_a_trace_need_no_seeds() {
     assert!(world.trace().lines().iter().any(|line| line.contains("START")));
 }
 
-/// Every fourth run has a check that its budget does not suffice for.
+/// Every fourth run has a check that exhausts its budget.
 fn sometimes_undecided(run: &mut Run) -> Result<(), Violation> {
     let recorder = Recorder::new();
     for process in 0..4 {
@@ -274,7 +274,7 @@ fn sometimes_undecided(run: &mut Run) -> Result<(), Violation> {
 
 #[test]
 #[should_panic(expected = "2 of 8 runs were left undecided")]
-fn what_is_left_undecided_has_not_passed() {
+fn an_undecided_run_does_not_pass() {
     Seeds::exactly(0..8, "").check(sometimes_undecided);
 }
 
@@ -292,14 +292,14 @@ fn the_last_seeds_are_run_once() {
     let only = |run: &mut Run| {
         if run.seed == last { Ok(()) } else { Err(Violation::new("seeds end", run.seed.to_string())) }
     };
-    // On as many threads as there are cores.
+    // This uses one thread per core.
     assert_eq!(Seeds::from_env(last..u64::MAX, "").unwrap().run(only).unwrap().seeds, 1);
 }
 
-/// Says that its disk rots.
-struct Rotten;
+/// Declares support for bit rot.
+struct BitRotNode;
 
-impl Node for Rotten {
+impl Node for BitRotNode {
     type Message = ();
     type Task = ();
 
@@ -319,7 +319,7 @@ impl Node for Rotten {
 }
 
 #[test]
-fn a_fault_that_nobody_carries_out_is_not_tested() {
+fn a_fault_that_no_node_supports_fails_the_run() {
     fn run<N: Node + 'static>(disks: Disks, node: fn() -> N) -> Result<(), String> {
         let scenario = |run: &mut Run| {
             let mut world = World::new(&mut run.swarm, &run.trace, move |_| Ok(node()));
@@ -333,19 +333,19 @@ fn a_fault_that_nobody_carries_out_is_not_tested() {
     let rot = Disks { rot: 300_000, ..Disks::default() };
     let full = Disks { full: 2_000, ..Disks::default() };
     assert_eq!(run(Disks::default(), || Small(0)), Ok(()));
-    assert_eq!(run(rot.clone(), || Rotten), Ok(()));
+    assert_eq!(run(rot.clone(), || BitRotNode), Ok(()));
     let ignored = |fault| {
         let detail =
             format!("`{fault}` exceeds the disk faults in Node::disk_faults; declare it or disable it");
         Err(format!("drawn faults are carried out: {detail}"))
     };
     assert_eq!(run(rot, || Small(0)), ignored("rot"));
-    assert_eq!(run(full, || Rotten), ignored("full"));
+    assert_eq!(run(full, || BitRotNode), ignored("full"));
     let rhythm = Rhythm { every: Duration::from_secs(1), lasting: Duration::ZERO..Duration::ZERO };
     let stalls = Disks { stalls: Some(rhythm), ..Disks::default() };
     assert_eq!(run(stalls, || Small(0)), ignored("stalls"));
     for (lost_max, expected) in [(1, Ok(())), (3, ignored("lost_max"))] {
-        assert_eq!(run(Disks { lost_max, ..Disks::default() }, || Rotten), expected);
+        assert_eq!(run(Disks { lost_max, ..Disks::default() }, || BitRotNode), expected);
     }
 }
 
@@ -360,9 +360,9 @@ fn the_default_fault_model_has_no_disk_faults() {
 }
 
 #[test]
-fn a_scenario_that_asks_for_too_much_is_not_shrunk() {
+fn a_misconfigured_scenario_is_not_shrunk() {
     let runs = AtomicU64::new(0);
-    let promise = Promise { disks: Rotten::disk_faults(), ..Promise::default() };
+    let promise = Promise { disks: BitRotNode::disk_faults(), ..Promise::default() };
     let scenario = |run: &mut Run| {
         runs.fetch_add(1, Ordering::Relaxed);
         let mut world = World::new(&mut run.swarm, &run.trace, |_| Ok(Small(0)));

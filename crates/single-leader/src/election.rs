@@ -210,7 +210,7 @@ impl Election {
         Epoch { number: cx.state.epoch.number + REBUILD_EPOCHS, store }
     }
 
-    /// Whether a promotion that fences so many peers starts a new cluster instance. A node that has joined another's
+    /// Whether a promotion that fences this many peers starts a new cluster instance. A node that has joined another's
     /// rebuild takes over within that instance.
     fn is_rebuild(&self, cx: &Ctx, fenced: usize) -> bool {
         fenced == 0 && cx.group.restore == Some(Restore::Backup) && !self.has_joined_rebuild

@@ -94,7 +94,7 @@ impl Followers {
         cx.log.last().index - self.matched().map(|(_, index)| index).max().unwrap_or(0)
     }
 
-    /// The last index that is durable here and on so many followers.
+    /// The last index that is durable here and on this many followers.
     pub(crate) fn acknowledged(&self, cx: &Ctx, replicas: usize) -> u64 {
         let Some(rank) = replicas.checked_sub(1) else { return cx.log.durable() };
         nth_greatest(self.matched().map(|(_, index)| index), rank).unwrap_or(0).min(cx.log.durable())

@@ -105,7 +105,7 @@ impl Reads {
         self.tentative = Tentative::inherit(last);
     }
 
-    /// Hides the changes at `index` until so many followers hold them.
+    /// Hides the changes at `index` until this many followers hold them.
     pub(crate) fn hold_back(&mut self, changes: &[Change], replicas: usize, index: u64) {
         self.tentative.changed(changes, replicas, index);
     }
@@ -153,7 +153,7 @@ impl Reads {
         Some(query)
     }
 
-    /// Releases the reads that waited for so many followers to hold `index`.
+    /// Releases the reads that waited for this many followers to hold `index`.
     fn release(&mut self, replicas: usize, index: u64) {
         let Some(held) = self.for_followers.get_mut(&replicas) else { return };
         let later = held.split_off(&(index + 1, RequestId(0)));

@@ -47,7 +47,7 @@ impl Tentative {
         Self { inherited: last.index, ..Self::default() }
     }
 
-    /// Tracks the keys of a new entry until so many followers hold it.
+    /// Tracks the keys of a new entry until this many followers hold it.
     pub(crate) fn changed(&mut self, changes: &[Change], replicas: usize, index: u64) {
         for Change { key, .. } in changes {
             // A slice could keep a larger buffer alive.

@@ -158,7 +158,7 @@ type Running<'a> = Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
 enum Stop {
     /// How the clause was broken.
     Broken(String),
-    /// Why the clause can't be tried on this cluster.
+    /// Why the clause cannot be tested on this cluster.
     NotApplicable(String),
     /// The fixture cannot partition. The case is not reported, because some callers require every outcome to be a pass.
     NoPartitions,

@@ -160,7 +160,7 @@ impl Transport for Faulty {
         protocol: ProtocolId,
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
-        // Weakly, because the transport underneath holds the handler.
+        // Use a weak reference, because the inner transport holds the handler.
         let shared = Arc::downgrade(&self.shared);
         self.shared.inner.register(protocol, Arc::new(Inbound::new(shared, handler)))
     }

@@ -192,7 +192,7 @@ impl Pending {
 
     fn finish(&mut self, result: Result<Bytes, CallError>) {
         if let Some(answer) = self.answer.take() {
-            // An error only says that the caller has given up.
+            // An error only means that the caller has cancelled.
             let _ = answer.send(result);
         }
     }
@@ -220,12 +220,12 @@ impl Drop for Pending {
 struct Sent(Arc<AtomicU8>);
 
 impl Sent {
-    /// Notes that the call leaves. False if it was withdrawn.
+    /// Marks the call as sent. Returns false if it was withdrawn.
     fn mark(&self) -> bool {
         self.0.compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 
-    /// Keeps the call from leaving. False if it has left.
+    /// Withdraws the call. Returns false if it was already sent.
     fn withdraw(&self) -> bool {
         match self.0.compare_exchange(QUEUED, WITHDRAWN, Ordering::AcqRel, Ordering::Acquire) {
             Ok(_) => true,

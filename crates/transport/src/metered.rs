@@ -196,7 +196,7 @@ async fn watch(mut events: PeerEvents, meters: Arc<Meters>) {
     }
 }
 
-/// The meters of each peer, made when it is first met.
+/// Each peer's meters, created on first use.
 #[derive(Default)]
 struct Meters {
     peers: RwLock<BTreeMap<NodeId, Arc<Meter>>>,
@@ -271,7 +271,7 @@ impl Meter {
     }
 }
 
-/// Counts a call for as long as it lasts, also when it is dropped.
+/// Counts a call as in flight until it ends or is dropped.
 struct Counted(Gauge);
 
 impl Counted {
@@ -287,7 +287,7 @@ impl Drop for Counted {
     }
 }
 
-/// Times a call to its end, whatever that is.
+/// Measures a call's duration, however it ends.
 struct Timed {
     meter: Arc<Meter>,
     began: Instant,

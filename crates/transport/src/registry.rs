@@ -169,7 +169,7 @@ impl Registry {
                     format!("the handler of protocol {protocol} panicked; see the peer's panic output");
                 Status::new(StatusCode::Failed, text)
             };
-            // A handler written by hand may do its work, and panic, before there is a future.
+            // A hand-written handler may panic before it returns its future.
             let handler = &permit.0.handler;
             let mut answer =
                 catch_unwind(AssertUnwindSafe(|| handler.on_call(from, call))).map_err(|_| panicked())?;

@@ -1,5 +1,4 @@
-//! The kit itself is tested: every planted breach is found by a case of the clause that it breaks, and by no
-//! case of another.
+//! Tests of the conformance kit: each injected bug fails a case of the clause that it violates, and no other clause.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -8,7 +7,7 @@ use crate::support::broken::{CALLS_MAX, Cluster, Sound};
 use crate::support::plants::{self, Plant};
 use quorate_transport::conformance;
 
-/// Runs the kit over transports with the plants of some clauses, each on a paused clock of its own.
+/// Runs the kit on transports with the injected bugs of these clauses, each on its own paused clock.
 fn are_found(clauses: std::ops::RangeInclusive<u8>) {
     let mut wrong = String::new();
     for Plant { clause, name, make, calls_limit } in plants::all() {
@@ -31,37 +30,37 @@ fn are_found(clauses: std::ops::RangeInclusive<u8>) {
 }
 
 #[test]
-fn breaches_of_identity_and_bodies_are_found() {
+fn identity_and_body_bugs_are_caught() {
     are_found(1..=3);
 }
 
 #[test]
-fn breaches_of_delivery_are_found() {
+fn delivery_bugs_are_caught() {
     are_found(4..=6);
 }
 
 #[test]
-fn breaches_of_bounds_are_found() {
+fn queue_limit_bugs_are_caught() {
     are_found(7..=8);
 }
 
 #[test]
-fn breaches_of_calls_are_found() {
+fn call_bugs_are_caught() {
     are_found(9..=12);
 }
 
 #[test]
-fn breaches_of_deadlines_and_ends_are_found() {
+fn deadline_and_cancellation_bugs_are_caught() {
     are_found(13..=15);
 }
 
 #[test]
-fn breaches_of_handlers_life_and_load_are_found() {
+fn handler_reconnection_and_overload_bugs_are_caught() {
     are_found(16..=20);
 }
 
 #[test]
-fn every_clause_has_a_case_and_a_plant() {
+fn every_clause_has_a_case_and_an_injected_bug() {
     let planted: BTreeSet<u8> = plants::all().iter().map(|plant| plant.clause).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let report = runtime.expect("a runtime can be made").block_on(async {
@@ -70,7 +69,7 @@ fn every_clause_has_a_case_and_a_plant() {
         )
         .await
     });
-    // Without a plant, the transport that the plants are put into keeps everything.
+    // Without an injected bug, the base transport passes all cases.
     assert!(report.outcomes().iter().all(conformance::CaseOutcome::is_kept), "{report}");
     let tried: BTreeSet<u8> = report.outcomes().iter().map(|outcome| outcome.clause).collect();
     let clauses: BTreeSet<u8> = (1..).take_while(|clause| conformance::clause(*clause).is_some()).collect();

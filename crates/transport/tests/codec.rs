@@ -83,7 +83,7 @@ fn numbers(rng: &mut Rng) -> Numbers {
     )
 }
 
-/// A hash over ten thousand encodings, each of which comes back as it was.
+/// A hash of ten thousand encodings, each of which must round-trip.
 fn frozen<C, T>(codec: &C, draw: fn(&mut Rng) -> T) -> u64
 where
     C: Codec,
@@ -127,7 +127,7 @@ fn limits_hold_in_both_directions() {
     assert_eq!(small.decode::<String>(&[0; 9]), Err(CodecError::TooLarge { len: 9, max: 8 }));
 }
 
-/// Without having taken more memory than a small multiple of the input, and a message.
+/// Checks that the input is refused without allocating more than a small multiple of its length, plus an error message.
 fn is_refused<T: for<'de> Deserialize<'de> + std::fmt::Debug>(codec: &impl Codec, bytes: &[u8]) {
     let mut decoded = None;
     let memory = allocation_counter::measure(|| decoded = Some(codec.decode::<T>(bytes)));
@@ -152,7 +152,7 @@ fn the_self_describing_codec_allocates_in_proportion() {
 }
 
 #[test]
-fn a_claimed_length_is_not_believed() {
+fn a_declared_length_is_not_trusted() {
     fn is_refused_by(codec: &impl Codec, claim: &[u8]) {
         is_refused::<Vec<u64>>(codec, claim);
         is_refused::<BTreeMap<u64, u64>>(codec, claim);
@@ -169,20 +169,20 @@ fn a_claimed_length_is_not_believed() {
 }
 
 #[test]
-fn collections_of_values_without_bytes_are_refused() {
+fn collections_of_zero_sized_values_are_refused() {
     for len in [1, u64::MAX] {
         is_refused::<Vec<()>>(&Bincode::default(), &len.to_le_bytes());
         is_refused::<Vec<[u8; 0]>>(&Bincode::default(), &len.to_le_bytes());
         is_refused::<Vec<((), ((), ()))>>(&Bincode::default(), &len.to_le_bytes());
     }
     is_refused::<Vec<()>>(&Postcard::default(), &[0xff, 0xff, 0xff, 0xff, 0x7f]);
-    // None of them, or a single one in a place of its own, is fine.
+    // An empty collection of them, or a single one in a field, is allowed.
     assert_eq!(Bincode::default().decode::<Vec<()>>(&[0; 8]), Ok(Vec::new()));
     assert_eq!(Bincode::default().decode::<((), u8)>(&[3]), Ok(((), 3)));
 }
 
 #[test]
-fn nesting_ends() {
+fn nesting_depth_is_limited() {
     let deep = 1u64.to_le_bytes().repeat(100_000);
     is_refused::<Nested>(&Bincode::default(), &deep);
     is_refused::<Nested>(&Postcard::default(), &[1; 100_000]);
@@ -198,7 +198,7 @@ fn longer_encodings_of_an_integer_are_refused() {
     is_refused::<u32>(&codec, &[0x81, 0x80, 0x00]);
     is_refused::<Vec<u8>>(&codec, &[0x81, 0x00, 7]);
     is_refused::<Command>(&codec, &[0x80, 0x00]);
-    // Bytes that merely look like that.
+    // Bytes that only resemble an overlong integer are allowed.
     assert_eq!(codec.decode::<(u8, u8)>(&[0x81, 0x00]), Ok((0x81, 0)));
     assert_eq!(codec.decode::<(u8, bool)>(&[0x80, 0x00]), Ok((0x80, false)));
 }
@@ -207,7 +207,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn values_come_back_and_nothing_may_follow(value in any::<Sample>(), extra in 1..9usize) {
+    fn values_round_trip_and_trailing_bytes_are_refused(value in any::<Sample>(), extra in 1..9usize) {
         let bytes = Bincode::default().encode(&value).expect("it can be encoded");
         prop_assert_eq!(Bincode::default().decode::<Sample>(&bytes), Ok(value.clone()));
         let longer = [&bytes[..], &vec![0; extra]].concat();
@@ -219,8 +219,8 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_bytes_have_one_value_and_back(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        // Types without maps: what is decoded at all was the encoding of it.
+    fn arbitrary_bytes_are_refused_or_canonical(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+        // For types without maps, whatever decodes encodes to the same bytes.
         type Plain = (u64, Option<String>, Vec<u16>, bool, i32);
         if let Ok(value) = Bincode::default().decode::<Plain>(&bytes) {
             prop_assert_eq!(&Bincode::default().encode(&value).expect("it was decoded")[..], &bytes[..]);

@@ -1,4 +1,4 @@
-//! Faults: each does what it says, and breaks the clauses that it must and no others.
+//! Each injected fault has its documented effect, and violates only the expected clauses.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
 const PROTOCOL: ProtocolId = ProtocolId::USER;
-/// That of [`Slow`].
+/// The protocol of [`Slow`].
 const SLOW: ProtocolId = ProtocolId::new(PROTOCOL.get() + 1);
 
 /// A cluster over the in-memory network whose links are all faulty in the same way.
@@ -126,7 +126,7 @@ async fn corruption_breaks_bodies_alone() {
     breaks(|faults| faults.corruption = 100_000, &[3]).await;
 }
 
-/// Tells what comes, and echoes calls.
+/// Reports the messages that arrive, and echoes calls.
 struct Echo(mpsc::UnboundedSender<Incoming>);
 
 #[async_trait]
@@ -172,7 +172,7 @@ fn shaped(bandwidth: u64, queue: LinkQueue) -> Faults {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_call_is_never_said_not_to_have_been_sent() {
+async fn a_lost_call_is_never_reported_as_not_sent() {
     for way in [Cut::Outbound, Cut::Inbound, Cut::Both] {
         let mut pair = pair(FaultyConfig::default(), cut(way));
         let began = Instant::now();
@@ -183,7 +183,7 @@ async fn a_lost_call_is_never_said_not_to_have_been_sent() {
         let ended = pair.one.call(TWO, Message::new(PROTOCOL, "x")).await;
         assert_eq!(ended, Err(CallError::Indeterminate(Reason::Disconnected)));
         assert_eq!(began.elapsed(), deadline + FaultyConfig::default().give_up);
-        // With the way there open, only the answers were lost.
+        // If the outbound direction is open, only the responses were lost.
         assert_eq!(pair.came.try_recv().is_ok(), way == Cut::Inbound);
         pair.one.heal();
         assert_eq!(pair.one.call(TWO, Message::new(PROTOCOL, "x")).await.expect("it is healed"), "x");
@@ -191,7 +191,7 @@ async fn a_lost_call_is_never_said_not_to_have_been_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_inbound_cut_keeps_others_messages_out() {
+async fn an_inbound_cut_drops_incoming_messages() {
     let pair = pair(FaultyConfig::default(), cut(Cut::Inbound));
     let (told, mut came) = mpsc::unbounded_channel();
     pair.one.register(PROTOCOL, Arc::new(Echo(told))).expect("it is the only handler").forever();
@@ -204,7 +204,7 @@ async fn an_inbound_cut_keeps_others_messages_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outbound_cut_keeps_answers_in() {
+async fn an_outbound_cut_drops_responses() {
     let pair = pair(FaultyConfig::default(), cut(Cut::Outbound));
     let (told, mut came) = mpsc::unbounded_channel();
     pair.one.register(PROTOCOL, Arc::new(Echo(told))).expect("it is the only handler").forever();
@@ -213,7 +213,7 @@ async fn an_outbound_cut_keeps_answers_in() {
     assert_eq!(call(PROTOCOL).await, Err(CallError::DeadlineExceeded { sent: true }));
     assert!(came.try_recv().is_ok(), "the request had a way");
     assert_eq!(pair.one.counts().lost, 1);
-    // Also by a cut that comes while the answer is being worked out.
+    // A partition that starts while the handler runs also drops the response.
     pair.one.heal();
     let cutting = async {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -236,7 +236,7 @@ impl Handler for Slow {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_crosses_no_cut_that_came_after_its_request() {
+async fn a_cut_after_a_request_drops_its_response() {
     let pair = pair(FaultyConfig::default(), Faults::default());
     pair.two.register(SLOW, Arc::new(Slow)).expect("it is the only handler").forever();
     let one = &pair.one;
@@ -248,7 +248,7 @@ async fn an_answer_crosses_no_cut_that_came_after_its_request() {
     let (ended, ()) = tokio::join!(call(), meanwhile(|one| one.partition([TWO])));
     assert_eq!(ended, Err(CallError::DeadlineExceeded { sent: true }));
     assert_eq!(one.counts().lost, 1);
-    // And one that begins within a cut of the way back gets its answer if that is healed in time.
+    // A call that starts while the return path is cut gets its response if that heals in time.
     one.set_peer(TWO, cut(Cut::Inbound));
     let (ended, ()) = tokio::join!(call(), meanwhile(Faulty::heal));
     assert_eq!(ended.expect("the way back is open when the answer comes"), "x");
@@ -263,7 +263,7 @@ async fn a_partition_leaves_other_peers_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_bandwidth_is_what_it_says() {
+async fn the_bandwidth_limit_is_accurate() {
     let mut pair = pair(FaultyConfig::default(), shaped(1_000_000, LinkQueue::Fifo));
     let began = Instant::now();
     let len = 10_000 - Faults::OVERHEAD;
@@ -298,7 +298,7 @@ async fn a_heartbeat_waits_behind_bulk_on_one_queue_and_not_with_lanes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_held_back_is_bounded() {
+async fn delayed_messages_are_bounded() {
     let mut config = FaultyConfig::default();
     config.queue_messages = 10;
     let pair = pair(config, shaped(1, LinkQueue::Fifo));
@@ -311,7 +311,7 @@ async fn what_is_held_back_is_bounded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_held_back_never_reaches_a_later_boot() {
+async fn delayed_messages_never_reach_a_later_incarnation() {
     let mut faults = Faults::default();
     faults.delay = Duration::from_millis(100);
     let pair = pair(FaultyConfig::default(), faults);
@@ -330,7 +330,7 @@ async fn what_is_held_back_never_reaches_a_later_boot() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_seed_strikes_the_same_messages() {
+async fn the_same_seed_affects_the_same_messages() {
     let mut runs = Vec::new();
     for seed in [1, 1, 2] {
         let mut config = FaultyConfig::default();

@@ -7,7 +7,7 @@ use quorate_transport::{Body, Lane, Status, StatusCode};
 
 proptest! {
     #[test]
-    fn a_body_is_its_chunks_in_a_row(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..8)) {
+    fn a_body_is_the_concatenation_of_its_chunks(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..50), 0..8)) {
         let all: Vec<u8> = chunks.concat();
         let mut body = Body::new();
         for chunk in &chunks {
@@ -22,7 +22,7 @@ proptest! {
     }
 
     #[test]
-    fn a_status_text_is_cut_at_a_character(text in "\\PC{0,1200}") {
+    fn a_status_text_is_truncated_at_a_character_boundary(text in "\\PC{0,1200}") {
         let status = Status::new(StatusCode::Failed, text.clone());
         prop_assert!(status.text().len() <= Status::TEXT_MAX);
         prop_assert!(text.starts_with(status.text()));
@@ -32,7 +32,7 @@ proptest! {
 }
 
 #[test]
-fn only_what_did_nothing_says_so() {
+fn only_errors_without_effect_report_not_done() {
     let outcome = |code| Status::new(code, "").outcome();
     assert_eq!(outcome(StatusCode::Failed), Outcome::Unknown);
     for code in [StatusCode::Rejected, StatusCode::Overloaded, StatusCode::Unsupported] {

@@ -16,7 +16,7 @@ const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
 const PROTOCOL: ProtocolId = ProtocolId::USER;
 
-/// Says that it has begun, then waits for ever if the body says so, and echoes otherwise.
+/// Reports that it has started, then hangs if the body asks for that, and otherwise echoes.
 #[derive(Default)]
 struct Echo {
     begun: Arc<Notify>,
@@ -47,7 +47,7 @@ fn pair(config: MemoryConfig) -> (MemoryNetwork, Arc<MemoryTransport>, Arc<Memor
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_refuses_and_a_mend_restores() {
+async fn a_cut_refuses_messages_until_it_is_healed() {
     let (network, one, two) = pair(MemoryConfig::default());
     echoing(&two);
     network.cut(ONE, TWO);
@@ -59,7 +59,7 @@ async fn a_cut_refuses_and_a_mend_restores() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_under_a_call_leaves_its_outcome_unknown() {
+async fn a_cut_during_a_call_leaves_its_outcome_unknown() {
     let (network, one, two) = pair(MemoryConfig::default());
     let begun = echoing(&two);
     let caller = one.clone();
@@ -93,7 +93,7 @@ async fn a_one_way_cut_loses_answers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crashed_transport_is_closed_and_its_successor_has_a_new_boot() {
+async fn a_crashed_transport_is_closed_and_its_successor_is_a_new_incarnation() {
     let (network, one, two) = pair(MemoryConfig::default());
     let mut events = one.events();
     let before = *two.local();
@@ -152,10 +152,10 @@ async fn a_deadline_in_the_queue_counts_as_not_sent() {
     assert_eq!(call.await, Err(CallError::DeadlineExceeded { sent: false }));
 }
 
-/// Panics before there is a future at all.
-struct Hasty;
+/// Panics before returning a future.
+struct PanicsEagerly;
 
-impl Handler for Hasty {
+impl Handler for PanicsEagerly {
     fn on_call<'a, 'b>(
         &'a self,
         _: NodeIdentity,
@@ -172,7 +172,7 @@ impl Handler for Hasty {
 #[tokio::test(start_paused = true)]
 async fn a_handler_that_panics_before_its_future_is_a_failure() {
     let (_network, one, two) = pair(MemoryConfig::default());
-    two.register(PROTOCOL, Arc::new(Hasty)).expect("it is the only handler").forever();
+    two.register(PROTOCOL, Arc::new(PanicsEagerly)).expect("it is the only handler").forever();
     match one.call(TWO, Message::new(PROTOCOL, "x")).await {
         Err(CallError::Remote(status)) => assert_eq!(status.code(), StatusCode::Failed),
         other => panic!("{other:?}"),
@@ -180,7 +180,7 @@ async fn a_handler_that_panics_before_its_future_is_a_failure() {
 }
 
 #[tokio::test]
-async fn a_table_of_handlers_that_is_closed_says_that_the_node_is_leaving() {
+async fn a_closed_registry_reports_that_the_node_is_leaving() {
     let registry = Registry::new(1);
     let from = NodeIdentity::new(ClusterId::new(1), ONE, BootId::new(1));
     let call = || registry.answer(from, Incoming::new(PROTOCOL, Bytes::new()));

@@ -1,4 +1,4 @@
-//! The decorators that observe: they change nothing, and tell the truth.
+//! The metrics and tracing decorators change no behaviour and report accurately.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -141,14 +141,14 @@ impl metrics::Recorder for Sums {
 }
 
 #[test]
-fn metrics_are_what_happened() {
+fn metrics_match_the_traffic() {
     let sums = Sums::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     metrics::with_local_recorder(&sums, || runtime.expect("a runtime can be made").block_on(metered(&sums)));
 }
 
 #[test]
-fn who_is_up_already_is_counted_as_up() {
+fn peers_that_are_already_connected_count_as_up() {
     let sums = Sums::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     metrics::with_local_recorder(&sums, || {
@@ -159,7 +159,7 @@ fn who_is_up_already_is_counted_as_up() {
             let _metered = Metered::new(Arc::new(one));
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert_eq!((sums.get("peer_up 2"), sums.get("peer_up 3")), (1.0, 1.0));
-            // The loss of the second is behind more changes than are kept for a slow listener.
+            // More events follow the second node's loss than a slow subscriber can buffer.
             network.cut(ONE, TWO);
             for _ in 0..1000 {
                 network.cut(ONE, three);

@@ -1,5 +1,4 @@
-//! Spans tell of calls. A test of its own in a program of its own: which spans are wanted is remembered for a whole
-//! process.
+//! Tracing spans for calls. This is its own test binary, because `tracing` caches span interest for the whole process.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -82,7 +82,7 @@ pub async fn show(program: &Path, picture: &Path, console: &Console) -> Result<b
     Ok(missing.is_empty())
 }
 
-/// One cluster through the partition and out of it.
+/// Runs one cluster through a partition and its healing.
 async fn run(
     store: StoreKind,
     minority: Option<Vec<u64>>,
@@ -102,7 +102,7 @@ async fn run(
     };
     let cluster = Cluster::start(directory, plan);
     let view = cluster.whole().await?;
-    // The leader is on the smaller side, where it does least good.
+    // Put the leader on the minority side, which is the worst case.
     let leader = view.leader.map_or(1, |(leader, _)| leader);
     let minority = minority.unwrap_or_else(|| vec![leader, leader % NODES + 1]);
     let majority: Vec<u64> = (1..=NODES).filter(|node| !minority.contains(node)).collect();
@@ -114,7 +114,7 @@ async fn run(
     sleep(PAUSE).await;
     cluster.cut(minority.clone()).await?;
     let cut = watch.now();
-    // What was under way when the cut came may still arrive.
+    // Messages that were in flight when the partition began may still arrive.
     sleep(SETTLE).await;
     let end = Instant::now() + CUT;
     let writing = async |node: u64, value: &str| {
@@ -139,7 +139,7 @@ async fn run(
     Ok(Story { minority, majority, seen, cut: cut + SETTLE, healed, agreed, joined })
 }
 
-/// Beside what cargo builds, wherever that is.
+/// A file in Cargo's target directory.
 fn default_file() -> PathBuf {
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from);
     target.join("cap.svg")
@@ -163,7 +163,7 @@ pub enum CapError {
     Slow(#[from] tokio::time::error::Elapsed),
 }
 
-/// The key that all write and read. A store that has a choice keeps its concurrent values side by side.
+/// The key that all clients use. The quorum store keeps its concurrent values as siblings.
 const KEY: &str = "causal:cart";
 const BEFORE: &str = "bread";
 const LEFT: &str = "milk";
@@ -174,9 +174,9 @@ const NODES: u64 = 5;
 const LONGEST: Duration = Duration::from_secs(55);
 const PAUSE: Duration = Duration::from_millis(500);
 const SETTLE: Duration = Duration::from_millis(100);
-/// How long the sides are apart: raft's larger one needs some of it to elect a leader.
+/// The partition's duration. Raft's majority needs part of it to elect a leader.
 const CUT: Duration = Duration::from_secs(4);
 const WRITE_EACH: Duration = Duration::from_millis(250);
-/// Sooner than the sides meet again. A node keeps a write that long in the hope of a leader: one that it still had then would
-/// be done after all.
+/// Shorter than the partition. A node holds a write this long while it waits for a leader, and would apply it if the
+/// partition healed first.
 const REFUSE_AFTER: Duration = Duration::from_millis(900);

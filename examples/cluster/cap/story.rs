@@ -16,22 +16,22 @@ pub(super) struct Story {
     pub(super) minority: Vec<u64>,
     pub(super) majority: Vec<u64>,
     pub(super) seen: Seen,
-    /// When the partition had begun, and nothing from before it was under way.
+    /// The time by which the partition had begun and earlier messages had arrived.
     pub(super) cut: Duration,
     pub(super) healed: Duration,
-    /// What all nodes read in the end.
+    /// The values that all nodes read at the end.
     pub(super) agreed: Option<Vec<String>>,
-    /// What all read after a write that replaced it, if it was more than one value.
+    /// The values read after a write replaced the siblings, if there were any.
     pub(super) joined: Option<Vec<String>>,
 }
 
-/// What became of the writes of one side.
+/// The outcomes of one side's writes.
 #[derive(Clone, Copy, Default)]
 struct Writes {
     done: usize,
-    /// Not done, by a node's own word.
+    /// Writes that a node reported as not applied.
     refused: usize,
-    /// Perhaps done.
+    /// Writes with an unknown outcome.
     unknown: usize,
 }
 
@@ -76,7 +76,7 @@ impl Story {
         format!("{answered} of {asked}")
     }
 
-    /// What was read last on one side before the network was whole again.
+    /// One side's last read before the partition healed.
     fn last_read(&self, side: &[u64]) -> BTreeSet<String> {
         let last = self.during(side).filter_map(|event| match &event.what {
             What::Read(Some(values)) => Some(values.iter().cloned().collect()),
@@ -85,7 +85,7 @@ impl Story {
         last.last().unwrap_or_default()
     }
 
-    /// Whether there is an order of all requests, as if there were a single copy: `None` if that can't be told.
+    /// Whether the history is linearizable. `None` if that is undecided.
     fn is_linearizable(&self) -> Option<bool> {
         match linearizable(&Register::default(), &self.seen.history, &Budget::default()) {
             Verdict::Holds(_) => Some(true),
@@ -94,7 +94,7 @@ impl Story {
         }
     }
 
-    /// What should have been observed, and was not.
+    /// The expected observations that are missing.
     pub(super) fn missing(&self, store: StoreKind) -> impl Iterator<Item = &'static str> + use<> {
         let (small, large) = (self.writes(&self.minority), self.writes(&self.majority));
         let agreed = self.agreed.clone().unwrap_or_default();

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::KEY;
 use crate::tour::client::{connect, outcome};
 
-/// What one client asked one node.
+/// One client request to one node.
 #[derive(Clone, Debug)]
 pub(super) struct Event {
     pub(super) node: u64,
@@ -33,7 +33,7 @@ pub(super) enum What {
     Write(Outcome),
 }
 
-/// All that was seen.
+/// All observations.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     pub(super) events: Vec<Event>,
@@ -79,7 +79,7 @@ impl Watch {
         Client { node, address, started: self.started, seen, connection: None }.write(value).await;
     }
 
-    /// Waits until the last answer at every node is such; the values, or nothing if that takes too long.
+    /// Waits until each node's last read satisfies the condition. Returns the values, or `None` on a timeout.
     pub(super) async fn until_all(&self, is_it: impl Fn(&[String]) -> bool) -> Option<Vec<String>> {
         let from = self.now();
         while self.now() < from + AGREE_MAX {
@@ -94,7 +94,7 @@ impl Watch {
         None
     }
 
-    /// Waits until every node reads the same, and goes on doing so for a while.
+    /// Waits until all nodes return the same values for a while.
     pub(super) async fn until_all_agree(&self) -> Option<Vec<String>> {
         loop {
             let agreed = self.until_all(|_| true).await?;
@@ -160,13 +160,13 @@ impl Client {
         match outcome {
             Outcome::Done => seen.history.returned(id, Value::Nil),
             Outcome::NotDone => seen.history.failed(id),
-            // It may have been done, or may yet be: that is how it stays in the history.
+            // The write may have taken effect or still may, so it stays pending in the history.
             Outcome::Unknown => {}
         }
         self.note(&mut seen, begun, What::Write(outcome));
     }
 
-    /// Each request is a process of its own in the history: one without an answer may still be under way.
+    /// Each request is its own process in the history, because an unanswered one may still be in flight.
     fn begin(&self, call: Call) -> (Duration, usize) {
         let mut seen = lock(&self.seen);
         seen.clients += 1;
@@ -202,8 +202,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
 }
 
 const READ_EACH: Duration = Duration::from_millis(50);
-/// How long a client waits for an answer: longer than a node takes to refuse, so that it is the node that says what became of a
-/// write.
+/// The client timeout. It exceeds the node's, so that the node reports a write's outcome.
 const PATIENCE: Duration = Duration::from_secs(3);
 const AGREE_MAX: Duration = Duration::from_secs(12);
 const STABLE: Duration = Duration::from_millis(300);

@@ -22,15 +22,15 @@ use crate::cli::{NodeOptions, StoreKind};
 use crate::control::{Order, Report};
 use crate::resp::{Backend, Server};
 
-/// A replica, of whatever kind.
+/// A replica of either store.
 pub(crate) trait Member: Backend + Clone {
-    /// Tells the parent how the replica stands, until it stops.
+    /// Reports the replica's state to the supervisor until it stops.
     fn follow(self) -> impl Future<Output = ()> + Send;
 
-    /// Waits until it stops by itself, and says why.
+    /// Waits until the replica stops by itself, and returns the reason.
     fn stopped(&self) -> impl Future<Output = NodeError> + Send;
 
-    /// Ends it.
+    /// Shuts the replica down.
     fn shutdown(self) -> impl Future<Output = ()> + Send;
 }
 
@@ -95,7 +95,7 @@ async fn serve(options: NodeOptions, links: Links, member: impl Member) -> Resul
     end
 }
 
-/// What connects a node with the others, its parent and the operating system.
+/// A node's connections to its peers, the supervisor and the operating system.
 struct Links {
     endpoint: Arc<Endpoint>,
     faulty: Option<Arc<Faulty>>,
@@ -106,7 +106,7 @@ struct Links {
 
 impl Links {
     async fn bind(options: &NodeOptions) -> Result<Self, NodeError> {
-        // A signal that comes while the node starts is kept until it is asked for.
+        // A signal that arrives during startup is kept until it is polled.
         let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let orders = orders()?;
         let cluster = u64::from_str_radix(&options.cluster, 16)
@@ -117,7 +117,7 @@ impl Links {
         Ok(Self { endpoint, faulty, interrupt, terminate, orders })
     }
 
-    /// The way to the other nodes.
+    /// The transport to the other nodes.
     fn transport(&self) -> Arc<dyn Transport> {
         match &self.faulty {
             Some(faulty) => faulty.clone(),
@@ -126,8 +126,7 @@ impl Links {
     }
 }
 
-/// The port that clients know, if it can be had again. The listening socket of a killed process is gone with
-/// it, and the option lets connections that still linger from it not stand in the way.
+/// Binds the previous port if it is free. `SO_REUSEADDR` lets this succeed while a killed process's connections linger.
 async fn listen(port: u16) -> io::Result<TcpListener> {
     let bind = |port| {
         let socket = TcpSocket::new_v4()?;
@@ -138,17 +137,18 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
     if port == 0 { bind(0) } else { bind(port).or_else(|_| bind(0)) }
 }
 
-/// The parent may be gone; then the end of the standard input says so, and this need not.
+/// Sends a report. Errors are ignored, because the end of standard input already signals that the supervisor has
+/// exited.
 fn tell(report: &Report) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{}", report.to_line()).and_then(|()| out.flush());
 }
 
-/// The parent's orders. The channel ends with the standard input, and so with the parent.
+/// The supervisor's commands. The channel closes with standard input, when the supervisor exits.
 fn orders() -> io::Result<mpsc::Receiver<Order>> {
     let (sender, orders) = mpsc::channel(64);
-    // A thread of its own, because a read of a standard stream can be neither awaited nor cancelled; the end
-    // of the process doesn't wait for it.
+    // Use a dedicated thread, because a read of standard input can be neither awaited nor cancelled. It does not delay
+    // the process's exit.
     thread::Builder::new().name("orders".to_owned()).spawn(move || {
         for line in io::stdin().lock().lines() {
             let Ok(line) = line else { return };

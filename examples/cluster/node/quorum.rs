@@ -25,7 +25,7 @@ use crate::control;
 use crate::resp::{Backend, Report, Token};
 use crate::store::{Answer, Batch, Found, Op, Query, Refused, integer};
 
-/// Each command goes to the keyspace that the key's name says.
+/// Routes each command to the keyspace that its key's prefix selects.
 #[derive(Clone)]
 pub(super) struct Leaderless {
     store: Store,
@@ -40,9 +40,9 @@ pub(super) async fn start(
     let members = (1..=options.nodes).map(|node| Replica::new(NodeId::new(node)));
     let mut config = configure(NodeId::new(options.id), View::new(options.replicas, members));
     config.start = if options.found { Start::Found } else { Start::Join };
-    // A small cluster can afford to compare often: what a node has missed it has a moment after its return.
+    // A small cluster can afford frequent anti-entropy, so a restarted node catches up quickly.
     config.anti_entropy = Some(AntiEntropy { every: Duration::from_secs(1), ..AntiEntropy::default() });
-    // Whom it suspects isn't waited for: what can't be done without is refused at once, and nothing is sent.
+    // Suspected nodes are not waited for. A request that needs one is refused immediately, and nothing is sent.
     let others = (1..=options.nodes).filter(|node| *node != options.id).map(NodeId::new);
     let reach = Reach::watch(transport.clone(), others)?;
     let (storage, hints) = open(directory).await?;
@@ -63,7 +63,7 @@ fn configure(node: NodeId, view: View) -> Config {
         .keyspace(STRONG, Keyspace::CONSENSUS)
 }
 
-/// Records, and what is kept for others that were away; both survive the process.
+/// Opens the durable records and hints.
 async fn open(directory: PathBuf) -> Result<(Redb, HintsOnDisk), NodeError> {
     let open = move || {
         std::fs::create_dir_all(&directory)?;
@@ -101,7 +101,7 @@ impl Member for Leaderless {
 impl Backend for Leaderless {
     const NO_TRANSACTIONS: Option<&str> = Some(NO_TRANSACTIONS);
 
-    /// Operations on different keys run side by side; one on a key that was named before waits until that is done.
+    /// Operations on different keys run concurrently. Operations on the same key run in order.
     async fn write(&self, Batch(ops): Batch) -> Vec<Result<Answer, Refused>> {
         let (mut answers, mut wave, mut named) = (Vec::with_capacity(ops.len()), Vec::new(), BTreeSet::new());
         for op in ops {
@@ -179,7 +179,7 @@ mod tests {
     use crate::store::Obstacle;
 
     #[tokio::test]
-    async fn a_key_with_several_values_takes_nothing_from_others() {
+    async fn a_key_with_siblings_does_not_fail_the_other_keys() {
         let node = NodeId::new(1);
         let mut config = configure(node, View::new(1, [Replica::new(node)]));
         config.start = Start::Found;

@@ -55,7 +55,7 @@ impl Replicated {
         Ok(replica)
     }
 
-    /// While this node leads, frees the expired keys that no write comes to free. Ends with the node.
+    /// While this node leads, frees the expired keys that writes have not freed. Ends with the node.
     async fn sweep(self) {
         while self.node.wait(|status| status.role == RoleKind::Leader).await.is_ok() {
             let answers = match self.node.local(|store| store.has_expired_keys(wall_clock())).await {
@@ -96,7 +96,7 @@ impl Replicated {
         let (batch, mut tries) = (Batch(ops), 1);
         loop {
             match self.node.propose(batch.clone()).await {
-                // It was certainly not committed, so it can't be done twice.
+                // The command was definitely not committed, so a retry cannot apply it twice.
                 Err(ProposeError::LeaderChanged) if tries < TRIES_MAX => tries += 1,
                 answers => return Ok(answers?),
             }
@@ -124,7 +124,7 @@ impl Replicated {
 }
 
 impl Member for Replicated {
-    /// Tells the parent of every change of leader.
+    /// Reports each leader change to the supervisor.
     async fn follow(self) {
         let mut status = self.node.watch();
         let mut told = None;
@@ -210,7 +210,7 @@ impl Backend for Replicated {
     }
 }
 
-/// What goes through the log together is refused together.
+/// The operations of one log entry fail together.
 fn each<T>(all: Result<Vec<T>, Refused>, count: usize) -> Vec<Result<T, Refused>> {
     match all {
         Ok(all) => all.into_iter().map(Ok).collect(),

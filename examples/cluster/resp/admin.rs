@@ -14,7 +14,7 @@ use super::table::{Admin, COMMANDS, Spec, find, wrong_arity};
 use super::transaction::Transaction;
 use crate::store::{integer, matches};
 
-/// What belongs to one connection.
+/// The state of one connection.
 #[derive(Debug)]
 pub(super) struct Session {
     id: u64,
@@ -26,7 +26,7 @@ pub(super) struct Session {
     pub(super) watch_refused: bool,
 }
 
-/// Whether a connection goes on.
+/// Whether a connection stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flow {
     Go,
@@ -92,7 +92,7 @@ impl Session {
         (tokens, Flow::Go)
     }
 
-    /// Takes nothing over unless the whole request is right.
+    /// Changes no state unless the whole request is valid.
     fn hello(&mut self, args: &[Bytes]) -> Tokens {
         let mut protocol = self.protocol;
         if let Some(version) = args.get(1) {
@@ -107,7 +107,8 @@ impl Session {
         let mut rest = args.get(2..).unwrap_or_default();
         while let [option, tail @ ..] = rest {
             rest = match tail {
-                // There are no passwords: the default user comes in with any, as in Redis, nobody else does.
+                // There are no passwords. As in Redis, the default user is accepted with any, and other users are
+                // rejected.
                 [user, _, tail @ ..] if option.eq_ignore_ascii_case(b"auth") => {
                     if &user[..] != b"default" {
                         return error("WRONGPASS invalid username-password pair or user is disabled.");
@@ -221,8 +222,8 @@ fn command(args: &[Bytes]) -> Tokens {
     }
 }
 
-/// Name, arity, flags, first key, last key, step; then what Redis 7 adds: categories, tips, key
-/// specifications and subcommands, of which there are none to tell.
+/// Name, arity, flags, first key, last key and step, followed by Redis 7's categories, tips, key specifications and
+/// subcommands, which are empty.
 fn described(specs: impl Iterator<Item = Option<&'static Spec>>, count: usize) -> Tokens {
     let mut tokens = vec![Token::Array(count)];
     for spec in specs {
@@ -244,7 +245,7 @@ fn config(args: &[Bytes]) -> Tokens {
     match &subcommand.to_ascii_lowercase()[..] {
         b"get" if patterns.is_empty() => error(wrong_arity("config|get")),
         b"get" => {
-            // Settings are few, but a pattern is the client's: what is too long to be a name names nothing.
+            // Patterns are untrusted, so ignore those that are too long to match a setting.
             let patterns: Vec<Vec<u8>> = patterns
                 .iter()
                 .filter(|one| one.len() <= 64)
@@ -263,7 +264,7 @@ fn config(args: &[Bytes]) -> Tokens {
     }
 }
 
-/// Names show up in lists, so Redis allows neither spaces nor what can't be seen.
+/// Names appear in lists, so Redis rejects spaces and unprintable characters.
 fn client_name(name: &Bytes) -> Result<Bytes, Cow<'static, str>> {
     if name.len() > NAME_BYTES_MAX {
         return Err(format!("ERR Client names are limited to {NAME_BYTES_MAX} bytes").into());

@@ -21,7 +21,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Executes the operations atomically and gives an answer for each, or executes none of them.
     fn transact(&self, ops: Vec<Op>) -> impl Future<Output = Result<Vec<Answer>, Refused>> + Send;
 
-    /// What INFO tells: the node's own view, which may be behind.
+    /// The node's local view for INFO, which may be stale.
     fn report(&self) -> impl Future<Output = Report> + Send;
 
     /// Answers the `RAFT` administration command.

@@ -55,7 +55,7 @@ pub(super) fn scan(args: Vec<Bytes>) -> Parsed {
             return Err(SYNTAX.into());
         }
     }
-    // Everything is a string here, so of another type there is nothing: the empty class matches no key.
+    // All values are strings, so any other type matches nothing. An empty character class expresses that.
     let pattern = if strings { pattern } else { Some(Bytes::from_static(b"[]")) };
     Ok(Request::Read(Query::Scan { cursor, count, pattern }))
 }

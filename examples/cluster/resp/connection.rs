@@ -22,13 +22,12 @@ use super::table::{Admin, Control, Request, request};
 use super::transaction::{Step, Transaction};
 use crate::store::{Answer, Batch, Found, Obstacle, Op, READ_BYTES_MAX, Refused, matches};
 
-/// Serves a client: requests are answered in their order, and have their effects in it.
+/// Serves one client. Requests take effect and are answered in order.
 ///
-/// What has arrived is taken in groups: neighbouring writes become one command of the log and neighbouring
-/// reads one linearizable read, so that a pipeline costs a round of agreement for each change from writing
-/// to reading and not for each request. The next group begins when the one before is answered, so a read
-/// sees the writes before it, and a failed write is never overtaken by a later one of the same client.
-/// Meanwhile further requests wait in the socket, where the client feels them.
+/// Buffered requests are processed in groups: consecutive writes become one log command, and consecutive reads one
+/// linearizable read. So a pipeline costs one consensus round per switch between writing and reading, not one per
+/// request. A group starts only when the previous one is answered, so a read sees the earlier writes and no write
+/// overtakes a failed one. Meanwhile further requests wait in the socket, which gives the client backpressure.
 pub(super) struct Connection<B> {
     stream: TcpStream,
     shared: Arc<Shared<B>>,
@@ -44,8 +43,8 @@ impl<B: Backend> Connection<B> {
         Self { stream, shared, session, parser: Parser::default(), input, output }
     }
 
-    /// Serves until the client leaves, breaks the protocol or takes no replies, or until `closing` turns
-    /// true between two groups.
+    /// Serves until the client disconnects, violates the protocol or stops reading, or until `closing` turns true
+    /// between two groups.
     pub(super) async fn run(mut self, mut closing: watch::Receiver<bool>) -> io::Result<()> {
         loop {
             let flow = self.serve().await?;
@@ -189,7 +188,7 @@ impl<B: Backend> Connection<B> {
     }
 
     async fn administrate(&mut self, group: &mut Group, kind: Admin, args: Vec<Bytes>) -> io::Result<Flow> {
-        // A bare PING needs no order beyond that of the replies, so it doesn't part a group.
+        // A bare PING only needs its reply to be in order, so it does not split a group.
         if kind == Admin::Ping && args.len() == 1 {
             group.slots.push(Slot::Ready(Token::Simple("PONG")));
             return Ok(Flow::Go);
@@ -206,7 +205,7 @@ impl<B: Backend> Connection<B> {
         Ok(flow)
     }
 
-    /// Has the group's work done, and puts its replies.
+    /// Executes the group and queues its replies.
     async fn settle(&mut self, group: &mut Group) -> io::Result<()> {
         let Group { work, slots, .. } = std::mem::take(group);
         match work {
@@ -296,7 +295,7 @@ impl<B: Backend> Connection<B> {
         }
     }
 
-    /// Appends a piece of a reply, and writes out what has gathered once it is worth a write.
+    /// Appends a reply token, and flushes the buffer once it is large enough.
     async fn put(&mut self, token: Token) -> io::Result<()> {
         token.encode(self.session.protocol, &mut self.output);
         if self.output.len() >= WRITE_BYTES { self.flush().await } else { Ok(()) }
@@ -313,7 +312,7 @@ impl<B: Backend> Connection<B> {
     }
 }
 
-/// Waits until the server closes. Without a sender it never will be told to, and is closed already.
+/// Waits until the server closes. A dropped sender counts as closed.
 pub(super) async fn closed(closing: &mut watch::Receiver<bool>) {
     let _ = closing.wait_for(|closing| *closing).await;
 }
@@ -322,8 +321,8 @@ fn discarded(why: &str) -> Token {
     Token::Error(format!("EXECABORT Transaction discarded because of: {why}").into())
 }
 
-/// The code tells a program what it may do next: after TRYAGAIN and CLUSTERDOWN the request may be repeated,
-/// after UNKNOWN only if doing it twice does no harm.
+/// The error code tells the client what to do: after TRYAGAIN and CLUSTERDOWN it may retry, and after UNKNOWN only if
+/// the request is idempotent.
 fn refusal(what: &str, refused: &Refused) -> Token {
     let code = match refused.obstacle {
         _ if refused.outcome == Outcome::Unknown => {
@@ -344,9 +343,9 @@ const NO_WATCH: &str =
     "ERR WATCH is not supported; the next transaction is discarded unless you send UNWATCH";
 const MISSING: Token = Token::Error(std::borrow::Cow::Borrowed("UNKNOWN the store gave no answer"));
 
-/// How much room there is at least for what arrives, in bytes.
+/// The minimum free space in the read buffer, in bytes.
 const READ_BYTES: usize = 16 << 10;
-/// How many bytes of replies gather before they are written.
+/// The number of reply bytes to buffer before a write.
 const WRITE_BYTES: usize = 64 << 10;
-/// How long a client may take no replies before it is cut off.
+/// How long a client may go without reading before it is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);

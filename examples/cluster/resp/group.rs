@@ -10,7 +10,7 @@ use crate::store::{BATCH_HEADER_BYTES, Op, Query};
 pub(super) struct Group {
     pub(super) work: Work,
     pub(super) slots: Vec<Slot>,
-    // What its requests take in memory.
+    // The memory size of its requests.
     bytes: usize,
 }
 
@@ -20,7 +20,7 @@ pub(super) enum Work {
     None,
     Writes {
         ops: Vec<Op>,
-        // What they take in the log.
+        // Their size in the log.
         bytes: usize,
     },
     Reads(Vec<Query>),
@@ -76,10 +76,9 @@ impl Group {
     }
 }
 
-/// How many requests make a group at most.
+/// The maximum number of requests in a group.
 const GROUP_REQUESTS_MAX: usize = 1024;
-/// How many bytes of requests make a group at most, and of writes one command of the log, unless a single
-/// one has more.
+/// The maximum bytes of a group's requests, and of its writes in one log command, unless a single request is larger.
 const GROUP_BYTES_MAX: usize = 128 << 10;
-/// What an argument counts beside its bytes: its place in memory.
+/// The memory overhead of an argument.
 const ARG_BYTES: usize = 32;

@@ -22,7 +22,7 @@ pub struct Parser {
     bulk: Option<usize>,
     // What the request's arguments count against the limit so far.
     bytes: usize,
-    // How much of the buffer is known to hold no end of line.
+    // The length of the buffer's prefix that is known to have no line ending.
     scanned: usize,
 }
 
@@ -47,7 +47,7 @@ impl Parser {
                     }
                     self.missing = usize::try_from(count).unwrap_or(0);
                     self.bytes = 0;
-                    // What a client claims is not made ready for before it has come.
+                    // Do not preallocate for a count that the client only claims.
                     self.args = Vec::with_capacity(self.missing.min(16));
                 }
                 Some(_) => {
@@ -108,7 +108,7 @@ impl Parser {
         Ok(Some(len))
     }
 
-    /// Takes a line out, without its end.
+    /// Takes a line, without its line ending.
     fn line(
         &mut self,
         buffer: &mut BytesMut,

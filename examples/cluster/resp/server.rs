@@ -44,7 +44,7 @@ impl<B: Backend> Server<B> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    // Out of descriptors, or the client has left already: others may still be served.
+                    // Descriptors are exhausted or the client has already left. Keep serving the others.
                     tracing::warn!(%error, "cannot accept a client connection");
                     sleep(ACCEPT_PAUSE).await;
                     continue;
@@ -60,7 +60,7 @@ impl<B: Backend> Server<B> {
                 let _seat = seat;
                 let session = Session::new(shared.enter(), address);
                 if prepare(&stream).is_ok() {
-                    // An error means that the client is gone, and there is nobody left to tell.
+                    // An error only means that the client has disconnected.
                     let _ = Connection::new(stream, Arc::clone(&shared), session).run(closing).await;
                 }
                 shared.leave();
@@ -74,7 +74,7 @@ impl<B: Backend> Server<B> {
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    // A client whose machine is gone says no goodbye; without this its connection would stay for ever.
+    // Without keepalive, the connection of a client whose machine has died would stay open forever.
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 10);
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
@@ -107,7 +107,7 @@ impl<B: Backend> Shared<B> {
         self.commands.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Since the start; clients that are connected; connections so far; commands so far.
+    /// The uptime, the connected clients, and the total connections and commands.
     pub(super) fn statistics(&self) -> (Duration, u64, u64, u64) {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (self.started.elapsed(), load(&self.clients), load(&self.next_id), load(&self.commands))
@@ -127,5 +127,5 @@ impl<B: Backend> Shared<B> {
 pub const CLIENTS_MAX: usize = 4096;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a client may be silent before it is asked whether it lives, as in Redis.
+/// The idle time before a keepalive probe, as in Redis.
 const KEEPALIVE: Duration = Duration::from_secs(300);

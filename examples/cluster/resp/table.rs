@@ -12,7 +12,7 @@ use crate::store::{Op, Query};
 pub(super) enum Request {
     /// A change of the store.
     Write(Op),
-    /// A question to the store.
+    /// A query of the store.
     Read(Query),
     /// Something that the connection answers by itself.
     Admin(Admin, Vec<Bytes>),
@@ -52,10 +52,10 @@ pub(super) enum Admin {
 /// The text of an error reply, from its code on.
 pub(super) type ErrorText = Cow<'static, str>;
 
-/// One command, as COMMAND tells it.
+/// A command's description, as COMMAND reports it.
 pub(super) struct Spec {
     pub(super) name: &'static str,
-    /// The number of arguments with the name; the least number, negated, where more are allowed.
+    /// The number of arguments, including the name. A negative number is a minimum.
     pub(super) arity: i64,
     pub(super) flags: &'static [&'static str],
     /// First and last key and the step between keys; zeros without keys.

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::store::{Answer, Batch, Found, Obstacle, Op, Query, Refused, Store};
 
-/// One store in memory, which counts how often it is asked and can be told to refuse.
+/// An in-memory store that counts its calls and can be made to refuse them.
 #[derive(Clone, Default)]
 struct Single {
     store: Arc<Mutex<Store>>,
@@ -110,7 +110,7 @@ fn parse_all(chunks: &[&[u8]]) -> Result<Vec<Vec<Bytes>>, ProtocolError> {
 
 proptest! {
     #[test]
-    fn requests_are_parsed_however_they_are_cut(
+    fn requests_are_parsed_for_any_split_of_the_bytes(
         requests in proptest::collection::vec(
             proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..30), 1..5), 1..5),
         cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..6),
@@ -279,7 +279,7 @@ async fn commands_answer_as_redis_does() {
 }
 
 #[tokio::test]
-async fn the_third_version_has_maps_nulls_and_texts() {
+async fn resp3_has_maps_nulls_and_verbatim_strings() {
     let rig = rig().await;
     let reply =
         rig.exchange("HELLO 3 AUTH default x SETNAME me\r\nGET k\r\nCLIENT GETNAME\r\nQUIT\r\n").await;
@@ -362,7 +362,7 @@ async fn a_refusal_says_whether_the_write_may_have_been_applied() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_and_the_connection_lives() {
+async fn an_oversized_request_is_refused_and_the_connection_stays_open() {
     let rig = rig().await;
     let mut request = array(&[b"SET", b"k", &vec![0; BULK_BYTES_MAX]]);
     request.extend(array(&[b"SET", &vec![0; 70_000], b"v"]));

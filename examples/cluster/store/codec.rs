@@ -249,7 +249,7 @@ fn take_text(bytes: &mut Bytes) -> Result<Bytes, CommandError> {
     take(bytes, len as usize)
 }
 
-// A count that the remaining bytes can't hold is refused before anything is made ready for it.
+// Reject a count that the remaining bytes cannot hold, before allocating for it.
 fn take_count(bytes: &mut Bytes, least_each: usize) -> Result<usize, CommandError> {
     let count = take(bytes, 4)?.get_u32_le() as usize;
     if count > bytes.len() / least_each {
@@ -263,7 +263,7 @@ fn take_count(bytes: &mut Bytes, least_each: usize) -> Result<usize, CommandErro
 
 /// The largest command of the log, in bytes: what every transport carries in one message, less its header.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// What a batch takes in the log beside its operations, in bytes.
+/// A batch's overhead in the log, in bytes.
 pub const BATCH_HEADER_BYTES: usize = 1;
 
 const VERSION: u8 = 1;

@@ -16,13 +16,13 @@ pub struct Batch(pub Vec<Op>);
 pub enum Op {
     /// Sets a key.
     Set {
-        /// Which.
+        /// The key.
         key: Bytes,
-        /// To what.
+        /// The new value.
         value: Bytes,
-        /// When.
+        /// The condition for setting it.
         condition: Condition,
-        /// What to answer.
+        /// Whether to return the previous value.
         previous: Previous,
         /// What happens to the key's expiry.
         expiry: Expiry,
@@ -33,16 +33,16 @@ pub enum Op {
     Delete(Vec<Bytes>),
     /// Adds to a decimal integer; an absent key counts as zero.
     Add {
-        /// To which.
+        /// The key.
         key: Bytes,
-        /// What.
+        /// The amount to add.
         delta: i64,
     },
     /// Appends to a value; an absent key counts as empty.
     Append {
-        /// To which.
+        /// The key.
         key: Bytes,
-        /// What.
+        /// The bytes to append.
         value: Bytes,
     },
     /// Removes every key.

@@ -26,11 +26,11 @@ pub enum Query {
     Count,
     /// A page of the keys.
     Scan {
-        /// Where it begins.
+        /// The cursor to start from.
         cursor: u64,
-        /// About how many.
+        /// The approximate number of keys.
         count: usize,
-        /// Which to show.
+        /// The pattern that keys must match.
         pattern: Option<Bytes>,
     },
 }

@@ -125,7 +125,7 @@ pub enum SnapshotError {
     /// The input is shorter than the header.
     #[error("snapshot header is truncated: found only {len} bytes")]
     Short {
-        /// How many there are.
+        /// The input's length.
         len: usize,
     },
     /// The magic number or version is unknown.
@@ -134,27 +134,27 @@ pub enum SnapshotError {
     /// The body length differs from the length in the header.
     #[error("snapshot length mismatch: expected {stated} bytes, found {there}")]
     Length {
-        /// What the header states.
+        /// The length in the header.
         stated: u64,
-        /// How many follow.
+        /// The actual length.
         there: u64,
     },
     /// An entry reaches past the end.
     #[error("snapshot entry {number} is truncated")]
     Entry {
-        /// Which, counted from zero.
+        /// The entry's number, from zero.
         number: u64,
     },
     /// An entry is out of order.
     #[error("snapshot entry {number} is out of order")]
     Order {
-        /// Which, counted from zero.
+        /// The entry's number, from zero.
         number: u64,
     },
     /// Bytes are left over behind the last entry.
     #[error("snapshot has {len} trailing bytes")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         len: u64,
     },
     /// The stream failed.

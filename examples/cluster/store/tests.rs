@@ -26,7 +26,7 @@ fn filled(keys: impl IntoIterator<Item = String>) -> Store {
     store
 }
 
-/// What Redis documents for each command, on a map without any cleverness.
+/// A naive model of each command's documented Redis behaviour.
 fn naive(map: &mut Naive, op: &Op) -> Answer {
     let number = |map: &Naive, key: &Bytes| map.get(&key[..]).map_or(Some(0), |value| integer(value));
     match op {
@@ -122,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn a_batch_survives_its_layout(ops in proptest::collection::vec(any_op(), 0..20)) {
+    fn a_batch_round_trips(ops in proptest::collection::vec(any_op(), 0..20)) {
         let batch = Batch(ops);
         let bytes = batch.encode().unwrap();
         let len: usize = batch.0.iter().map(Op::encoded_len).sum();
@@ -135,7 +135,7 @@ proptest! {
         if let Some(first) = bytes.first_mut() {
             *first %= 3;
         }
-        // What is accepted has one form only.
+        // The encoding is canonical.
         if let Ok(batch) = Batch::decode(Bytes::from(bytes.clone())) {
             prop_assert_eq!(batch.encode().unwrap(), Bytes::from(bytes));
         }
@@ -157,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn a_scan_gives_what_stays_exactly_once(
+    fn a_scan_returns_each_stable_key_exactly_once(
         keys in proptest::collection::btree_set("[a-z]{1,3}", 1..60),
         changes in proptest::collection::vec(("[a-z]{1,3}", any::<bool>()), 0..60),
         count in 1usize..8,
@@ -233,7 +233,7 @@ fn the_layouts_are_frozen() {
 }
 
 #[test]
-fn a_cut_batch_is_an_error() {
+fn a_truncated_batch_is_an_error() {
     let bytes = Batch(vec![Op::SetMany(vec![(text("key"), text("value"))])]).encode().unwrap();
     for len in (0..bytes.len()).filter(|len| *len != BATCH_HEADER_BYTES) {
         assert!(Batch::decode(bytes.slice(..len)).is_err(), "cut to {len} bytes");
@@ -241,7 +241,7 @@ fn a_cut_batch_is_an_error() {
 }
 
 #[test]
-fn a_claimed_count_makes_nothing_ready() {
+fn a_declared_count_allocates_nothing() {
     let mut bytes = vec![1, 3];
     bytes.extend(u32::MAX.to_le_bytes());
     assert!(Batch::decode(bytes.into()).is_err());
@@ -368,13 +368,13 @@ fn patterns_match_as_in_redis() {
 }
 
 #[test]
-fn a_pattern_of_many_stars_is_soon_done() {
+fn a_pattern_with_many_stars_matches_quickly() {
     let pattern = "a*".repeat(500) + "b";
     assert!(!matches(pattern.as_bytes(), "a".repeat(60_000).as_bytes()));
 }
 
 #[test]
-fn odd_integers_are_none() {
+fn malformed_integers_are_rejected() {
     for text in ["", "-", "+1", "01", "-0", "1 ", " 1", "1.0", "9223372036854775808", "-01", "x", "--1"] {
         assert_eq!(integer(text.as_bytes()), None, "{text:?}");
     }

@@ -15,11 +15,11 @@ use tokio::time::timeout;
 use crate::cli::{LevelName, StoreKind};
 use crate::control::{Order, Report};
 
-/// What happens to a process.
+/// An event of a node's process.
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) node: u64,
-    /// The process that it happened to, counted over all of the node's: news of an earlier one are stale.
+    /// The process's start number. Events of earlier processes are stale.
     pub(super) start: u32,
     pub(super) what: What,
 }
@@ -53,22 +53,22 @@ pub(super) struct Process {
     pub(super) pid: u32,
     orders: mpsc::Sender<Order>,
     kill: Arc<Notify>,
-    /// Whether it shall stand still.
+    /// Whether the process should be paused.
     halt: watch::Sender<bool>,
 }
 
 impl Process {
-    /// Passes an order on. One that has exited or doesn't read its orders won't hear of it.
+    /// Sends a command. A process that has exited or does not read its input misses it.
     pub(super) fn tell(&self, order: Order) {
         let _ = self.orders.try_send(order);
     }
 
-    /// SIGKILL: what the kernel does to a process when memory runs out.
+    /// Sends SIGKILL, as the kernel's out-of-memory killer does.
     pub(super) fn kill(&self) {
         self.kill.notify_one();
     }
 
-    /// SIGSTOP, and SIGCONT: a process that stands still without knowing of it.
+    /// Pauses the process with SIGSTOP, or resumes it with SIGCONT.
     pub(super) fn halt(&self, stands_still: bool) {
         self.halt.send_if_modified(|known| std::mem::replace(known, stands_still) != stands_still);
     }
@@ -85,7 +85,7 @@ pub(super) fn start(recipe: &Recipe, start: u32, events: mpsc::Sender<Event>) ->
     command.arg("--refuse-after").arg(recipe.refuse_after.as_millis().to_string());
     command.args(recipe.found.then_some("--found")).args(recipe.faulty.then_some("--faulty"));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // Out of the terminal's group: Ctrl-C is for the parent, which then ends its nodes in order.
+    // Leave the terminal's process group, so that Ctrl-C reaches only the supervisor, which stops the nodes gracefully.
     command.process_group(0);
     let mut child = command.spawn()?;
     let missing = || io::Error::other("cannot open a pipe to the node process");
@@ -128,12 +128,12 @@ impl Keeper {
                     }
                     Ok(None) | Err(_) => reading = false,
                 },
-                // It may have exited a moment ago; then the next turn learns so.
+                // The process may have just exited, which the next iteration notices.
                 () = kill.notified() => drop(self.child.start_kill()),
                 Ok(()) = self.halted.changed() => self.signal(),
                 order = orders.recv(), if self.stdin.is_some() => match order {
                     Some(order) => self.tell(&order).await,
-                    // The parent has lost interest, and the process ends with its standard input.
+                    // The handle was dropped. Closing standard input ends the process.
                     None => self.stdin = None,
                 },
             }
@@ -141,7 +141,7 @@ impl Keeper {
         self.send(What::Exited(exited)).await;
     }
 
-    /// The child is waited for here alone, so its number is still its own.
+    /// Only this task waits for the child, so its process ID cannot have been reused.
     fn signal(&mut self) {
         let signal = if *self.halted.borrow_and_update() { Signal::STOP } else { Signal::CONT };
         let pid = self.child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
@@ -150,7 +150,7 @@ impl Keeper {
         }
     }
 
-    /// A process that doesn't read its orders for a second will not be told; it is killed in the end.
+    /// A command is dropped if the process does not read it within a second. Such a process is killed eventually.
     async fn tell(&mut self, order: &Order) {
         if let Some(stdin) = &mut self.stdin {
             let line = order.to_line() + "\n";
@@ -159,11 +159,11 @@ impl Keeper {
     }
 
     async fn send(&self, what: What) {
-        // Nobody listens any more when the whole supervisor is gone.
+        // An error means that the supervisor has stopped.
         let _ = self.events.send(Event { node: self.node, start: self.start, what }).await;
     }
 }
 
-/// How many orders may wait for a process; more are not passed on.
+/// The maximum number of queued commands per process. Further ones are dropped.
 const ORDERS_MAX: usize = 64;
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -26,30 +26,30 @@ pub(super) struct Keep {
     events: mpsc::Receiver<Event>,
     // Handed to each process; never the last sender, so the channel stays open.
     sender: mpsc::Sender<Event>,
-    // The highest term whose leader was told.
-    told_term: u64,
+    // The highest term whose leader was reported.
+    reported_term: u64,
 }
 
 /// A node and its process, if it has one.
 #[derive(Default)]
 struct Slot {
     process: Option<Process>,
-    // How often a process was started, by which late events of earlier ones are told apart.
+    // The number of starts, which identifies late events of earlier processes.
     starts: u32,
     // How often in a row a process exited before it served.
     failures: u32,
     peer: Option<SocketAddr>,
     redis_port: u16,
     founded: bool,
-    // The process was told to die, and has not been buried yet.
+    // The process was killed, and its exit has not been handled yet.
     killed: bool,
-    // Somebody wants another process as soon as it is.
+    // A restart was requested for when it has exited.
     wanted: bool,
     // The next process gets an empty directory.
     new_disk: bool,
     // The previous directory, kept until the new one has caught up.
     old_disk: Option<PathBuf>,
-    // When to start it, if it has no process; when to give it up, if it has one that doesn't serve yet.
+    // Without a process: when to start one. With a process that is not serving yet: when to kill it.
     due: Option<Instant>,
 }
 
@@ -66,12 +66,12 @@ impl Keep {
         view.send_modify(|view| {
             view.nodes = (1..=directory.nodes()).map(|node| (node, Default::default())).collect()
         });
-        Self { directory, plan, view, bootstrapped, nodes, events, sender, told_term: 0 }
+        Self { directory, plan, view, bootstrapped, nodes, events, sender, reported_term: 0 }
     }
 
     pub(super) async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         loop {
-            self.see_to_due();
+            self.run_due();
             let due = self.nodes.values().filter_map(|slot| slot.due).min();
             let wake = async {
                 match due {
@@ -84,7 +84,7 @@ impl Keep {
                 order = orders.recv() => match order {
                     Some(Order::Kill(nodes, sent)) => {
                         self.kill(&nodes);
-                        // Whoever asked may not wait for the answer.
+                        // The caller may have stopped waiting.
                         let _ = sent.send(());
                     }
                     Some(Order::Start(node)) => {
@@ -114,8 +114,8 @@ impl Keep {
         self.end(orders).await;
     }
 
-    /// Starts what is to be started, and kills what has not come up in time.
-    fn see_to_due(&mut self) {
+    /// Starts the nodes that are due, and kills those that have not come up in time.
+    fn run_due(&mut self) {
         let now = Instant::now();
         let due: Vec<u64> = self
             .nodes
@@ -206,15 +206,15 @@ impl Keep {
                 self.view.send_modify(|view| view.nodes.entry(node).or_default().full = true);
             }
             What::Reported(Report::Leader { term, leader }) => {
-                let Some(leader) = leader.filter(|_| term > self.told_term) else { return };
-                self.told_term = term;
+                let Some(leader) = leader.filter(|_| term > self.reported_term) else { return };
+                self.reported_term = term;
                 self.plan.console.line(format_args!("leader={leader} term={term}"));
                 self.view.send_modify(|view| view.leader = Some((leader, term)));
             }
             What::Exited(status) => {
                 let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
                 self.plan.console.line(format_args!("node={node} died ({how})"));
-                self.bury(node, &how);
+                self.on_exit(node, &how);
             }
         }
     }
@@ -230,8 +230,8 @@ impl Keep {
         }
     }
 
-    /// Takes note that a node's process is gone, and when there shall be another.
-    fn bury(&mut self, node: u64, how: &str) {
+    /// Records that a node's process has exited, and schedules its restart.
+    fn on_exit(&mut self, node: u64, how: &str) {
         let Some(slot) = self.nodes.get_mut(&node) else { return };
         slot.process = None;
         // Without an address it had never served.
@@ -256,7 +256,7 @@ impl Keep {
         });
     }
 
-    /// Each side is told not to hear the other.
+    /// Tells each side to drop the other's traffic.
     fn cut(&self, nodes: &[u64]) {
         let others: Vec<u64> = self.nodes.keys().copied().filter(|node| !nodes.contains(node)).collect();
         self.tell_all(|node| {
@@ -282,7 +282,7 @@ impl Keep {
         }
     }
 
-    /// Ends every process: by an order, and by force when that has no effect or another order comes.
+    /// Stops every process with a shutdown command. Kills them if that times out or another command arrives.
     async fn end(mut self, mut orders: mpsc::Receiver<Order>) {
         let alive = |keep: &Self| keep.nodes.values().any(|slot| slot.process.is_some());
         self.nodes.values().filter_map(|slot| slot.process.as_ref()).for_each(|process| process.halt(false));
@@ -313,6 +313,6 @@ impl Keep {
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a node may exit in a row without having served.
 const FAILURES_MAX: u32 = 5;
-/// How long a node may take for an orderly end: longer than its node and endpoint give themselves.
+/// The timeout for a graceful shutdown. It exceeds the timeouts of the node and its endpoint.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);

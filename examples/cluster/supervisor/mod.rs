@@ -274,7 +274,7 @@ mod tests {
         }
     }
 
-    /// A program that says it serves and leads, and ends by order or with its standard input.
+    /// A program that reports that it serves and leads, and exits on a command or when its standard input closes.
     fn idler(directory: &Path) -> PathBuf {
         let program = directory.join("idler");
         // Through a shell: while this process writes the file itself, its children may hold it open and so
@@ -300,14 +300,14 @@ mod tests {
             |starts| move |view: &View| view.nodes[&1].redis.is_some() && view.nodes[&1].starts == starts;
         for round in 2..5 {
             cluster.kill(vec![1]).await.unwrap();
-            // Its process has hardly heard of the signal.
+            // The process has only just been signalled.
             cluster.start_again(1).await.unwrap();
             timeout(Duration::from_secs(20), cluster.wait("it is back", starts(round)))
                 .await
                 .unwrap()
                 .unwrap();
         }
-        // One that lives isn't started again when it dies later.
+        // A restart request for a live node does not apply to its later death.
         cluster.start_again(1).await.unwrap();
         cluster.kill(vec![1]).await.unwrap();
         cluster.wait("it is dead", |view| view.nodes[&1].redis.is_none()).await.unwrap();
@@ -332,13 +332,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_is_not_there_is_told_of() {
+    async fn a_missing_program_is_reported() {
         let text = failure("/nowhere/cluster", RestartAfter::Never).await;
         assert!(text.starts_with("node ") && text.contains(" can't be started: No such file"), "{text}");
     }
 
     #[tokio::test]
-    async fn a_node_that_never_serves_is_given_up() {
+    async fn a_node_that_never_serves_fails_the_cluster() {
         let text = failure("/bin/false", RestartAfter::After(Duration::from_millis(1))).await;
         assert!(
             text.contains("exited 5 times before it served, most recently with exit status: 1"),

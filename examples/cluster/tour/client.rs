@@ -7,11 +7,11 @@ use quorate_core::Outcome;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ErrorKind, RedisError, RedisResult};
 
-/// Connects, with the third version of the protocol if `resp3`.
+/// Connects, using RESP3 if `resp3` is set.
 ///
 /// # Errors
 ///
-/// Nobody listens there, or no answer to the greeting comes in time.
+/// Fails if nothing listens there, or if the greeting times out.
 pub(crate) async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<MultiplexedConnection> {
     let protocol = if resp3 { "?protocol=resp3" } else { "" };
     let client = Client::open(format!("redis://{address}/{protocol}"))?;
@@ -21,8 +21,7 @@ pub(crate) async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<Mul
     client.get_multiplexed_async_connection_with_config(&config).await
 }
 
-/// What a failed write tells of its outcome: an error reply says so by its code, anything else that went
-/// wrong leaves it open.
+/// The outcome of a failed write. An error reply gives it by its code, and any other failure leaves it unknown.
 pub(crate) fn outcome(error: &RedisError) -> Outcome {
     match error.kind() {
         ErrorKind::Server(_) | ErrorKind::Extension if error.code() != Some("UNKNOWN") => Outcome::NotDone,
@@ -30,14 +29,13 @@ pub(crate) fn outcome(error: &RedisError) -> Outcome {
     }
 }
 
-/// Whether the connection is of no more use: the server did not answer, as opposed to answering with an
-/// error.
+/// Whether the connection is unusable: the server did not respond, as opposed to responding with an error.
 pub(crate) fn is_broken(error: &RedisError) -> bool {
     !matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Extension)
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longer than a node takes to give up a proposal, so that it is the node that says what became of it.
+/// Longer than a node's proposal timeout, so that the node reports the outcome.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[cfg(test)]
@@ -50,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn error_replies_tell_the_outcome() {
+    fn error_replies_give_the_outcome() {
         assert_eq!(outcome(&reply("UNKNOWN the write may have been applied")), Outcome::Unknown);
         for text in ["TRYAGAIN not applied", "CLUSTERDOWN not applied", "ERR syntax error", "OOM no"] {
             assert_eq!(outcome(&reply(text)), Outcome::NotDone, "{text}");
@@ -59,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_leaves_the_outcome_open() {
+    fn a_lost_connection_leaves_the_outcome_unknown() {
         let lost = RedisError::from(std::io::Error::from(std::io::ErrorKind::ConnectionReset));
         assert_eq!(outcome(&lost), Outcome::Unknown);
         assert!(is_broken(&lost));

@@ -74,7 +74,7 @@ pub async fn cycles(
     Ok(Report::new(&loaded, verdict, 0))
 }
 
-/// Reads the counters through a random node, which may not be behind what clients had been told before.
+/// Reads the counters through a random node, and checks that they include all acknowledged increments.
 async fn check(
     cluster: &Cluster,
     load: &Load,
@@ -102,7 +102,8 @@ fn list(nodes: &[u64]) -> String {
 /// during one.
 const LIVE_MIN: Duration = Duration::from_millis(50);
 const LIVE_MAX: Duration = Duration::from_millis(900);
-/// How often a node is halted instead of killed, in millionths, and for how long. Some are taken for dead by then.
+/// The probability of pausing a node instead of killing it, in millionths, and the pause's length. Some pauses outlast
+/// failure detection.
 const HALT_MILLIONTHS: u32 = 300_000;
 const HALT_MIN: Duration = Duration::from_millis(50);
 const HALT_MAX: Duration = Duration::from_secs(3);

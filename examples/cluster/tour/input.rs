@@ -88,9 +88,9 @@ pub enum InputError {
     /// The file can't be read.
     #[error("{}: {source}", path.display())]
     Read {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The file is too large to be kept in memory beside the store.
@@ -102,25 +102,25 @@ pub enum InputError {
     /// A line is longer than a value may be.
     #[error("{}: {key} has {len} bytes; shorten it to at most {ITEM_BYTES_MAX}", path.display())]
     Long {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// Which line.
+        /// The line's key.
         key: String,
-        /// How long it is.
+        /// The line's length.
         len: usize,
     },
     /// Cargo.lock cannot be parsed.
     #[error("{} can't be read as a lock file: {why}", path.display())]
     LockFile {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         why: String,
     },
 }
 
 const FILE_BYTES_MAX: u64 = 128 << 20;
-/// A value gets a mark of the pass that wrote it.
+/// Leaves room for the marker of the pass that writes the value.
 const ITEM_BYTES_MAX: usize = VALUE_BYTES_MAX - 128;
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use quorate_core::Outcome;
 
 use super::input::Item;
 
-/// The account of one client, which alone writes its keys and its counter.
+/// The write outcomes of one client, which is the only writer of its keys and its counter.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     keys: BTreeMap<usize, Passes>,
@@ -27,27 +27,27 @@ pub(super) struct Ledger {
 struct Passes {
     // The last that was acknowledged.
     acknowledged: Option<u64>,
-    // Those of unknown outcome. Such a write may still have been on its way when a later one was
-    // acknowledged, so an acknowledgement doesn't rule it out.
+    // The passes with an unknown outcome. Such a write may still be in flight when a later one is acknowledged, so it
+    // stays possible.
     unknown: Vec<u64>,
 }
 
-/// What a write was.
+/// The kind of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// A value for the item of this number, in this pass.
     Set {
-        /// Which item.
+        /// The item's index.
         item: usize,
-        /// Which pass.
+        /// The pass's number.
         pass: u64,
     },
-    /// One more on the client's counter.
+    /// An increment of the client's counter.
     Increment,
 }
 
 impl Ledger {
-    /// Takes down what became of a write.
+    /// Records a write's outcome.
     pub(super) fn record(&mut self, kind: Kind, outcome: Outcome) {
         match outcome {
             Outcome::Done => self.acknowledged += 1,
@@ -77,7 +77,7 @@ impl Ledger {
         self.keys.iter().filter(|(_, passes)| passes.acknowledged.is_some()).map(|(item, _)| *item)
     }
 
-    /// Whether what was read is what an acknowledged write, or a later or unknown one, has left there.
+    /// Whether a value read is that of the last acknowledged write, or of a later or unknown one.
     pub(super) fn allows(&self, number: usize, item: &Item, run: &str, read: Option<&[u8]>) -> bool {
         let Some((passes, read)) = self.keys.get(&number).zip(read) else { return false };
         let candidates = passes.acknowledged.iter().chain(&passes.unknown);
@@ -91,8 +91,8 @@ impl Ledger {
     }
 }
 
-/// The value as a pass writes it: with the run and the pass, so that a later pass that was lost is not taken
-/// for an earlier one.
+/// The value that a pass writes. It includes the run and the pass, so that a lost write cannot be masked by an earlier
+/// one.
 pub(super) fn marked(item: &Item, run: &str, pass: u64) -> Vec<u8> {
     let mut value = item.value.clone();
     value.extend_from_slice(format!(" run={run} pass={pass}").as_bytes());
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_tells_lost_and_doubled_increments() {
+    fn a_counter_reveals_lost_and_duplicated_increments() {
         let mut ledger = Ledger::default();
         (0..10).for_each(|_| ledger.record(Kind::Increment, Outcome::Done));
         (0..2).for_each(|_| ledger.record(Kind::Increment, Outcome::Unknown));

@@ -17,7 +17,7 @@ use super::input::Item;
 use super::ledger::{Kind, Ledger, marked};
 use crate::supervisor::View;
 
-/// A load under way.
+/// A running load.
 #[derive(Debug)]
 pub(super) struct Load {
     shared: Arc<Shared>,
@@ -25,10 +25,10 @@ pub(super) struct Load {
     clients: JoinSet<(usize, Ledger, Histogram<u64>)>,
 }
 
-/// What the load has come to.
+/// The results of a load.
 #[derive(Debug)]
 pub(super) struct Loaded {
-    /// The account of each client.
+    /// Each client's write outcomes.
     pub ledgers: Vec<Ledger>,
     /// How long acknowledged writes took, in microseconds.
     pub latency: Histogram<u64>,
@@ -84,7 +84,7 @@ impl Pulse {
         self.last = self.last.max(now);
     }
 
-    /// The load has ended: a gap that nothing has ended before counts as far as this. The gap.
+    /// Ends the measurement, including a gap that is still open, and returns the longest gap.
     fn end(&mut self, now: Instant) -> Duration {
         self.measure(now);
         self.gap
@@ -144,12 +144,12 @@ impl Load {
         self.shared.increments.iter().map(|count| count.load(Ordering::SeqCst)).collect()
     }
 
-    /// Tells that a node is being killed now: the gap is looked for from here on.
+    /// Marks the time of a kill, from which the gap is measured.
     pub(super) fn mark_kill(&self) {
         self.shared.pulse().kill(Instant::now());
     }
 
-    /// Lets each client end the write it is at.
+    /// Waits for each client to finish its current write.
     pub(super) async fn finish(mut self) -> Loaded {
         self.stop.send_replace(true);
         let lasted = self.elapsed();
@@ -165,7 +165,7 @@ impl Load {
     }
 }
 
-/// The counter of a client. Its name has it kept linearizably by a store that has a choice.
+/// A client's counter key. Its prefix makes it linearizable in the quorum store.
 pub(super) fn counter(run: &str, client: usize) -> String {
     format!("strong:counter:{run}:{client}")
 }
@@ -176,7 +176,7 @@ struct Writer {
     shared: Arc<Shared>,
     stopping: watch::Receiver<bool>,
     connection: Option<MultiplexedConnection>,
-    // How often it looked for a node: it goes on to the next one each time.
+    // The number of connection attempts. Each goes to the next node.
     attempts: usize,
     ledger: Ledger,
     latency: Histogram<u64>,
@@ -218,7 +218,7 @@ impl Writer {
         (self.number, self.ledger, self.latency)
     }
 
-    /// One write, done once. Without a connection it waits for one, until the load is to stop.
+    /// Makes one write, without a retry. Waits for a connection until the load stops.
     async fn write(&mut self, kind: Kind, key: &str, value: Vec<u8>) {
         let Some(mut connection) = self.connection().await else { return };
         let begun = Instant::now();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_that_nothing_ends_counts_to_the_end() {
+    fn an_open_gap_counts_to_the_end() {
         let start = Instant::now();
         let mut pulse = Pulse::new(start);
         pulse.beat(start, start + ms(900));

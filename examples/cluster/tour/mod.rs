@@ -70,7 +70,7 @@ pub async fn tour(
         if share >= 1.0 && load.has_resumed() {
             break;
         }
-        // Each item is to be acknowledged at least once, and then there are to be more acknowledgements.
+        // Progress means newly covered items and, once all are covered, further acknowledgements.
         let reached = covered + if covered < items.len() as u64 { 0 } else { load.acknowledged() };
         if stalled.0 != reached {
             stalled = (reached, Instant::now());
@@ -96,7 +96,7 @@ pub async fn tour(
     Ok(Report::new(&loaded, verdict, items.len() as u64))
 }
 
-/// The nodes, once each has what was committed. One of a store without a leader serves when it has what it needs.
+/// Returns the nodes once each has caught up. A leaderless node serves only when it has.
 async fn caught_up(cluster: &Cluster) -> Result<Vec<(u64, SocketAddr)>, TourError> {
     let view = cluster.whole().await?;
     let nodes = view.serving();
@@ -106,8 +106,8 @@ async fn caught_up(cluster: &Cluster) -> Result<Vec<(u64, SocketAddr)>, TourErro
     Ok(nodes)
 }
 
-/// What has become of everything that was acknowledged. Without a leader, a node gets what it has missed a little later,
-/// and at level ONE it may be the one that answers: so what is lacking is looked for again.
+/// Verifies all acknowledged writes. A leaderless node catches up with a delay, and at level ONE it may be the one that
+/// answers, so missing writes are checked again.
 async fn verdict(
     cluster: &Cluster,
     loaded: &Loaded,
@@ -154,15 +154,15 @@ pub enum TourError {
         "cycle {cycle}: client {client} has {acknowledged} acknowledged increments, and node {node} shows {seen}"
     )]
     Behind {
-        /// In which cycle.
+        /// The cycle's number.
         cycle: u32,
-        /// Whose counter.
+        /// The client that owns the counter.
         client: usize,
         /// What was acknowledged before the read.
         acknowledged: u64,
         /// Which node was asked.
         node: u64,
-        /// What it answered.
+        /// The value that it returned.
         seen: u64,
     },
 }
@@ -170,7 +170,7 @@ pub enum TourError {
 /// At which share of the load the leader is killed.
 const KILL_AT: f64 = 1.0 / 3.0;
 const STEP: Duration = Duration::from_millis(20);
-/// How long nodes without a leader may take to get what they have missed.
+/// The time limit for leaderless nodes to catch up.
 const REPAIR_MAX: Duration = Duration::from_secs(20);
 const REPAIR_PAUSE: Duration = Duration::from_millis(500);
 /// How long a load may go without an acknowledged write: much longer than any failover.

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_told() {
+    fn keys_that_were_never_acknowledged_are_reported() {
         let text = Report { keys: 9, ..report() }.to_string();
         assert!(text.contains("1 of 10 keys were never acknowledged"), "{text}");
         assert!(text.ends_with("lost 0 doubled 0"), "{text}");

@@ -32,9 +32,9 @@ pub struct Findings {
     objection: Option<String>,
     /// How many keys the files held at the last look.
     compared: usize,
-    /// In how many keys owners differed just before the healing, and at the last look.
+    /// The number of keys whose replicas differed just before healing, and at the last comparison.
     apart: (usize, usize),
-    /// From the healing to the end of that look.
+    /// The time from healing to the end of that comparison.
     healing: Duration,
 }
 
@@ -118,7 +118,7 @@ pub async fn soak(
         }
         fault.heal(cluster).await?;
     };
-    // The load ends before the last fault does, so there is something to make up for, and no client helps with it.
+    // Stop the load before the last fault ends, so that the replicas must converge without any client's help.
     clients.stop().await;
     let at_first = copies.compare().await?;
     console.line("healing");
@@ -144,7 +144,7 @@ pub async fn soak(
     })
 }
 
-/// Nodes that are away at the same time.
+/// A set of nodes that are down at the same time.
 struct Fault {
     killed: Vec<u64>,
     halted: Vec<u64>,
@@ -152,7 +152,7 @@ struct Fault {
 }
 
 impl Fault {
-    /// Mostly one node; or two, which leaves some keys without a quorum; or all.
+    /// Usually one node. Sometimes two, which leaves some keys without a quorum, or all.
     fn draw(nodes: &[u64], rng: &mut Rng) -> Self {
         let count = match rng.index(10) {
             0 => nodes.len(),
@@ -163,7 +163,7 @@ impl Fault {
         Self { killed, halted, lasting: rng.duration(Duration::ZERO..FAULT_MAX) }
     }
 
-    /// One of each kind, for as long as any.
+    /// One killed and one paused node, for the maximum duration.
     fn last(nodes: &[u64], rng: &mut Rng) -> Self {
         let mut killed = choose(nodes, 2, rng);
         Self { halted: killed.split_off(1), killed, lasting: FAULT_MAX }
@@ -196,7 +196,7 @@ fn choose(nodes: &[u64], count: usize, rng: &mut Rng) -> Vec<u64> {
     (0..count).map(|_| left.swap_remove(rng.index(left.len()))).collect()
 }
 
-/// Why a history is not that of one register a key. One without a verdict does not pass.
+/// Why the history is not linearizable. An undecided history does not pass.
 fn objection(history: &History) -> Option<String> {
     let model = Register::default();
     match linearizable(&model, history, &Budget::default()) {
@@ -212,7 +212,7 @@ fn objection(history: &History) -> Option<String> {
     }
 }
 
-/// Why a history that holds proves too little: a store that refuses everything loses nothing, and empty files are alike.
+/// Why a passing run proves too little: a store that refuses everything loses nothing, and empty files are equal.
 fn gap(history: &History, compared: usize) -> Option<String> {
     let found = history.operations().iter().filter(|read| matches!(read.output(), Some(Value::Int(_))));
     let (at_last, under_load): (Vec<_>, Vec<_>) = found.partition(|read| read.process == LAST_READER);
@@ -226,9 +226,9 @@ fn gap(history: &History, compared: usize) -> Option<String> {
 
 /// How long all nodes are up between two faults.
 const CALM_MAX: Duration = Duration::from_secs(2);
-/// How long a fault lasts. Some halted nodes are taken for dead by then.
+/// The maximum length of a fault. Some pauses outlast failure detection.
 const FAULT_MAX: Duration = Duration::from_secs(4);
-/// How long after the healing all owners must be alike. The start of the killed nodes counts to it.
+/// The time limit for replicas to converge after healing, including the restart of killed nodes.
 const HEALING_MAX: Duration = Duration::from_secs(30);
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// About a second.

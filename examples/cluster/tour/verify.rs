@@ -39,7 +39,7 @@ pub(super) async fn verify(
     let acknowledged: Vec<(&Ledger, usize)> =
         loaded.ledgers.iter().flat_map(|ledger| ledger.items().map(move |item| (ledger, item))).collect();
     let counters: Vec<String> = (0..loaded.ledgers.len()).map(|client| counter(run, client)).collect();
-    // A write that two nodes lack is one lost write: the worst of each is what counts.
+    // A write that two nodes lack counts once, so take the worst result over the nodes.
     let mut lost_keys = vec![false; acknowledged.len()];
     let mut lost_increments = vec![0; counters.len()];
     let mut doubled = vec![0; counters.len()];
@@ -109,7 +109,7 @@ pub(super) async fn counters(address: SocketAddr, run: &str, clients: usize) -> 
     Ok(values.into_iter().map(|value| value.unwrap_or(0)).collect())
 }
 
-/// A client that only reads, so it may repeat what was not answered.
+/// A read-only client, which may therefore retry.
 pub(super) struct Reader {
     address: SocketAddr,
     connection: Option<MultiplexedConnection>,
@@ -160,11 +160,11 @@ pub enum CatchUpError {
     /// It is still behind.
     #[error("node {node} stalled after applying {applied} of {goal} entries")]
     Behind {
-        /// Which node.
+        /// The node's ID.
         node: u64,
-        /// What it has applied.
+        /// Its applied index.
         applied: u64,
-        /// What it should have.
+        /// The index that it must reach.
         goal: u64,
     },
     /// It doesn't answer.

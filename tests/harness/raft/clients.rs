@@ -3,7 +3,7 @@ use quorate_core::Rng;
 use quorate_raft::{Index, ReadToken, SessionId};
 use quorate_sim::check::Value;
 
-/// Names an operation of a client: unique in a run.
+/// Identifies a client operation within a run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OperationId(pub u64);
 
@@ -114,7 +114,7 @@ impl OperationId {
         (self.register() as i64).into()
     }
 
-    /// A command that carries the name, padded to some length so that limits in bytes are met.
+    /// A command that carries the operation's ID, padded so that it exercises the byte limits.
     pub(super) fn command(self, rng: &mut Rng, padding_max: u64) -> Bytes {
         let padding = rng.range(0..padding_max + 1) as usize;
         let mut bytes = BytesMut::with_capacity(8 + padding);

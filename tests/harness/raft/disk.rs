@@ -7,8 +7,8 @@ use quorate_raft::{Input, LoadRequest, Snapshot, SnapshotMeta, Storage, StorageE
 use super::medium::Medium;
 use super::shadow::{Shadow, Written};
 
-/// The storage's thread: it takes all that is queued, writes it, syncs once and reports the newest write.
-/// Between the steps time passes, and a crash can come.
+/// The storage thread. It writes everything queued, syncs once and reports the newest write. Time passes between these
+/// steps, so a crash can interrupt them.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) medium: Medium,
@@ -22,10 +22,10 @@ pub(super) struct Disk {
     pub(super) ledger: Ledger,
 }
 
-/// What a storage was given, for the judgement of what it brings back.
+/// The writes that a storage was given, for checking its recovery.
 #[derive(Debug)]
 pub struct Ledger {
-    /// What is durable for certain.
+    /// The state that is definitely durable.
     pub(super) durable: Shadow,
     /// Written, not synced.
     unsynced: Vec<Written>,
@@ -73,12 +73,12 @@ impl Disk {
         !self.busy && !self.queue.is_empty()
     }
 
-    /// Does all that is queued, but syncs nothing. Loads are answered at once; true if a sync must follow.
+    /// Executes the queued jobs without syncing. Loads are answered immediately. Returns whether a sync must follow.
     pub(super) fn write(&mut self, answers: &mut Vec<EngineInput>) -> Result<bool, ApplyError> {
         for job in self.queue.drain(..) {
             match job {
                 Job::Write(write, written) => {
-                    // Noted first: a write that a crash interrupts may be there in part.
+                    // Record it first, because a write that a crash interrupts may partly survive.
                     self.ledger.unsynced.push(written);
                     self.newest = Some(write.id);
                     self.medium.storage.write(&write)?;
@@ -128,12 +128,11 @@ impl Disk {
 }
 
 impl Ledger {
-    /// Judges what was recovered after a crash: the durable writes and some of those that were not synced, in
-    /// order, none left out in between.
+    /// Checks a recovery: it must contain the durable writes and a prefix of the unsynced ones.
     ///
     /// # Errors
     ///
-    /// What it was given, and what is left of it.
+    /// Describes the writes and the recovered state.
     pub fn judge(&self, recovered: &Shadow) -> Result<(), String> {
         let mut expected = self.durable.clone();
         if recovered.agrees_with(&expected) {

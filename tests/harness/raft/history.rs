@@ -13,7 +13,7 @@ use super::host::Host;
 use super::seen::{Answer, Seen};
 use super::sessions::SessionClient;
 
-/// Who asked what, and what came of it. A clone is another handle of the same history.
+/// The client operations and their results. Clones share the history.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     operations: Rc<RefCell<BTreeMap<OperationId, Operation>>>,
@@ -35,12 +35,12 @@ struct Operation {
 enum Outcome {
     Open,
     Answered(Answer),
-    /// The node crashed: the client will never know.
+    /// The node crashed, so the outcome is unknown.
     Lost,
 }
 
 impl History {
-    /// Takes in what a step brought.
+    /// Records the events of a step.
     pub(super) fn note(&self, world: &World<Host>, step: &Step) {
         let mut operations = self.operations.borrow_mut();
         let Some(node) = step.node else { return };
@@ -95,12 +95,12 @@ impl History {
         self.holders.borrow_mut()
     }
 
-    /// Checks writes, linearizable reads and lease reads for linearizability, and token holders and local reads
-    /// for sequential consistency. What has no verdict within the budget is counted in the trace.
+    /// Checks writes, linearizable reads and lease reads for linearizability, and token holders and local reads for
+    /// sequential consistency. A check that exhausts its budget is counted in the trace.
     ///
     /// # Errors
     ///
-    /// A part of the history that no order explains.
+    /// A part of the history that has no valid order.
     pub fn check(&self, trace: &Trace) -> Result<(), Violation> {
         self.recorder.demand_linearizable(&Register::default(), &BUDGET, trace)?;
         self.holders().check(trace)
@@ -112,7 +112,7 @@ impl History {
         operations.iter().find(|(_, op)| op.outcome == Outcome::Open).map(|(id, _)| *id)
     }
 
-    /// What an operation was answered.
+    /// An operation's response.
     pub fn answer(&self, operation: OperationId) -> Option<Answer> {
         match self.operations.borrow().get(&operation)?.outcome {
             Outcome::Answered(answer) => Some(answer),
@@ -129,10 +129,10 @@ impl History {
     }
 }
 
-/// What a write of this operation leaves: its own number, so that no two write the same.
+/// The value that this operation writes: its own ID, so that all writes are unique.
 pub(super) fn value(operation: OperationId) -> Value {
     (operation.0 as i64).into()
 }
 
-/// Registers to which each value is written once take no search; where one is needed, it ends.
+/// Unique writes usually need no search. This bounds the searches that remain.
 pub(super) const BUDGET: Budget = Budget { configurations: 200_000, bytes: 64 << 20 };

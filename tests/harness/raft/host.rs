@@ -31,7 +31,7 @@ use super::seen::{Answer, Seen};
 use super::shadow::{Shadow, Written};
 use super::uplink::Uplink;
 
-/// A node of the cluster: the core, and a driver made of delays.
+/// A simulated node: the core, and a driver with simulated delays.
 pub struct Host {
     id: NodeId,
     raft: Release,
@@ -69,16 +69,16 @@ pub struct Host {
     trace: Trace,
 }
 
-/// What a crash left of a storage.
+/// A storage's state after a crash.
 #[derive(Debug)]
 pub struct Recovery {
-    /// What the storage had been given.
+    /// The writes that the storage had been given.
     pub ledger: Ledger,
-    /// What it brought back.
+    /// The state that it recovered.
     pub recovered: Shadow,
 }
 
-/// What a host does later, or is asked for by a client.
+/// A host's delayed work, or a client's request.
 #[derive(Debug)]
 pub enum Task {
     /// The driver takes the inputs that wait.
@@ -87,9 +87,9 @@ pub enum Task {
     Write,
     /// The storage has synced what it wrote.
     Sync,
-    /// The storage's word that it has arrives.
+    /// The storage's completion notice arrives.
     Told(WriteId),
-    /// The state machine does what is queued first.
+    /// The state machine runs its oldest queued job.
     Apply,
     /// A view of the state machine is serialized.
     WriteSnapshot(Box<SnapshotView>),
@@ -108,12 +108,12 @@ pub enum Task {
 }
 
 impl Host {
-    /// What it did in the event it handled last.
+    /// What the host did in its last event.
     pub fn seen(&self) -> &[Seen] {
         &self.seen
     }
 
-    /// How its core stands.
+    /// The core's status.
     pub fn status(&self) -> Status {
         self.raft.status()
     }
@@ -123,12 +123,12 @@ impl Host {
         &self.memory
     }
 
-    /// What survives a crash for certain.
+    /// The state that definitely survives a crash.
     pub fn durable(&self) -> &Shadow {
         &self.disk.ledger.durable
     }
 
-    /// What its crash left of its storage, if it has just been started again with it.
+    /// The recovery of its storage, if it has just restarted.
     pub fn recovery(&self) -> Option<&Recovery> {
         self.recovery.as_ref()
     }
@@ -138,7 +138,7 @@ impl Host {
         self.machine
     }
 
-    /// Whether its disk was lost: it is a standby, and its word no longer counts.
+    /// Whether its disk was lost, which makes it a non-voting member.
     pub fn is_wiped(&self) -> bool {
         self.wiped
     }
@@ -211,7 +211,7 @@ impl Host {
                 self.drain();
             }
             Task::Write => {
-                let chances = self.tempt_disk();
+                let chances = self.arm_disk_faults();
                 let mut answers = Vec::new();
                 let must_sync = match self.disk.write(&mut answers) {
                     Ok(must_sync) => must_sync,
@@ -228,7 +228,7 @@ impl Host {
             }
             Task::Sync => {
                 self.disk.busy = false;
-                let chances = self.tempt_disk();
+                let chances = self.arm_disk_faults();
                 match self.disk.sync() {
                     Ok(Some(newest)) => {
                         if self.durable().last() > 0 {
@@ -278,8 +278,8 @@ impl Host {
         self.seen.push(Seen::Counted(name));
     }
 
-    /// Lets the disk fail by chance in what is to be done now: where the faults are loose, and the node may go down.
-    fn tempt_disk(&mut self) -> Chances {
+    /// Enables random disk failures for the next operation, if fault injection is on and the failure budget allows it.
+    fn arm_disk_faults(&mut self) -> Chances {
         let chances = if self.may_stop() { self.disk_chances() } else { Chances::none() };
         self.disk.medium.disk.set_chances(chances);
         chances
@@ -290,7 +290,7 @@ impl Host {
         Chances { failures: faults.failures, full: faults.full, ..Chances::none() }
     }
 
-    /// A node whose storage has failed stops: it must not go on as if nothing had happened.
+    /// A node whose storage has failed must stop.
     fn storage_failed(&mut self, chances: Chances, error: &dyn Display) -> Result<(), Violation> {
         if !chances.may_fail() {
             return Err(Violation::new("storage works", format!("n{}: {error}", self.id)));
@@ -500,7 +500,7 @@ impl Node for Host {
         self.actions.pop_front()
     }
 
-    /// While the driver is about to wake up, it asks for nothing.
+    /// There is no deadline while a wake-up is already scheduled.
     fn deadline(&self) -> Option<Time> {
         if self.waking { None } else { self.raft.deadline() }
     }
@@ -530,7 +530,7 @@ impl Node for Host {
         promise().disks
     }
 
-    /// The frame's checksum finds it out; what lies behind must bear it nevertheless.
+    /// The frame's checksum would detect this, but the decoder must tolerate it too.
     fn corrupt(message: &Envelope, rng: &mut Rng) -> Option<Envelope> {
         lines::damaged_on_the_wire(message, rng);
         None

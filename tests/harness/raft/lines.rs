@@ -1,4 +1,4 @@
-//! Messages and writes: as lines of a trace, and through their layout in bytes.
+//! Formats messages and writes for the trace, and passes messages through the wire format.
 
 use std::hash::{Hash, Hasher};
 
@@ -31,7 +31,7 @@ pub(super) fn describe(envelope: &Envelope) -> String {
     }
 }
 
-/// What a message says, in a number: enough to tell two runs apart, and no more than some nanoseconds' work.
+/// A cheap hash of a message, enough to distinguish two runs.
 pub(super) fn digest(envelope: &Envelope) -> u64 {
     let Some(message) = envelope.message() else { return 0 };
     let mut digest = Fingerprint::default();
@@ -94,7 +94,7 @@ pub(super) fn through_the_wire(message: Envelope) -> Result<Envelope, Violation>
     }
 }
 
-/// Encodes, flips some bits and decodes: any answer will do, so long as there is one.
+/// Encodes, flips some bits and decodes. Any result is allowed, except a panic.
 pub(super) fn damaged_on_the_wire(message: &Envelope, rng: &mut Rng) {
     let (header, slices) = wire::encode_envelope(message);
     let mut bytes = BytesMut::from(&header[..]);

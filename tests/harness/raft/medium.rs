@@ -6,7 +6,7 @@ use quorate_wal::{Chances, Config, CrashFates, SimulatedDisk, Tear};
 
 use super::options::Options;
 
-/// What a node's memory lies on: the real log, on a simulated disk.
+/// A node's storage: the real log on a simulated disk.
 pub struct Medium {
     /// The storage.
     pub storage: Log<SimulatedDisk>,
@@ -15,14 +15,13 @@ pub struct Medium {
 }
 
 impl Medium {
-    /// A new one, and that it remembers nothing.
+    /// Creates an empty storage, and returns its recovered state.
     pub(super) fn create(options: &Options, rng: &mut Rng) -> Result<(Self, Recovered), StorageError> {
         Self::open(SimulatedDisk::new(rng.next_u64()), options)
     }
 
-    /// The same after a crash, and what it remembers: each write that was not synced survives, is lost or torn
-    /// on its own. If it `rots`, a bit flips in what was written long ago: in the newest segment nobody can tell
-    /// that from a write that the crash has torn.
+    /// Crashes and recovers the storage. Each unsynced write independently survives, is lost or is torn. If `rots` is
+    /// set, a bit flips in an older segment; in the newest, that would look like a torn write.
     pub(super) fn crash(
         self,
         options: &Options,
@@ -43,8 +42,7 @@ impl Medium {
         Self::open(self.disk, options)
     }
 
-    /// The name of the file that holds the newest segment: files are written again, so that the number in the
-    /// header tells, and the name does not.
+    /// The file of the newest segment. Files are recycled, so the sequence number in the header decides, not the name.
     fn newest_segment(&self) -> Option<String> {
         let number = |name: &String| {
             let contents = self.disk.contents(name)?;

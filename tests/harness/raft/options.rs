@@ -11,14 +11,14 @@ use super::machine::Padding;
 use super::operator::Deployment;
 use super::programs::Program;
 
-/// What a run of the raft simulation is made of, drawn from its seed.
+/// The parameters of a Raft simulation run, generated from its seed.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many nodes found the cluster.
+    /// The number of initial members.
     pub nodes: u64,
     /// Timeouts and limits, for all nodes.
     pub config: Config,
-    /// How long after it is asked to the storage begins to write.
+    /// The delay before the storage starts a write.
     pub write_delay: Range<Duration>,
     /// How long a sync takes.
     pub sync_delay: Range<Duration>,
@@ -44,16 +44,15 @@ pub struct Options {
     pub burst_max: u64,
     /// A node whose disk is lost with its first crash after this time.
     pub wipe: Option<(NodeId, Duration)>,
-    /// How long before the faults end one node goes down that only comes back with their end: what it has missed may be
-    /// in a snapshot by then. Zero for none.
+    /// How long one node is down before the faults end, so that it may need a snapshot. Zero for none.
     pub late: Duration,
-    /// How many operations clients ask for after that, while it is being caught up.
+    /// The number of client operations after that, while the node catches up.
     pub tail: u64,
-    /// What goes wrong.
+    /// The injected faults.
     pub faults: Faults,
-    /// Whether the faults are still there.
+    /// Whether fault injection is on.
     pub in_chaos: Cell<bool>,
-    /// The one node whose disk may be lost or rotten: a majority must keep its promises.
+    /// The one node whose disk may be lost or corrupted, so that a majority keeps its data.
     pub rotten: Cell<Option<NodeId>>,
     /// Bytes per second on each link while the faults last. Zero is unlimited.
     pub bandwidth: u32,
@@ -67,8 +66,8 @@ pub struct Options {
     pub deployment: RefCell<Deployment>,
 }
 
-/// What raft, over the log of this workspace, promises to survive: everything but disks that lie, and bits
-/// that flip where a crash could have torn the write as well. Of one node the disk may be lost.
+/// The fault model that Raft on this workspace's log tolerates: all faults except disks that ignore syncs, and bit
+/// flips that look like torn writes. One node's disk may be lost.
 pub fn promise() -> Promise {
     let disks = DiskPromise {
         stalls: true,
@@ -84,7 +83,7 @@ pub fn promise() -> Promise {
 }
 
 impl Options {
-    /// Drawn by the swarm.
+    /// Chooses the options through the swarm.
     pub fn draw(swarm: &mut Swarm) -> Self {
         let ms = Duration::from_millis;
         let nodes = swarm.pick("nodes", &[1, 3, 3, 3, 5, 5]);
@@ -103,7 +102,7 @@ impl Options {
         let operations = swarm.pick("operations", &[30, 200, 800]);
         let burst_max = swarm.pick("burst_max", &[1, 4, 25]);
         if swarm.chance("short_reigns", 350_000) {
-            shorten_reigns(swarm, &mut config, &mut faults);
+            shorten_terms(swarm, &mut config, &mut faults);
         }
         Self {
             nodes,
@@ -163,7 +162,7 @@ impl Options {
         self.faults.clocks.jumps.is_none().then(|| time + time * DRIFT_PPM_MAX / 1_000_000)
     }
 
-    /// Whether this node's disk may rot: no other's has. If so, it is the one.
+    /// Whether this node's disk may be corrupted, which holds if no other has been. If so, reserves that for this node.
     pub(super) fn may_rot(&self, node: NodeId) -> bool {
         let may = self.nodes > 1
             && self.faults.disks.lost_max > 0
@@ -181,9 +180,9 @@ impl Options {
     }
 }
 
-/// Reigns that end while what earlier ones left is still being replicated, an entry at a time: figure 8 of the
-/// Raft paper lies there, and chance alone seldom comes by.
-fn shorten_reigns(swarm: &mut Swarm, config: &mut Config, faults: &mut Faults) {
+/// Ends terms while earlier terms' entries are still being replicated one at a time. That produces figure 8 of the Raft
+/// paper, which random faults seldom reach.
+fn shorten_terms(swarm: &mut Swarm, config: &mut Config, faults: &mut Faults) {
     let ms = Duration::from_millis;
     config.append_bytes_max = 1;
     config.inflight_messages_max = 1;

@@ -15,7 +15,7 @@ use super::seen::{Answer, Seen};
 pub struct Cluster {
     /// The nodes and their network.
     pub world: World<Host>,
-    /// What the clients asked, and what they were told.
+    /// The clients' requests and responses.
     pub history: History,
     pub(super) options: Rc<Options>,
     pub(super) rng: Rng,
@@ -38,7 +38,7 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
     Cluster { world, history, options, rng: run.swarm.rng().fork(), operations: 0 }
 }
 
-/// The whole run: chaos with clients, then quiet, in which everything must come to its end.
+/// The whole run: clients under faults, then a quiet phase in which the cluster must converge.
 ///
 /// # Errors
 ///
@@ -64,16 +64,16 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// What was broken at once.
+    /// The violated invariant.
     pub fn start(&mut self) -> Result<(), Violation> {
         (1..=self.options.nodes).try_for_each(|node| self.world.add(node))
     }
 
-    /// Lets the faults loose and the clients work, for as long as the options say.
+    /// Injects faults and runs the clients for the configured time.
     ///
     /// # Errors
     ///
-    /// What was broken.
+    /// The violated invariant.
     pub fn chaos(&mut self) -> Result<(), Violation> {
         self.chaos_with(|_, _| Ok(()))
     }
@@ -136,18 +136,18 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// What was broken.
+    /// The violated invariant.
     pub fn heal(&mut self) -> Result<(), Violation> {
         self.options.in_chaos.set(false);
         self.finish_deployment()?;
         self.world.heal()
     }
 
-    /// Clients go on for a little while in the quiet network: what was missed is being caught up with meanwhile.
+    /// Runs the clients a little longer without faults, while lagging nodes catch up.
     ///
     /// # Errors
     ///
-    /// What was broken.
+    /// The violated invariant.
     pub fn tail(&mut self) -> Result<(), Violation> {
         let nodes: Vec<_> = self.world.nodes().collect();
         for _ in 0..self.options.tail {
@@ -159,27 +159,28 @@ impl Cluster {
         Ok(())
     }
 
-    /// Demands what must come in a quiet network: a leader, an answer to everything, one state everywhere.
+    /// Checks liveness without faults: a leader is elected, all requests are answered, and all nodes reach the same
+    /// state.
     ///
     /// # Errors
     ///
-    /// What was broken, or did not come.
+    /// The violated invariant or liveness check.
     pub fn settle(&mut self) -> Result<(), Violation> {
-        // What was held up in the chaos may still arrive, and unseat a leader.
+        // Messages that the faults delayed may still arrive and depose a leader.
         let faults = &self.options.faults;
         let slowest = faults.link.latency.end + Network::SLOWNESS_MAX + faults.link.straggle_max;
         self.world.run_until(self.world.now() + slowest + SETTLE)?;
-        self.leader_stands()?;
+        self.demand_stable_leader()?;
         self.demand_latest_version()?;
         self.converge(&[])?;
-        // Whoever is caught up must be able to work, on whatever node a client asks.
+        // Each node must serve requests once it has caught up.
         let nodes: Vec<_> = self.world.nodes().collect();
-        // What shrinking leaves out was never asked, and has no answer.
+        // A request that shrinking removed has no response.
         let proposals: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, Task::Propose)).collect();
         let read = |operation| Task::Read(operation, Level::Linearizable);
         let reads: Vec<_> = nodes.iter().filter_map(|node| self.ask(*node, read)).collect();
         self.converge(&[&proposals[..], &reads[..]].concat())?;
-        // A follower that gets a snapshot instead of entries can't tell what became of its proposals.
+        // A follower that gets a snapshot instead of entries cannot learn the outcomes of its proposals.
         let config = &self.options.config;
         let keeps_few = config.snapshot_keep_entries < 50 || config.snapshot_keep_bytes.is_some();
         let failed = |id: &OperationId| match self.history.answer(*id) {
@@ -197,8 +198,8 @@ impl Cluster {
         self.history.check(self.world.trace())
     }
 
-    /// Demands a leader that stays: the same, in the same term, for as long as two elections take.
-    fn leader_stands(&mut self) -> Result<(), Violation> {
+    /// Requires a leader that keeps its term for as long as two elections take.
+    fn demand_stable_leader(&mut self) -> Result<(), Violation> {
         let stay = self.options.config.election_timeout_max * 2;
         let reign = |world: &World<Host>| {
             let leader = world.alive().find(|(_, host)| host.status().role == RoleKind::Leader);
@@ -215,8 +216,8 @@ impl Cluster {
         Err(late("no leader stands"))
     }
 
-    /// How long the slowest node may take to catch up, by what was drawn: entries go one at a time where windows are
-    /// tiny, each through a log and a state machine, or a snapshot in pieces.
+    /// The time limit for the slowest node to catch up under these options. With tiny windows, entries pass one at a
+    /// time through the log and the state machine, and a snapshot comes in chunks.
     pub(super) fn patience(&self) -> Duration {
         let Options { config, write_delay, sync_delay, apply_delay, wake_delay, .. } = &*self.options;
         let step = write_delay.end + sync_delay.end + apply_delay.end + *wake_delay * 4 + ROUND_TRIP;
@@ -231,7 +232,7 @@ impl Cluster {
         elections + config.proposal_timeout + config.read_timeout + step.saturating_mul(steps)
     }
 
-    /// Waits until all is answered, these operations among it, and all nodes have the same state.
+    /// Waits until all operations, including these, are answered and all nodes have the same state.
     pub(super) fn converge(&mut self, asked: &[OperationId]) -> Result<(), Violation> {
         self.world.trace().note_demanded();
         let limit = self.world.now() + self.patience();
@@ -252,7 +253,7 @@ impl Cluster {
         Err(late(&format!("{open}{lost}{}", states.join(" "))))
     }
 
-    /// Has a client ask a node for something, now. `None` if the node is down, or if shrinking leaves the question out.
+    /// Submits a client request to a node. `None` if the node is down, or if shrinking has removed the request.
     pub fn ask(&mut self, node: NodeId, what: impl FnOnce(OperationId) -> Task) -> Option<OperationId> {
         self.ask_as(Client::Single, node, what)
     }
@@ -273,7 +274,7 @@ impl Cluster {
     }
 }
 
-/// What the host of this step did in it.
+/// What this step's host did.
 pub fn seen<'w>(world: &'w World<Host>, step: &Step) -> &'w [Seen] {
     match (step.kind, step.node.and_then(|node| world.node(node))) {
         (StepKind::Crashed, _) | (_, None) => &[],
@@ -292,13 +293,13 @@ fn late(what: &str) -> Violation {
     Violation::new("the cluster recovers", what)
 }
 
-/// After what was held up has arrived, a leader must stand for good.
+/// The time within which a stable leader must exist, after delayed messages have arrived.
 const SETTLE: Duration = Duration::from_secs(6);
-/// One that a clog or a late write has unseated at the last moment is followed by another.
+/// Extra time to replace a leader that a clogged link or a late write deposed at the last moment.
 const GRACE: Duration = Duration::from_secs(3);
-/// There and back in a quiet network, and what timers add.
+/// A round trip without faults, including timer delays.
 const ROUND_TRIP: Duration = Duration::from_millis(4);
-/// What is still under way to the log.
+/// An allowance for entries that are still in flight.
 const ENTRIES_MORE: u64 = 40;
 /// A snapshot without its padding, with some sessions.
 const SNAPSHOT_BYTES: usize = 1_000;

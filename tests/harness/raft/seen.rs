@@ -4,21 +4,21 @@ use quorate_raft::{EntryId, Event, Index, ProposalId, ReadToken, Term};
 use super::clients::{Invocation, OperationId};
 use super::machine::Execution;
 
-/// What a host did in the event that it handled last, for the invariants to judge.
+/// What a host did in its last event, for the invariants to check.
 #[derive(Clone, Debug)]
 pub enum Seen {
     /// It sent a vote for this node.
     Voted {
-        /// In which term.
+        /// The vote's term.
         term: Term,
-        /// For whom.
+        /// The node that got the vote.
         candidate: NodeId,
     },
     /// It told a leader that it holds the leader's log, durably.
     Accepted {
         /// The leader's term.
         term: Term,
-        /// Up to here.
+        /// The last matching index.
         matched: Index,
     },
     /// It changed its log in memory and gave the change to its disk; entries from here on are new.
@@ -35,11 +35,11 @@ pub enum Seen {
     },
     /// An administrative request failed as not done.
     RequestRefused(u64),
-    /// It told what happened to it.
+    /// It emitted an event.
     Told(Event),
     /// Its state machine applied an entry.
     Applied {
-        /// Which.
+        /// The entry.
         id: EntryId,
         /// A hash of all that was applied so far, this included.
         history: u64,
@@ -59,16 +59,16 @@ pub enum Seen {
     },
     /// A client asked for something.
     Invoked {
-        /// Which.
+        /// The operation.
         operation: OperationId,
         /// What it asks for.
         call: Invocation,
     },
     /// A client got its answer.
     Answered {
-        /// To what.
+        /// The operation.
         operation: OperationId,
-        /// What it was told.
+        /// The response.
         answer: Answer,
         /// The node's read token at that moment.
         token: ReadToken,
@@ -77,14 +77,14 @@ pub enum Seen {
     Counted(&'static str),
 }
 
-/// What a client is told.
+/// A response to a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// A write: it was applied here.
+    /// A write was applied at this index.
     Written(Index),
     /// A read of the operation's register.
     Read {
-        /// It saw all up to here.
+        /// The last index that the read reflects.
         index: Index,
         /// What the register held: the operation that wrote it last.
         value: Option<OperationId>,

@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 use quorate_core::Fingerprint;
 use quorate_raft::{Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, Write};
 
-/// What a node's storage should hold, kept beside it from the writes alone: each entry as its term and a
-/// digest of its payload.
+/// A model of a node's storage, built from its writes alone. It holds each entry's term and payload digest.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Shadow {
     /// Term and vote.
@@ -80,15 +79,15 @@ impl Shadow {
         self.last() >= index && (index < first || self.entry(index) == other.entry(index))
     }
 
-    /// Takes a write in.
+    /// Applies a write.
     pub fn write(&mut self, written: &Written) {
         for step in 0..written.steps() {
             self.write_step(written, step);
         }
     }
 
-    /// Takes one step of a write in: its fields take effect one after the other, and so do its entries, so a
-    /// crash may leave any number of steps.
+    /// Applies one step of a write. Its fields and its entries take effect one at a time, so a crash may leave any
+    /// prefix of the steps.
     pub fn write_step(&mut self, written: &Written, step: usize) {
         match step {
             0 => self.hard = written.hard.clone().unwrap_or_else(|| std::mem::take(&mut self.hard)),
@@ -120,8 +119,8 @@ impl Shadow {
         }
     }
 
-    /// Whether a storage that was recovered as `self` may have held `expected`: the same, but a snapshot may
-    /// have become durable before the writes in front of it, and then covers what is missing.
+    /// Whether the recovered state `self` is consistent with `expected`. They are equal, except that a snapshot may
+    /// have become durable before earlier writes and cover their entries.
     pub fn agrees_with(&self, expected: &Self) -> bool {
         if self.hard != expected.hard {
             return false;

@@ -46,11 +46,11 @@ impl<T> CausalBuffer<T> {
             Ok(vector)
         };
         let (reached, mine) = (advanced(&self.reached)?, advanced(&self.delivered)?);
-        self.go_on(reached, mine, list, delivered)
+        self.install(reached, mine, list, delivered)
     }
 
     /// Installs the vectors and the list. Discards messages that are covered or come from listed actors.
-    pub(super) fn go_on(
+    pub(super) fn install(
         &mut self,
         reached: VersionVector,
         delivered: VersionVector,
@@ -64,7 +64,7 @@ impl<T> CausalBuffer<T> {
             return Err(Error::TooManyReady { limit });
         }
         self.ready.retain(|message| stays(message.dot));
-        self.keep_waiting(stays);
+        self.retain_waiting(stays);
         (self.reached, self.delivered, self.retired) = (reached, delivered, retired);
         let actors: Vec<StoreId> = self.lacking.keys().copied().collect();
         self.wake(actors);
@@ -72,7 +72,7 @@ impl<T> CausalBuffer<T> {
     }
 
     /// Discards the waiting messages that `stays` rejects, and their dependency records.
-    pub(super) fn keep_waiting(&mut self, stays: impl Fn(Dot) -> bool) {
+    pub(super) fn retain_waiting(&mut self, stays: impl Fn(Dot) -> bool) {
         self.waiting.retain(|dot, _| stays(*dot));
         self.lacking.retain(|_, queue| {
             queue.retain(|lack| stays(lack.message));

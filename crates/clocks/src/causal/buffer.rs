@@ -273,7 +273,7 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(self.actor) { Ok(()) } else { self.reached.vouch(self.actor, clock) }
     }
 
-    /// The entries of the message's clock from `start` on that count more than was reached, its own included.
+    /// The entries of the message's clock, from `start` on, that exceed `reached`. Its own entry is included.
     pub(super) fn beyond<'a>(
         &'a self,
         message: &'a CausalMessage<T>,

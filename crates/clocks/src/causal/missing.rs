@@ -17,11 +17,11 @@ impl<T> CausalBuffer<T> {
     /// ranges, call again after those arrive. The cost is linear in the clocks of the waiting messages, plus
     /// logarithmic work per awaited actor.
     pub fn missing(&self) -> Vec<Missing> {
-        // By actor, the first and the last that is needed and was not reached.
+        // The range of missing dependencies for each actor.
         let mut needed: BTreeMap<StoreId, (u64, u64)> = BTreeMap::new();
         for message in self.waiting.values() {
             for (_, last, reached) in self.beyond(message, 0) {
-                // The message itself is here.
+                // The message itself has arrived.
                 let (actor, last) = (last.actor(), last.counter() - u64::from(last == message.dot));
                 if last == reached {
                     continue;

@@ -22,7 +22,7 @@ impl<T> CausalBuffer<T> {
     ///
     /// [`Error::TooManyActors`] if the actor is unknown and the buffer is at its actor limit.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
-        // Dropped already, and so marked everywhere.
+        // This actor was already dropped, so all members have marked it.
         if self.retired.contains(actor) {
             return Ok(0);
         }
@@ -49,7 +49,7 @@ impl<T> CausalBuffer<T> {
     pub fn freeze(&mut self) -> Result<&VersionVector, Error> {
         self.none_ready(|actor| self.reached.is_retired(actor))?;
         let reached = self.reached.clone();
-        self.keep_waiting(|dot| !reached.is_retired(dot.actor()));
+        self.retain_waiting(|dot| !reached.is_retired(dot.actor()));
         self.frozen = true;
         Ok(&self.delivered)
     }
@@ -76,7 +76,7 @@ impl<T> CausalBuffer<T> {
         retired.compact(&mut delivered)?;
         let mut list = self.retired.clone();
         list.merge(retired)?;
-        self.go_on(reached, delivered, list, &VersionVector::new())?;
+        self.install(reached, delivered, list, &VersionVector::new())?;
         self.frozen = false;
         Ok(dropped)
     }

@@ -229,7 +229,7 @@ impl<S: TimeSource> HybridClock<S> {
         // Without a drift bound there is none to add.
         let drift = if self.drift == u64::MAX { 0 } else { self.drift };
         let bound = wall.saturating_add(drift).saturating_add(raw(ahead));
-        let least = self.last.0.load(Ordering::Relaxed).saturating_add(LEAST_AHEAD);
+        let least = self.last.0.load(Ordering::Relaxed).saturating_add(AHEAD_MIN);
         BoundProposal { stamp: HybridStamp::from_u64(bound.max(least).min(u64::MAX - 1)) }
     }
 
@@ -238,8 +238,8 @@ impl<S: TimeSource> HybridClock<S> {
         (self.source.reading().as_nanos() / NANOS_A_MILLI) << 16
     }
 
-    // Relaxed, because all changes of `last` have one order that every thread sees, and a stamp guards no other
-    // memory; a thread that learned of a stamp reads no older value of `last` afterwards.
+    // Relaxed is enough: all threads see one modification order of `last`, and a stamp guards no other memory. A thread
+    // that has seen a stamp reads no older value of `last` afterwards.
     #[inline]
     fn advance(&self, floor: u64) -> Result<HybridStamp, Error> {
         let mut last = self.last.0.load(Ordering::Relaxed);
@@ -286,9 +286,9 @@ impl BoundProposal {
     }
 }
 
-/// Four milliseconds: enough stamps for a proposal to be worth its write, and less than a restart takes, so that
-/// restarts can't run away from the wall clock.
-const LEAST_AHEAD: u64 = 4 << 16;
+/// Four milliseconds: enough stamps to justify the write, and shorter than a restart, so that restarts cannot outrun
+/// the wall clock.
+const AHEAD_MIN: u64 = 4 << 16;
 
 /// A duration as a difference of stamps, whole milliseconds, rounded up, saturating.
 fn raw(duration: Duration) -> u64 {

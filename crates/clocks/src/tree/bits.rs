@@ -29,7 +29,7 @@ impl BitWriter {
         }
     }
 
-    /// Zero in one bit, others in Elias' gamma code behind a one: `n` takes 2⌊log₂ n⌋ + 2 bits.
+    /// Writes zero as one bit, and any other number as a one followed by its Elias gamma code: 2⌊log₂ n⌋ + 2 bits.
     pub(super) fn put_number(&mut self, number: u64) {
         let Some(log) = number.checked_ilog2() else { return self.put(0, 1) };
         self.put(1, 1);
@@ -81,7 +81,7 @@ impl<'a> BitReader<'a> {
         Ok(number)
     }
 
-    /// Only zeros may be left, and less than a byte of them.
+    /// Checks that the remainder is zero padding of less than a byte.
     pub(super) fn finish(mut self) -> Result<(), Error> {
         let left = self.bytes.len() * 8 - self.at;
         if left >= 8 {

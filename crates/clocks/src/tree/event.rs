@@ -9,8 +9,8 @@ use super::identity::{ALL, Identity, NONE, children as id_children};
 use super::{DEPTH_MAX, NODES_MAX};
 use crate::Error;
 
-/// A node in preorder: how many events more than its parent, and how many nodes its subtree has. Always in
-/// normal form: one of two siblings has zero, and two leaves that are siblings differ.
+/// A node in preorder: its event count relative to its parent, and the size of its subtree. Trees are in normal form:
+/// one of two siblings has count zero, and sibling leaves differ.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Node {
     events: u64,
@@ -20,9 +20,9 @@ struct Node {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Events(Vec<Node>);
 
-/// The most events anywhere, so that no sum of a path can overflow.
+/// The maximum event count, so that no sum along a path can overflow.
 const EVENTS_MAX: u64 = (1 << 62) - 1;
-/// The most events that one join may bring anywhere beyond what is known.
+/// The maximum increase of any event count in one join.
 pub(super) const STEP_MAX: u64 = 1 << 48;
 
 impl Events {
@@ -30,13 +30,12 @@ impl Events {
         Self(vec![leaf(0)])
     }
 
-    /// Whether `other` knows everything that is known here.
+    /// Whether this history is contained in `other`.
     pub(super) fn within(&self, other: &Self) -> bool {
         within(&self.0, 0, &other.0, 0)
     }
 
-    /// Adds what `other` knows, as long as the owner of `id` keeps room for an event of its own: in numbers and in
-    /// nodes.
+    /// Merges `other`, provided that the owner of `id` still has room for an event, in both counts and nodes.
     pub(super) fn join(&mut self, other: &Self, id: &Identity) -> Result<(), Error> {
         if other.within(self) {
             return self.check_room(id);
@@ -59,11 +58,11 @@ impl Events {
         Ok(())
     }
 
-    /// Whether the next event of the owner of `id` finds room, with the nodes that it may need. Those after it need
-    /// none: what is filled up gives back as many as are needed again.
+    /// Checks that the next event of the owner of `id` fits, with the nodes that it may need. Later events need none,
+    /// because filling frees as many nodes as they take.
     pub(super) fn check_room(&self, id: &Identity) -> Result<(), Error> {
         let free = NODES_MAX.checked_sub(self.0.len());
-        // Far from the limit there is no need to look.
+        // Skip the check far from the limit.
         let fits = free.is_some_and(|free| free >= 2 * DEPTH_MAX || free >= self.new_nodes(id));
         if fits { Ok(()) } else { Err(Error::TreeTooLarge { limit: NODES_MAX }) }
     }
@@ -72,8 +71,8 @@ impl Events {
         cost(id.nodes(), 0, Some(&self.0)).map_or(0, |(cost, _)| 2 * (cost / NEW_LEVEL) as usize)
     }
 
-    /// Makes an event known that only the owner of `id` can have made: by filling up what it owns if that
-    /// makes the tree simpler, otherwise by raising a part of it that costs the fewest new nodes.
+    /// Records an event of the owner of `id`: by the paper's fill if that simplifies the tree, and otherwise by the
+    /// grow that adds the fewest nodes.
     pub(super) fn happen(&mut self, id: &Identity) -> Result<(), Error> {
         if fills(id.nodes(), &self.0) {
             let mut out = Vec::with_capacity(self.0.len());
@@ -102,8 +101,8 @@ impl Events {
         Ok(())
     }
 
-    /// Follows `id` down to its leaf at `target` as far as the tree goes. Every inner node on the way has
-    /// `more` nodes from here on.
+    /// Follows `id` towards its leaf at `target`, as far as the tree goes. Adds `more` to the size of each inner node
+    /// on the path.
     fn descend(&mut self, id: &[u32], target: usize, more: u32) -> Goal {
         let (mut id_at, mut goal) = (0, Goal { at: 0, events: self.0[0].events, way: Vec::new() });
         while id[id_at] != ALL {
@@ -138,7 +137,7 @@ impl Events {
     }
 }
 
-/// Where an event is to be counted: at a leaf, or at the end of a way down from it that has no nodes yet.
+/// Where to count an event: at a leaf, or at the end of a new path below it.
 struct Goal {
     at: usize,
     events: u64,
@@ -146,7 +145,7 @@ struct Goal {
     way: Vec<bool>,
 }
 
-/// A leaf of so many events with one more at the end of `way`.
+/// Expands a leaf into a tree with one more event at the end of `way`.
 fn sprout(events: u64, way: &[bool]) -> Vec<Node> {
     let mut out = Vec::with_capacity(2 * way.len() + 1);
     for (level, goes_right) in way.iter().enumerate() {
@@ -176,10 +175,10 @@ fn children(node: &[Node]) -> (&[Node], &[Node]) {
     node[1..].split_at(node[1].size as usize)
 }
 
-/// Whether `a`, on top of `a_base` events, is nowhere above `b` on top of `b_base`.
+/// Whether `a`, offset by `a_base`, is nowhere above `b`, offset by `b_base`.
 fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
     let (a_events, b_events) = (a_base + a[0].events, b_base + b[0].events);
-    // A node's own number is the least of its subtree.
+    // A node's own count is the minimum of its subtree.
     if a_events > b_events {
         return false;
     }
@@ -197,7 +196,7 @@ fn within(a: &[Node], a_base: u64, b: &[Node], b_base: u64) -> bool {
 /// Writes the higher of `a` and `b` everywhere, relative to `base`.
 fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut Vec<Node>) {
     let (a_events, b_events) = (a_base + a[0].events, b_base + b[0].events);
-    // A leaf that is no higher than the other's least changes nothing there.
+    // A leaf that does not exceed the other tree's minimum changes nothing.
     let (a_hides, b_hides) = (a.len() == 1 && a_events <= b_events, b.len() == 1 && b_events <= a_events);
     if a_hides || b_hides {
         let (node, events) = if a_hides { (b, b_events) } else { (a, a_events) };
@@ -213,7 +212,7 @@ fn join(a: &[Node], a_base: u64, b: &[Node], b_base: u64, base: u64, out: &mut V
     close(out, at);
 }
 
-/// Makes an inner node in normal form of what was written from `at` on.
+/// Normalizes the nodes written from `at` on into an inner node.
 fn close(out: &mut Vec<Node>, at: usize) {
     let left = at + 1;
     let right = left + out[left].size as usize;
@@ -229,7 +228,7 @@ fn close(out: &mut Vec<Node>, at: usize) {
     out[at].size = (out.len() - at) as u32;
 }
 
-/// The two subtrees; of a leaf, what they would be.
+/// The two subtrees. A leaf is treated as two equal leaves.
 fn halves(node: &[Node]) -> (&[Node], &[Node]) {
     if node.len() == 1 { (&LEAF, &LEAF) } else { children(node) }
 }
@@ -259,7 +258,7 @@ fn fills(id: &[u32], node: &[Node]) -> bool {
         || (id_right[0] == ALL && right[0].events < left[0].events)
 }
 
-/// Raises what is wholly owned as far as that makes the tree simpler.
+/// The paper's fill: raises the fully owned parts where that simplifies the tree.
 fn fill(id: &[u32], node: &[Node], out: &mut Vec<Node>) {
     if id[0] == NONE || node.len() == 1 {
         return out.extend_from_slice(node);
@@ -285,9 +284,9 @@ fn fill(id: &[u32], node: &[Node], out: &mut Vec<Node>) {
     close(out, at);
 }
 
-/// The least cost of an event of the owner of `id`, and the place of the owned leaf in `id` where it is counted;
-/// `None` if nothing is owned. New levels cost more than any number of old ones. Without a node, there are only
-/// new ones.
+/// The minimum cost of an event for the owner of `id`, and the position in `id` of the owned leaf to count it at.
+/// `None` if nothing is owned. A new level costs more than any number of existing ones. Without a node, all levels are
+/// new.
 fn cost(id: &[u32], at: usize, node: Option<&[Node]>) -> Option<(u64, usize)> {
     match id[0] {
         NONE => None,
@@ -328,7 +327,7 @@ fn read(bits: &mut BitReader<'_>, out: &mut Vec<Node>, base: u64, depth: usize) 
     read(bits, out, total, depth + 1)?;
     read(bits, out, total, depth + 1)?;
     close(out, at);
-    // Closing changes what is not in normal form.
+    // Normalizing changes a tree only if it is not in normal form.
     let same = out.len() > at + 1 && out[at].events == events;
     if same { Ok(()) } else { Err(bits.malformed("not in normal form")) }
 }

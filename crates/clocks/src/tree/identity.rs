@@ -8,8 +8,8 @@ use super::bits::{BitReader, BitWriter};
 use super::{DEPTH_MAX, NODES_MAX};
 use crate::Error;
 
-/// A node is [`NONE`], [`ALL`], or the number of nodes of its subtree, its two children behind it. Always in
-/// normal form: no two equal leaves are siblings.
+/// Nodes in preorder. Each is [`NONE`], [`ALL`] or the size of its subtree. In normal form, no two equal leaves are
+/// siblings.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Identity(Vec<u32>);
 
@@ -33,9 +33,9 @@ impl Identity {
         &self.0
     }
 
-    /// Two identities that own nothing in common and together what this one owns.
+    /// Splits this identity into two disjoint ones.
     pub(super) fn split(&self) -> Result<(Self, Self), Error> {
-        // Down to the first node that can be cut in two; beside the way there everything is owned by others.
+        // Descend to the first node that can be split. Everything beside the path belongs to other clocks.
         let (mut node, mut way) = (self.0.as_slice(), Vec::new());
         while node.len() > 1 {
             let (left, right) = children(node);
@@ -64,7 +64,7 @@ impl Identity {
         Ok((Self(wrap(&way, &left)), Self(wrap(&way, &right))))
     }
 
-    /// What the two own together.
+    /// The union of two identities.
     pub(super) fn sum(&self, other: &Self) -> Result<Self, Error> {
         let mut out = Vec::with_capacity(self.0.len() + other.0.len());
         sum(&self.0, &other.0, &mut out)?;
@@ -139,7 +139,7 @@ fn sum(a: &[u32], b: &[u32], out: &mut Vec<u32>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes an inner node of what was written from `at` on, or one leaf of two equal ones.
+/// Joins the nodes written from `at` on into an inner node, or two equal leaves into one.
 fn close(out: &mut Vec<u32>, at: usize) {
     let size = out.len() - at;
     if size == 3 && out[at + 1] == out[at + 2] {

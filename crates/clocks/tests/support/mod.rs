@@ -7,11 +7,11 @@ use quorate_core::Rng;
 pub(crate) enum Action {
     Local,
     Send,
-    /// The event that sent what is received.
+    /// Receives the message that this event sent.
     Receive(usize),
 }
 
-/// An event: where, what, and everything that happened before it, itself included.
+/// An event: its process, its action and its causal past, including itself.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) process: usize,

@@ -123,13 +123,13 @@ impl fmt::Debug for BulkStream {
 
 /// A notification from a handler task to its connection's task.
 pub(crate) enum Event {
-    /// A call has its answer.
+    /// A call's handler has responded.
     Answered(u32, Result<Body, Status>),
-    /// A stream was accepted from an offset on.
+    /// A stream was accepted, starting at this offset.
     Accepted(u32, u64),
-    /// A stream may go on up to an offset.
+    /// The sender may send up to this offset.
     Credit(u32, u64),
-    /// The handler of a stream is done.
+    /// A stream's handler has finished.
     Ended(u32, Result<Bytes, Status>),
     /// A link needs a reverse connection from the peer.
     Invited(crate::guests::Invitation),
@@ -146,7 +146,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     chunks: VecDeque<Bytes>,
-    /// The offset of the next byte to arrive, of the next to be taken, and of the first that may not be sent yet.
+    /// Offsets: the next byte to arrive, the next to be consumed, and the end of the granted credit.
     at: u64,
     consumed: u64,
     granted: u64,
@@ -160,7 +160,7 @@ impl State {
     fn consume(&mut self, len: usize, window: usize) -> Option<u64> {
         self.consumed += len as u64;
         let granted = self.consumed.saturating_add(window as u64);
-        // Half a window at a time, so that credits are few and the sender need not stop.
+        // Grant half a window at a time, so that credit frames are few and the sender does not stall.
         let is_due = granted - self.granted >= (window as u64 / 2).max(1) && !self.finished;
         is_due.then(|| {
             self.granted = granted;
@@ -175,7 +175,7 @@ impl Shared {
     }
 
     fn tell(&self, event: Event) {
-        // An error says that the connection is gone.
+        // An error means that the connection has closed.
         let _ = self.events.send(event);
     }
 
@@ -201,7 +201,7 @@ impl Shared {
     }
 }
 
-/// A stream as the connection sees it. Dropping this drops the handler's future.
+/// The connection's side of a stream. Dropping this drops the handler's future.
 pub(crate) struct Receiving {
     shared: Arc<Shared>,
     task: AbortHandle,
@@ -238,12 +238,12 @@ impl Receiving {
         Ok(Self { shared, task: task.abort_handle() })
     }
 
-    /// How many bytes may be sent at first, for the frame that accepts.
+    /// The initial credit, for the accept frame.
     pub(crate) fn window(&self) -> u32 {
         u32::try_from(self.shared.window).unwrap_or(u32::MAX)
     }
 
-    /// Bytes have come.
+    /// Handles a data frame.
     pub(crate) fn data(&self, header: Header, body: Bytes) -> Result<(), Violation> {
         let mut fits = false;
         self.shared.change(|state| {
@@ -260,7 +260,7 @@ impl Receiving {
         if fits { Ok(()) } else { Err(Violation::Stream(header.request)) }
     }
 
-    /// The sender says that it was all.
+    /// Handles the sender's finish frame.
     pub(crate) fn finish(&self, header: Header) -> Result<(), Violation> {
         let mut fits = false;
         self.shared.change(|state| {
@@ -270,7 +270,7 @@ impl Receiving {
         if fits { Ok(()) } else { Err(Violation::Stream(header.request)) }
     }
 
-    /// The sender has given up.
+    /// Handles the sender's cancellation.
     pub(crate) fn abandon(&self) {
         self.shared.change(|state| state.error = Some(BulkError::Abandoned));
     }
@@ -305,7 +305,7 @@ impl State {
     }
 }
 
-/// Tells how a handler ended, a panic included.
+/// Reports how a handler ended, even if it panicked.
 struct Ending {
     shared: Arc<Shared>,
     result: Option<Result<Bytes, Status>>,
@@ -325,16 +325,16 @@ impl Drop for Ending {
     }
 }
 
-/// Chunks shorter than this are joined, in bytes.
+/// Chunks shorter than this many bytes are merged.
 const SHORT: usize = 4 << 10;
-/// The memory that a slice of a read may keep, in bytes.
+/// The number of bytes that a slice of a read buffer can pin.
 const READ_MAX: usize = 128 << 10;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A read of 128 KiB, of which a piece is kept.
+    /// A 128 KiB read buffer, of which one slice is kept.
     struct Read {
         bytes: Vec<u8>,
         _alive: Arc<()>,
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_taken_keeps_few_reads_in_memory() {
+    fn unconsumed_chunks_pin_few_read_buffers() {
         let (mut state, alive, window) = (State::default(), Arc::new(()), 1 << 20);
         for number in 0..window / SHORT {
             let read = Read { bytes: vec![number as u8; READ_MAX], _alive: alive.clone() };

@@ -43,7 +43,7 @@ impl BulkRegistry {
         self.0.read().unwrap_or_else(PoisonError::into_inner).handlers.get(&protocol).cloned()
     }
 
-    /// Lets all handlers go and takes no more.
+    /// Drops all handlers and rejects new ones.
     pub(crate) fn close(&self) {
         let handlers = {
             let mut table = self.0.write().unwrap_or_else(PoisonError::into_inner);

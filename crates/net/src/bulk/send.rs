@@ -29,7 +29,7 @@ impl BulkSink {
             return Err(BulkError::TooLarge { len, max: BulkOpen::HEAD_MAX });
         }
         let id = link.open(open.protocol.get(), open.channel, open.head)?;
-        // From here on its destructor ends the stream, also when this future is dropped.
+        // From here on, the sink's destructor ends the stream, even if this future is dropped.
         let mut sink = Self { link, id, offset: 0, idle_max };
         let accepted = sink.moving(|sink, cx| sink.link.poll_accepted(sink.id, cx)).await;
         sink.offset = match accepted {
@@ -87,21 +87,21 @@ impl BulkSink {
         &self,
         mut poll: impl FnMut(&Self, &Context<'_>) -> Poll<Result<T, BulkError>>,
     ) -> Result<T, BulkError> {
-        // Mostly there is room, and no timer is needed.
+        // Fast path: there is usually room, so no timer is needed.
         if let Poll::Ready(ended) = poll_fn(|cx| Poll::Ready(poll(self, cx))).await {
             return ended;
         }
-        let mut known = self.link.headway(self.id);
+        let mut known = self.link.progress(self.id);
         loop {
             let polled = poll_fn(|cx| poll(self, cx));
             if let Ok(ended) = tokio::time::timeout(self.idle_max, polled).await {
                 return ended;
             }
-            let headway = self.link.headway(self.id);
-            if headway == known {
+            let progress = self.link.progress(self.id);
+            if progress == known {
                 return Err(BulkError::Idle);
             }
-            known = headway;
+            known = progress;
         }
     }
 }

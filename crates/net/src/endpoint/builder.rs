@@ -222,7 +222,7 @@ impl Acceptor for NoListener {
 /// How many invitations may wait for the listener. Further ones are dropped, and their senders retry.
 const INVITATIONS_MAX: usize = 1024;
 
-/// Nanoseconds since 1970. Only says which of two boots of a node is the later one.
+/// Nanoseconds since the Unix epoch. It is only used to order a node's incarnations.
 #[expect(
     clippy::disallowed_methods,
     reason = "processes on different machines have no other clock in common"

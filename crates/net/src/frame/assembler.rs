@@ -46,7 +46,7 @@ impl Assembler {
                 return Ok(Some(Frame { header, body }));
             }
         }
-        // An empty fragment with more to follow moves nothing on; a stream of them would only cost time.
+        // An empty non-final fragment makes no progress, so a flood of them would only waste time.
         if more && body.is_empty() {
             return Err(Violation::Fragment(lane));
         }
@@ -72,14 +72,14 @@ impl Assembler {
         self.parts.iter_mut().any(|part| part.take_if(is_it).is_some())
     }
 
-    /// How many bytes are held.
+    /// The number of buffered bytes.
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
         self.parts.iter().flatten().map(|part| part.body.capacity()).sum()
     }
 }
 
-/// The lane that a request's number names.
+/// The lane that is encoded in a request ID.
 pub(crate) const fn request_lane(request: u32) -> usize {
     (request >> 30) as usize
 }

@@ -13,7 +13,7 @@ fn header(kind: Kind, lane: u8, request: u32) -> Header {
     header
 }
 
-/// Everything that an outbox has to write.
+/// Everything that an outbox writes.
 fn written(outbox: &mut Outbox) -> Vec<u8> {
     let mut sink = Sink { taken: Vec::new(), piece: usize::MAX };
     let mut cx = Context::from_waker(Waker::noop());
@@ -37,13 +37,13 @@ fn frame(kind: Kind, lane: u8, request: u32, body: &'static [u8]) -> Frame {
 }
 
 #[test]
-fn what_is_urgent_waits_for_one_fragment_at_most() {
+fn an_urgent_message_waits_for_at_most_one_fragment() {
     let budget = 32 << 10;
     let mut outbox = Outbox::new(budget);
     for request in 0..2 {
         outbox.push(header(Kind::Request, 1, request), &Body::from(vec![7; 4 << 20]));
     }
-    // Some of the first has left when the urgent message turns up.
+    // Part of the first message is already written when the urgent one is queued.
     let mut sink = Sink { taken: Vec::new(), piece: 100_000 };
     let mut cx = Context::from_waker(Waker::noop());
     sink.piece = 10_000;
@@ -64,7 +64,7 @@ fn what_is_urgent_waits_for_one_fragment_at_most() {
     assert!(waited <= budget, "{waited} bytes went before it");
 }
 
-/// Takes so many writes, and then nothing more.
+/// Accepts a fixed number of writes, and then blocks.
 struct Stuck {
     sink: Sink,
     left: usize,
@@ -93,7 +93,7 @@ impl tokio::io::AsyncWrite for Stuck {
 }
 
 #[test]
-fn the_budget_grows_while_all_is_taken_and_falls_back_when_it_is_not() {
+fn the_write_budget_grows_on_full_writes_and_shrinks_on_partial_ones() {
     let least = 32 << 10;
     let long = || Body::from(vec![7; 1 << 20]);
     let mut outbox = Outbox::new(least);
@@ -103,7 +103,7 @@ fn the_budget_grows_while_all_is_taken_and_falls_back_when_it_is_not() {
     }
     let most = outbox.budget();
     assert_eq!(most, 8 * least);
-    // Short writes neither make it grow nor shrink it.
+    // Short writes leave the budget unchanged.
     outbox.push(header(Kind::OneWay, 1, 0), &Body::from("short"));
     written(&mut outbox);
     assert_eq!(outbox.budget(), most);
@@ -113,8 +113,8 @@ fn the_budget_grows_while_all_is_taken_and_falls_back_when_it_is_not() {
     let mut stuck = Stuck { sink: Sink { taken: Vec::new(), piece: 1000 }, left: 1 };
     assert!(outbox.poll_write(&mut cx, &mut stuck).is_pending());
     assert_eq!(outbox.budget(), least);
-    // What was handed over before can't be overtaken; from then on it is the least budget again, however long the
-    // stream takes only a little at a time.
+    // Bytes already passed to the writer cannot be overtaken. After them, the budget stays at its minimum while the
+    // stream is slow.
     let mut handed = outbox.handed();
     assert!(handed <= most);
     while handed > least {
@@ -135,7 +135,7 @@ fn the_budget_grows_while_all_is_taken_and_falls_back_when_it_is_not() {
 }
 
 #[test]
-fn short_bodies_that_wait_keep_no_reads_in_memory() {
+fn short_queued_bodies_pin_no_read_buffers() {
     let mut outbox = Outbox::new(8 << 10);
     outbox.push(header(Kind::Reply, 1, 1), &Body::from(vec![1; 1 << 20]));
     let read = Bytes::from(vec![2; 64 << 10]);
@@ -145,7 +145,7 @@ fn short_bodies_that_wait_keep_no_reads_in_memory() {
 }
 
 #[test]
-fn pieces_of_streams_have_no_lane_on_the_wire() {
+fn stream_chunks_have_no_lane_on_the_wire() {
     let mut outbox = Outbox::new(8 << 10);
     for kind in [Kind::Open, Kind::Data, Kind::Data, Kind::Finish, Kind::Reset] {
         outbox.push(header(kind, 2, 7), &Body::from(vec![1; 5000]));
@@ -156,7 +156,7 @@ fn pieces_of_streams_have_no_lane_on_the_wire() {
 }
 
 #[test]
-fn a_request_that_is_given_up_is_not_sent_to_its_end() {
+fn a_cancelled_request_is_not_sent_in_full() {
     let mut outbox = Outbox::new(32 << 10);
     outbox.push(header(Kind::Request, 1, 1), &Body::from(vec![1; 1 << 20]));
     outbox.push(header(Kind::Request, 1, 2), &Body::from(vec![2; 1 << 20]));
@@ -179,14 +179,14 @@ fn a_request_that_is_given_up_is_not_sent_to_its_end() {
 }
 
 #[test]
-fn giving_up_costs_no_search() {
+fn cancelling_does_not_scan_the_queue() {
     let mut outbox = Outbox::new(8 << 10);
     outbox.push(header(Kind::Reply, 1, 0), &Body::from(vec![1; 1 << 20]));
     let count = 100_000;
     for request in 1..=count {
         outbox.push(header(Kind::Reply, 1, request), &Body::new());
     }
-    // Were each searched for, this would take minutes.
+    // With a linear search for each, this would take minutes.
     for request in 1..=count {
         assert_eq!(outbox.abandon(count + request), Abandoned::Gone);
     }
@@ -241,7 +241,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn messages_come_back_in_the_order_of_their_lanes(
+    fn messages_are_reassembled_in_order_within_each_lane(
         messages in proptest::collection::vec((0..3u8, 0..200_000usize), 0..12),
         budget in (8usize << 10)..(128 << 10),
     ) {

@@ -1,5 +1,5 @@
-//! The bytes on the wire, which no later version may change: examples to be read, and hashes over ten thousand
-//! encodings of each type, drawn from a seed.
+//! The wire format, which no later version may change: readable examples, and hashes of ten thousand seeded encodings
+//! of each type.
 
 use std::hash::Hasher;
 
@@ -7,7 +7,7 @@ use quorate_core::{BootId, ClusterId, Fingerprint, NodeId, Rng};
 use quorate_transport::{Body, NodeIdentity};
 
 use super::{FrameWriter, Header, Kind};
-use crate::handshake::{Class, Hello, Objection};
+use crate::handshake::{Class, Hello, Rejection};
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -93,7 +93,7 @@ fn ten_thousand_hellos_are_frozen() {
         let mut hello =
             Hello::new(identity, NodeId::new(rng.next_u64()), class, rng.next_u64() as u32 as usize);
         hello.versions = (rng.next_u64() as u16, rng.next_u64() as u16);
-        hello.objection = if rng.chance(500_000) { Objection::Distrust } else { Objection::None };
+        hello.objection = if rng.chance(500_000) { Rejection::Distrust } else { Rejection::None };
         hello.continues = rng.chance(500_000);
         hello.started = rng.next_u64();
         let bytes = hello.encode();
@@ -104,7 +104,7 @@ fn ten_thousand_hellos_are_frozen() {
 }
 
 #[test]
-fn the_offer_of_a_sealed_stream_is_frozen() {
+fn the_offer_of_an_integrity_protected_stream_is_frozen() {
     let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
     let plain = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);
     let (sealed, mut bytes) = (Hello { integrity: super::Integrity::Sealed, ..plain }, plain.encode());
@@ -115,15 +115,15 @@ fn the_offer_of_a_sealed_stream_is_frozen() {
 }
 
 #[test]
-fn objections_are_frozen() {
+fn handshake_rejections_are_frozen() {
     let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
     let mut hello = Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20);
     let objections = [
-        (Objection::None, 0),
-        (Objection::Distrust, 1),
-        (Objection::OldBoot, 2),
-        (Objection::Full, 3),
-        (Objection::Unknown(4), 4),
+        (Rejection::None, 0),
+        (Rejection::Distrust, 1),
+        (Rejection::OldBoot, 2),
+        (Rejection::Full, 3),
+        (Rejection::Unknown(4), 4),
     ];
     for (objection, number) in objections {
         hello.objection = objection;
@@ -133,7 +133,7 @@ fn objections_are_frozen() {
     }
 }
 
-/// Without the first eight bytes, which are the same in all: length 3 and the checksum of the body.
+/// Each omits the first eight bytes, which are the same for all: the length 3 and the body's checksum.
 const FROZEN_KINDS: [&str; 17] = [
     "01010180070000408877665544332211dc050000e6a373d3",
     "02010180070000408877665544332211dc05000021bbb78a",

@@ -12,7 +12,7 @@ pub(crate) enum Kind {
     Request = 3,
     /// The answer to a call.
     Reply = 4,
-    /// A status instead of an answer: its code, then its text.
+    /// An error response: the status code, then its text.
     Failure = 5,
     /// Cancels a call.
     Cancel = 6,
@@ -20,28 +20,28 @@ pub(crate) enum Kind {
     Ping = 7,
     /// The response to a ping.
     Pong = 8,
-    /// The next piece of the message that was begun last on its lane.
+    /// The next fragment of its lane's current message.
     Fragment = 9,
     /// The accepting side is draining and rejects new requests.
     Goaway = 10,
-    /// A bulk stream is to begin. `request` is its number, the body what the program says of it.
+    /// Opens a bulk stream. `request` is its ID, and the body is the application's header.
     Open = 11,
-    /// The stream is taken. `channel` is the offset to begin at, `deadline_ms` how many bytes may be sent at first.
+    /// Accepts a stream. `channel` is the start offset, and `deadline_ms` is the initial credit in bytes.
     Accept = 12,
-    /// Bytes of a stream. `channel` is the offset of the first of them.
+    /// Stream data. `channel` is the offset of its first byte.
     Data = 13,
     /// Bytes up to the offset in `channel` may be sent.
     Credit = 14,
     /// The stream is complete. `channel` is its length.
     Finish = 15,
-    /// The receiver has done its work with the stream; the body is its answer.
+    /// The receiver has processed the stream. The body is its response.
     Done = 16,
-    /// Either end gives the stream up. The body is a status, as that of a failure.
+    /// Either end cancels the stream. The body is a status, as in `Failure`.
     Reset = 17,
 }
 
 impl Kind {
-    /// Every kind, in the order of their numbers.
+    /// Every kind, in discriminant order.
     #[cfg(test)]
     pub(crate) const ALL: [Self; 17] = [
         Self::Hello,
@@ -93,16 +93,16 @@ impl Kind {
 /// | bytes | what |
 /// |---|---|
 /// | 0..4 | length of the body in bytes |
-/// | 4..8 | crc32c of the body; zero on a [sealed](super::Integrity::Sealed) connection |
+/// | 4..8 | crc32c of the body; zero on an [integrity-protected](super::Integrity::Sealed) connection |
 /// | 8 | kind |
-/// | 9 | lane; bit 7 says that the message goes on in another fragment |
+/// | 9 | lane; bit 7 means that another fragment follows |
 /// | 10..12 | protocol |
 /// | 12..16 | request: its lane in the two highest bits, then a number that grows with each request of that lane |
 /// | 16..24 | channel |
 /// | 24..28 | what remains of the deadline in ms, rounded up; zero for none |
 /// | 28..32 | crc32c of bytes 0..28 |
 ///
-/// The length is believed only after the header's checksum has been verified.
+/// The length is trusted only after the header's checksum has been verified.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Header {
     pub(crate) len: u32,
@@ -117,17 +117,17 @@ pub(crate) struct Header {
 
 impl Header {
     pub(crate) const LEN: usize = 32;
-    /// The longest body of a single frame; longer messages are cut into fragments.
+    /// The maximum body length of a frame. Longer messages are fragmented.
     pub(crate) const BODY_MAX: usize = 64 << 10;
     /// The bit of `lane` that says that more of the message follows.
     pub(crate) const MORE: u8 = 0x80;
 
-    /// A header of a kind, everything else zero.
+    /// A header of this kind, with all other fields zero.
     pub(crate) const fn new(kind: Kind) -> Self {
         Self { len: 0, body_crc: 0, kind, lane: 0, protocol: 0, request: 0, channel: 0, deadline_ms: 0 }
     }
 
-    /// A header that speaks of a request.
+    /// A header that refers to a request.
     pub(crate) const fn of_request(kind: Kind, request: u32) -> Self {
         let mut header = Self::new(kind);
         header.request = request;
@@ -137,7 +137,7 @@ impl Header {
     #[inline]
     pub(crate) fn encode(&self) -> [u8; Self::LEN] {
         let mut bytes = [0; Self::LEN];
-        // In whole words, as the checksum reads them: a load that spans several fresh stores has to wait for them.
+        // Write whole words, as the checksum reads them. A load that spans several recent stores stalls.
         let word = |low: u32, high: u32| (u64::from(low) | u64::from(high) << 32).to_le_bytes();
         let route = self.kind as u32 | u32::from(self.lane) << 8 | u32::from(self.protocol) << 16;
         bytes[0..8].copy_from_slice(&word(self.len, self.body_crc));

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 /// A FIFO queue with indexed removal by request ID.
 pub(crate) struct Line<T> {
     waiting: BTreeMap<u64, (Option<u32>, T)>,
-    /// Where the requests are in it.
+    /// The position of each request in the queue.
     places: BTreeMap<u32, u64>,
     next: u64,
 }

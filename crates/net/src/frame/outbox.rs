@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::assembler::split_chunks;
 use super::line::Line;
-use super::pace::{CRUMB, Pace};
+use super::pace::{FRAGMENT_MIN, Pace};
 use super::writer::SHORT;
 use super::{FrameWriter, Header, Integrity, Kind, detached};
 
@@ -24,7 +24,7 @@ use super::{FrameWriter, Header, Integrity, Kind, detached};
 pub(crate) struct Outbox {
     writer: FrameWriter,
     lanes: [Line<Sending>; 3],
-    /// How many bytes of messages wait in each lane, headers counted.
+    /// The queued bytes in each lane, including headers.
     waiting: [usize; 3],
     budget: usize,
     least: usize,
@@ -35,7 +35,7 @@ pub(crate) struct Outbox {
     is_paced: bool,
 }
 
-/// A message of which some is still to be handed to the writer.
+/// A message that has not been passed to the writer in full.
 struct Sending {
     header: Header,
     chunks: VecDeque<Bytes>,
@@ -45,22 +45,22 @@ struct Sending {
 /// Which lanes have room for more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Room {
-    /// None has.
+    /// No lane has room.
     None,
-    /// The control lane alone.
+    /// Only the control lane has room.
     Control,
-    /// All of them.
+    /// All lanes have room.
     All,
 }
 
 /// The result of cancelling a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Abandoned {
-    /// Nothing of it had been handed to the writer, and nothing will be.
+    /// None of it was passed to the writer, and none will be.
     Untouched,
-    /// The rest of it won't be sent: the other end has to be told.
+    /// It was partly sent, so the peer must be notified.
     Cut,
-    /// It was handed to the writer before, or was never here.
+    /// It was already passed to the writer in full, or was never queued.
     Gone,
 }
 
@@ -92,16 +92,16 @@ impl Outbox {
     }
 
     /// Suspends pacing while pongs cannot be read.
-    pub(crate) fn hears_pongs(&mut self, is_so: bool) {
+    pub(crate) fn set_reading_pongs(&mut self, is_so: bool) {
         self.is_paced = is_so;
     }
 
-    /// How many bytes are handed to the writer at once, for now.
+    /// The current limit on the bytes passed to the writer.
     pub(crate) fn budget(&self) -> usize {
         self.budget
     }
 
-    /// How many bytes have been handed to the writer, where what is urgent doesn't overtake them any more.
+    /// The bytes passed to the writer, which urgent messages can no longer overtake.
     #[cfg(test)]
     pub(crate) fn handed(&self) -> usize {
         self.writer.pending()
@@ -112,7 +112,7 @@ impl Outbox {
         self.writer.pending() + self.waiting.iter().sum::<usize>()
     }
 
-    /// How many of these go before anything that is pushed on the control lane now.
+    /// The pending bytes that would precede a new control message.
     pub(crate) fn urgent(&self) -> usize {
         self.writer.pending() + self.waiting[0]
     }
@@ -159,12 +159,12 @@ impl Outbox {
         self.waiting[lane] += Header::LEN + body.len();
     }
 
-    /// Adds a frame that goes before all messages and is never cut: a ping, a cancellation, a credit.
+    /// Adds an unfragmented frame ahead of all messages: a ping, a cancellation or a credit.
     pub(crate) fn push_urgent(&mut self, header: Header, body: &Body) {
         self.writer.push(header, body);
     }
 
-    /// Asks the other end for a sign of life.
+    /// Queues a ping.
     pub(crate) fn ping(&mut self) {
         self.push_urgent(Header::new(Kind::Ping), &Body::new());
         if let Some(pace) = &mut self.pace {
@@ -172,12 +172,12 @@ impl Outbox {
         }
     }
 
-    /// Gives the other end a sign of life, as soon as the writer has room.
+    /// Queues a pong, which is sent as soon as the writer has room.
     pub(crate) fn answer_ping(&mut self) {
         self.pings += 1;
     }
 
-    /// Hears the answer to a ping. Says how long it took, if pings are counted here.
+    /// Handles a pong. Returns the round-trip time if this outbox is paced.
     pub(crate) fn pong(&mut self) -> Option<Duration> {
         self.pace.as_mut()?.pong(Instant::now())
     }
@@ -187,7 +187,7 @@ impl Outbox {
         for (lane, waiting) in self.lanes.iter_mut().zip(&mut self.waiting) {
             let Some(sending) = lane.of_request(request) else { continue };
             let begun = sending.is_begun();
-            // The beginning of an answer can't be taken back; its end follows, as before.
+            // A partly sent response cannot be withdrawn, so its remainder is still sent.
             if begun && sending.header.kind != Kind::Request {
                 return Abandoned::Gone;
             }
@@ -198,7 +198,7 @@ impl Outbox {
         Abandoned::Gone
     }
 
-    /// Writes as much as the stream takes now; ready once everything is written and flushed.
+    /// Writes as much as the stream accepts. Ready once everything is written and flushed.
     pub(crate) fn poll_write<W>(&mut self, cx: &mut Context<'_>, writer: &mut W) -> Poll<io::Result<()>>
     where
         W: AsyncWrite + Unpin + ?Sized,
@@ -206,7 +206,7 @@ impl Outbox {
         loop {
             self.pump();
             if self.writer.is_done() && !self.lanes.iter().all(Line::is_empty) {
-                // The pace holds it back until the other end is heard of, which wakes the task as well.
+                // Pacing holds the data until a pong arrives, which wakes the task.
                 return Poll::Pending;
             }
             let filled = self.writer.pending() >= self.budget / 2;
@@ -223,7 +223,7 @@ impl Outbox {
         }
     }
 
-    /// Hands over to the writer what it has room for.
+    /// Passes frames to the writer while it has room.
     fn pump(&mut self) {
         while self.pings > 0 && self.writer.pending() < self.budget {
             self.pings -= 1;
@@ -234,8 +234,8 @@ impl Outbox {
             let Some(sending) = self.lanes[lane].front_mut() else { return };
             let whole = Header::LEN + sending.left;
             // Avoid tiny fragments.
-            if room < whole.min(CRUMB) {
-                // Nothing may be held back without a pong to come.
+            if room < whole.min(FRAGMENT_MIN) {
+                // Data may be held back only while a ping is outstanding.
                 if self.pace.as_ref().is_some_and(Pace::needs_ping) {
                     self.ping();
                 }
@@ -257,12 +257,12 @@ impl Outbox {
                 self.waiting[lane] -= if was_begun { 0 } else { Header::LEN };
                 self.lanes[lane].pop();
             } else if header.kind == Kind::Data {
-                // What follows is a piece of its own.
+                // The remainder becomes a separate data frame.
                 sending.header.channel += len as u64;
             } else {
                 self.waiting[lane] -= if was_begun { 0 } else { Header::LEN };
                 header.lane |= Header::MORE;
-                // Known by its mark from here on.
+                // The flag marks the message as partly sent.
                 sending.header.lane |= Header::MORE;
             }
             self.hand_over(header, &body);
@@ -295,7 +295,7 @@ fn on_wire(mut header: Header) -> Header {
 }
 
 impl Sending {
-    /// Whether it is a message, or bytes of a stream. What else there is has no more than 16 KiB.
+    /// Whether the frame is a message or stream data. Other frames are at most 16 KiB.
     fn may_be_cut(&self) -> bool {
         matches!(self.header.kind, Kind::OneWay | Kind::Request | Kind::Reply | Kind::Failure | Kind::Data)
     }
@@ -305,5 +305,5 @@ impl Sending {
     }
 }
 
-/// How many times its least the budget may grow to.
+/// The maximum budget, as a multiple of the minimum.
 const GROWTH: usize = 8;

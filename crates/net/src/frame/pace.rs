@@ -11,17 +11,17 @@ use tokio::time::Instant;
 /// and converge to equal shares. The delay target is a fraction of the round trip.
 pub(crate) struct Pace {
     window: usize,
-    /// How many bytes were handed to the stream, how many of those before the last ping, and before the last pong.
+    /// Byte counts: sent in total, sent before the last ping, and acknowledged by the last pong.
     sent: u64,
     pinged: u64,
     heard: u64,
     pings: VecDeque<Ping>,
-    /// The least round trip of this period and of the one before.
+    /// The minimum round-trip times of this period and the previous one.
     least: [Duration; 2],
     period: Instant,
     round: Round,
     phase: Phase,
-    /// The last round trips, of which the shortest counts: a busy processor delays single ones.
+    /// The latest round-trip times. Their minimum is used, because a busy CPU delays individual samples.
     lately: [Duration; 3],
 }
 
@@ -34,7 +34,7 @@ struct Ping {
 struct Round {
     until: u64,
     least: Duration,
-    /// Whether the window held anything back.
+    /// Whether the window limited sending.
     was_full: bool,
 }
 
@@ -49,14 +49,14 @@ enum Phase {
     /// The window doubles with each round.
     Starting,
     Steady,
-    /// The window was cut, which this round can't show yet.
+    /// The window was just reduced, which this round's samples do not reflect yet.
     Cut,
 }
 
 impl Pace {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
-            window: WINDOW_FIRST,
+            window: WINDOW_INITIAL,
             sent: 0,
             pinged: 0,
             heard: 0,
@@ -69,24 +69,23 @@ impl Pace {
         }
     }
 
-    /// How many bytes may be handed to the stream.
+    /// The free space in the window, in bytes.
     pub(crate) fn room(&self) -> usize {
         self.window.saturating_sub((self.sent - self.heard) as usize)
     }
 
-    /// Notes that bytes were handed to the stream. Says whether a ping has to follow them.
+    /// Records sent bytes. Returns whether a ping must follow them.
     #[must_use]
     pub(crate) fn sent(&mut self, len: usize) -> bool {
         self.sent += len as u64;
-        let is_full = self.room() < CRUMB;
+        let is_full = self.room() < FRAGMENT_MIN;
         self.round.was_full |= is_full;
         is_full || self.sent - self.pinged >= self.piece() as u64
     }
 
-    /// How many bytes go at once at most, with a ping behind them: a part of the window, so that there is always some on its
-    /// way while the next are handed over.
+    /// The maximum bytes between pings. It is a fraction of the window, so that some data is always in flight.
     pub(crate) fn piece(&self) -> usize {
-        (self.window / 4).clamp(CRUMB, PIECE_MAX)
+        (self.window / 4).clamp(FRAGMENT_MIN, PIECE_MAX)
     }
 
     /// Whether data is in flight without an outstanding ping, which can happen after the window shrinks.
@@ -94,13 +93,13 @@ impl Pace {
         self.pings.is_empty() && self.sent > self.heard
     }
 
-    /// Notes that a ping was handed to the stream.
+    /// Records a sent ping.
     pub(crate) fn ping(&mut self, now: Instant) {
         self.pinged = self.sent;
         self.pings.push_back(Ping { sent: self.sent, at: now });
     }
 
-    /// The oldest ping was answered: says how long that took, or `None` if there is none.
+    /// Records the pong for the oldest ping. Returns its round-trip time, or `None` if no ping is outstanding.
     pub(crate) fn pong(&mut self, now: Instant) -> Option<Duration> {
         let ping = self.pings.pop_front()?;
         let took = now.duration_since(ping.at);
@@ -135,13 +134,13 @@ impl Pace {
         self.least[0].min(self.least[1])
     }
 
-    /// The round trip above which the queue is too long.
+    /// The round-trip time above which the queueing delay exceeds its target.
     fn longest(&self) -> Duration {
         let way = self.way();
-        way.saturating_add((way / 3).clamp(QUEUE_LEAST, QUEUE_MOST))
+        way.saturating_add((way / 3).clamp(QUEUE_DELAY_MIN, QUEUE_DELAY_MAX))
     }
 
-    /// A round is over.
+    /// Ends a round and adjusts the window.
     fn turn(&mut self) {
         let Round { least, was_full, .. } = std::mem::replace(&mut self.round, Round::after(self.sent));
         if self.phase == Phase::Cut {
@@ -149,24 +148,24 @@ impl Pace {
         } else if least > self.longest() {
             // Slightly below the bandwidth-delay product, so that the queue empties.
             let part = 0.9 * self.way().as_secs_f64() / least.as_secs_f64();
-            self.window = ((self.window as f64 * part.max(0.5)) as usize).max(WINDOW_LEAST);
+            self.window = ((self.window as f64 * part.max(0.5)) as usize).max(WINDOW_MIN);
             self.phase = Phase::Cut;
         } else if was_full && self.phase == Phase::Steady {
-            self.window = self.window.saturating_add((self.window / 16).max(2 * CRUMB));
+            self.window = self.window.saturating_add((self.window / 16).max(2 * FRAGMENT_MIN));
         }
     }
 }
 
 /// Initial and minimum window in bytes. On very slow links, a heartbeat waits behind the minimum.
-const WINDOW_FIRST: usize = 32 << 10;
-const WINDOW_LEAST: usize = 16 << 10;
+const WINDOW_INITIAL: usize = 32 << 10;
+const WINDOW_MIN: usize = 16 << 10;
 /// Minimum fragment size.
-pub(super) const CRUMB: usize = 4 << 10;
+pub(super) const FRAGMENT_MIN: usize = 4 << 10;
 /// The most bytes between two pings.
 const PIECE_MAX: usize = 64 << 10;
 /// Bounds of the queueing delay target. The minimum exceeds scheduler wake-up latency.
-const QUEUE_LEAST: Duration = Duration::from_micros(250);
-const QUEUE_MOST: Duration = Duration::from_millis(25);
+const QUEUE_DELAY_MIN: Duration = Duration::from_micros(250);
+const QUEUE_DELAY_MAX: Duration = Duration::from_millis(25);
 /// The base round-trip time expires after one to two periods, because routes change.
 const PERIOD: Duration = Duration::from_secs(10);
 

@@ -2,7 +2,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::{Header, Integrity, Violation};
 
-/// A frame that has arrived whole, its checksums verified.
+/// A complete frame with verified checksums.
 pub(crate) struct Frame {
     pub(crate) header: Header,
     pub(crate) body: Bytes,
@@ -13,9 +13,9 @@ pub(crate) fn detached(chunk: &Bytes, most: usize) -> Bytes {
     if chunk.len() <= most { Bytes::copy_from_slice(chunk) } else { chunk.clone() }
 }
 
-/// Cuts what is read into frames, many a read, without copying bodies.
+/// Splits the bytes read into frames, without copying bodies.
 ///
-/// Bodies share the memory of the read that they came by: at most some 128 KiB, or twice the body's own length.
+/// A body shares its read buffer, so it pins at most about 128 KiB or twice its own length.
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     /// The header of the frame whose body is still arriving.
@@ -29,7 +29,7 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), header: None, body_max, integrity: Integrity::Checksum }
     }
 
-    /// Changes the longest body that is accepted from the next header on.
+    /// Sets the maximum body length, from the next header on.
     pub(crate) fn set_body_max(&mut self, body_max: usize) {
         self.body_max = body_max;
     }
@@ -43,7 +43,8 @@ impl FrameReader {
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let missing = self.header.map_or(0, |header| header.len as usize).saturating_sub(self.buffer.len());
         let free = self.buffer.capacity() - self.buffer.len();
-        // A batch that the buffer's end cuts in two is answered by two writes. Between frames, making room copies nothing.
+        // A batch that is split at the buffer's end is answered by two writes. Between frames, making room copies
+        // nothing.
         let least = if self.buffer.is_empty() { READ / 2 } else { ROOM_MIN };
         if free < least.max(missing.min(READ)) {
             self.buffer.reserve(missing.clamp(READ, self.buffer.len().max(READ)));
@@ -74,7 +75,7 @@ impl FrameReader {
         let body =
             if header.len == 0 { Bytes::new() } else { self.buffer.split_to(header.len as usize).freeze() };
         if body.len() >= READ {
-            // A small body behind a large one would keep the large one's memory alive for as long as it lives.
+            // A small body after a large one would pin the large one's memory.
             self.renew();
         }
         if self.integrity.body_crc([&body]) != header.body_crc {
@@ -83,7 +84,7 @@ impl FrameReader {
         Ok(Some(Frame { header, body }))
     }
 
-    /// Goes on in a buffer of the usual size.
+    /// Continues in a new buffer of the usual size.
     fn renew(&mut self) {
         let rest = std::mem::take(&mut self.buffer);
         if !rest.is_empty() {
@@ -92,14 +93,14 @@ impl FrameReader {
         }
     }
 
-    /// How much memory is held for what has arrived.
+    /// The buffer's capacity in bytes.
     #[cfg(test)]
     pub(crate) fn capacity(&self) -> usize {
         self.buffer.capacity()
     }
 }
 
-/// How much is read at once.
+/// The size of a read.
 const READ: usize = 64 << 10;
-/// With less room than this, a read isn't worth its system call.
+/// The minimum free space that is worth a read system call.
 const ROOM_MIN: usize = 4 << 10;

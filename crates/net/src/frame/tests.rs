@@ -8,9 +8,9 @@ use quorate_transport::{Body, NodeIdentity};
 use tokio::io::AsyncWrite;
 
 use super::{Assembler, Frame, FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Room, Violation};
-use crate::handshake::{Class, Hello, Objection};
+use crate::handshake::{Class, Hello, Rejection};
 
-/// Takes what is written, in pieces of at most `piece` bytes.
+/// Accepts at most `piece` bytes per write.
 pub(super) struct Sink {
     pub(super) taken: Vec<u8>,
     pub(super) piece: usize,
@@ -36,10 +36,10 @@ impl AsyncWrite for Sink {
     }
 }
 
-/// Takes all that is written, and never lets go of it.
-struct Hoard(usize);
+/// Accepts all writes and never finishes a flush.
+struct NeverFlushes(usize);
 
-impl AsyncWrite for Hoard {
+impl AsyncWrite for NeverFlushes {
     fn poll_write(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -59,7 +59,7 @@ impl AsyncWrite for Hoard {
 }
 
 #[test]
-fn a_sealed_frame_has_zero_for_its_body_and_a_checked_header() {
+fn an_integrity_protected_frame_has_a_header_checksum_only() {
     let mut sink = Sink { taken: Vec::new(), piece: 100 };
     let mut outbox = Outbox::new(32 << 10).with_integrity(Integrity::Sealed);
     outbox.push(Header::new(Kind::OneWay), &Body::from("abc"));
@@ -80,7 +80,7 @@ fn a_sealed_frame_has_zero_for_its_body_and_a_checked_header() {
 }
 
 #[test]
-fn what_passes_the_assembler_would_come_out_of_it_as_it_is() {
+fn the_assemblers_fast_path_agrees_with_reassembly() {
     let frame = |kind, lane| Frame { header: Header { lane, ..Header::new(kind) }, body: Bytes::from("abc") };
     let mut assembler = Assembler::new(100);
     assert!(matches!(assembler.take(frame(Kind::OneWay, 1 | Header::MORE)), Ok(None)));
@@ -96,8 +96,8 @@ fn what_passes_the_assembler_would_come_out_of_it_as_it_is() {
 }
 
 #[test]
-fn pings_without_end_cost_no_memory() {
-    let (mut outbox, mut hoard) = (Outbox::new(32 << 10), Hoard(0));
+fn a_ping_flood_takes_no_memory() {
+    let (mut outbox, mut hoard) = (Outbox::new(32 << 10), NeverFlushes(0));
     let mut write = |outbox: &mut Outbox| {
         assert!(outbox.poll_write(&mut Context::from_waker(Waker::noop()), &mut hoard).is_pending());
         hoard.0
@@ -123,9 +123,9 @@ fn every_ping_is_answered() {
 }
 
 #[test]
-fn a_stream_that_holds_back_what_it_took_gets_no_more() {
+fn unflushed_bytes_count_against_the_write_budget() {
     const BUDGET: usize = 32 << 10;
-    let (mut outbox, mut hoard) = (Outbox::new(BUDGET), Hoard(0));
+    let (mut outbox, mut hoard) = (Outbox::new(BUDGET), NeverFlushes(0));
     for _ in 0..1000 {
         if outbox.room() == Room::All {
             outbox.push(sample(), &Body::from(vec![7; 4000]));
@@ -143,7 +143,7 @@ fn written(frames: &[(Header, Body)], piece: usize) -> Vec<u8> {
     drained_in_pieces(&mut writer, piece)
 }
 
-/// What a writer has to write.
+/// Everything that a frame writer writes.
 pub(super) fn drained(writer: &mut FrameWriter) -> Vec<u8> {
     drained_in_pieces(writer, usize::MAX)
 }
@@ -213,7 +213,7 @@ fn the_hello_format_is_frozen() {
 
 #[test]
 fn claimed_lengths_cost_no_memory() {
-    // Claims of long bodies, of which no byte ever comes.
+    // Headers that declare long bodies, which never arrive.
     let mut header = sample();
     for len in [64 << 20, 1 << 20, 5000] {
         header.len = len;
@@ -229,7 +229,7 @@ fn claimed_lengths_cost_no_memory() {
 }
 
 #[test]
-fn memory_grows_with_what_arrives() {
+fn memory_grows_only_with_received_bytes() {
     let bytes = written(&[(sample(), Body::from(vec![7; 3 << 20]))], usize::MAX);
     let mut reader = FrameReader::new(4 << 20);
     for (count, piece) in bytes.chunks(10_000).enumerate() {
@@ -287,7 +287,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn frames_come_back_however_they_are_cut(
+    fn frames_round_trip_for_any_split_of_the_bytes(
         frames in proptest::collection::vec(arbitrary_frame(), 0..8),
         write_piece in 1..5000usize,
         read_piece in 1..5000usize,
@@ -309,7 +309,7 @@ proptest! {
         piece in 1..512usize,
     ) {
         let (frames, verdict, capacity) = read(&bytes, piece, 1 << 20);
-        // A checksum of 32 bits stands between random bytes and a header.
+        // Random bytes would have to match a 32-bit checksum to pass as a header.
         prop_assert!(frames.is_empty());
         prop_assert_eq!(verdict.is_err(), bytes.len() >= Header::LEN);
         prop_assert!(capacity <= 256 << 10);
@@ -332,7 +332,7 @@ proptest! {
         let identity = NodeIdentity::new(ClusterId::new(cluster), NodeId::new(node), BootId::new(boot));
         let expected = NodeId::new(expected);
         let objections =
-            [Objection::None, Objection::Distrust, Objection::OldBoot, Objection::Full, Objection::Unknown(200)];
+            [Rejection::None, Rejection::Distrust, Rejection::OldBoot, Rejection::Full, Rejection::Unknown(200)];
         let objection = objections[usize::from(min % 5)];
         let (continues, started) = (max % 2 == 1, cluster ^ boot);
         let class = Class::Main;
@@ -342,7 +342,7 @@ proptest! {
         let hello = Hello { versions, objection, continues, started, is_invitable, is_reverse, ..plain };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
-        // A later version may append fields; a shorter hello is none.
+        // A later version may append fields, but a truncated hello is invalid.
         bytes.extend_from_slice(&[1, 2, 3]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         bytes.truncate(Hello::LEN - 1);

@@ -11,18 +11,18 @@ use super::{Header, Integrity};
 
 /// Gathers frames and writes them with as few system calls as possible.
 ///
-/// Headers and short chunks are copied together, which is cheaper than an entry in a vectored write; longer
-/// chunks are written from where they are.
+/// Headers and short chunks are copied together, which is cheaper than an entry in a vectored write. Longer chunks are
+/// not copied.
 #[derive(Default)]
 pub(crate) struct FrameWriter {
     pub(super) integrity: Integrity,
     ready: VecDeque<Bytes>,
-    /// The copied bytes behind those in `ready`.
+    /// The copied bytes that follow those in `ready`.
     tail: BytesMut,
     pending: usize,
-    /// How many bytes the stream has taken and may still hold, as one that encrypts does.
+    /// The bytes that the stream has accepted but may still buffer, as TLS does.
     unflushed: usize,
-    /// Whether the stream took nothing more at the last attempt, and whether it went on after such a time.
+    /// Whether the last write blocked, and whether writing has resumed after blocking.
     stuck: bool,
     unstuck: bool,
 }
@@ -60,7 +60,7 @@ impl FrameWriter {
     #[inline]
     fn copy(&mut self, bytes: &[u8]) {
         if self.tail.capacity() - self.tail.len() < bytes.len() {
-            // A new buffer, or the old one if all of it has been written: growing would copy it.
+            // Start a new buffer, or reuse a fully written one, because growing would copy it.
             self.seal();
             self.tail.reserve(TAIL);
         }
@@ -73,7 +73,7 @@ impl FrameWriter {
         }
     }
 
-    /// Writes as much as the stream takes now; ready once everything is written and flushed.
+    /// Writes as much as the stream accepts. Ready once everything is written and flushed.
     pub(crate) fn poll_write<W>(&mut self, cx: &mut Context<'_>, writer: &mut W) -> Poll<io::Result<()>>
     where
         W: AsyncWrite + Unpin + ?Sized,
@@ -138,7 +138,7 @@ impl FrameWriter {
 
 /// Chunks up to this length are copied beside their header.
 pub(super) const SHORT: usize = 4 << 10;
-/// How much room for copies is made at once.
+/// The allocation size of the copy buffer.
 const TAIL: usize = 64 << 10;
 /// The most chunks in one vectored write.
 const SLICES: usize = 32;

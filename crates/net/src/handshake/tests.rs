@@ -1,7 +1,7 @@
 use super::*;
 
-/// What the dialling and the accepting end go by after a handshake over these streams, and what they read with.
-async fn shaken(
+/// Each end's negotiated integrity mode and frame reader, after a handshake over these streams.
+async fn negotiated(
     dialler: fn(Stream) -> Stream,
     acceptor: fn(Stream) -> Stream,
 ) -> [(Integrity, FrameReader); 2] {
@@ -14,7 +14,7 @@ async fn shaken(
     let (mut near_reader, mut far_reader, ours) = (FrameReader::new(0), FrameReader::new(0), hello(1, 2));
     tokio::try_join!(
         dial(&mut near, &mut near_reader, &ours, |_| Ok(())),
-        accept(&mut far, &mut far_reader, |_| hello(2, 1), |_| Objection::None),
+        accept(&mut far, &mut far_reader, |_| hello(2, 1), |_| Rejection::None),
     )
     .expect("the two fit");
     [(near.integrity, near_reader), (far.integrity, far_reader)]
@@ -27,17 +27,17 @@ fn read_without_checksum(mut reader: FrameReader) -> Result<bool, Violation> {
 }
 
 #[tokio::test]
-async fn bodies_need_no_checksum_where_both_ends_are_sealed() {
-    for (integrity, reader) in shaken(Stream::sealed, Stream::sealed).await {
+async fn bodies_have_no_checksum_if_both_ends_protect_integrity() {
+    for (integrity, reader) in negotiated(Stream::sealed, Stream::sealed).await {
         assert_eq!((integrity, read_without_checksum(reader)), (Integrity::Sealed, Ok(true)));
     }
 }
 
-/// As behind a proxy that ends TLS.
+/// This happens behind a proxy that terminates TLS.
 #[tokio::test]
-async fn bodies_keep_their_checksum_where_one_end_is_not_sealed() {
+async fn bodies_keep_their_checksum_if_one_end_does_not_protect_integrity() {
     let plain = std::convert::identity;
-    let ends = [shaken(plain, Stream::sealed).await, shaken(Stream::sealed, plain).await];
+    let ends = [negotiated(plain, Stream::sealed).await, negotiated(Stream::sealed, plain).await];
     for (integrity, reader) in ends.into_iter().flatten() {
         assert_eq!(integrity, Integrity::Checksum);
         assert_eq!(read_without_checksum(reader), Err(Violation::BodyChecksum));
@@ -45,7 +45,7 @@ async fn bodies_keep_their_checksum_where_one_end_is_not_sealed() {
 }
 
 #[tokio::test]
-async fn a_layer_around_a_sealed_stream_is_not_sealed() {
+async fn a_wrapper_does_not_inherit_integrity_protection() {
     let sealed = Stream::new(tokio::io::duplex(1).0).sealed();
     let wrapped = sealed.wrapped(|inner| async { Ok(inner) }).await.expect("the layer does nothing");
     assert_eq!(wrapped.integrity, Integrity::Checksum);

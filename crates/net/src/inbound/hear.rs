@@ -22,12 +22,12 @@ impl Inbound {
             self.resume(cx, now);
         }
         loop {
-            self.is_paused = !self.may_hear();
+            self.is_paused = !self.may_read();
             if self.is_paused {
                 return Ok(());
             }
             let Some(Frame { mut header, mut body }) = self.reader.next()? else { return Ok(()) };
-            self.has_heard |= matches!(header.kind, Kind::OneWay | Kind::Request | Kind::Open);
+            self.has_received |= matches!(header.kind, Kind::OneWay | Kind::Request | Kind::Open);
             if !self.assembler.passes(&header) {
                 let Some(whole) = self.assembler.take(Frame { header, body })? else { continue };
                 Frame { header, body } = whole;
@@ -61,14 +61,14 @@ impl Inbound {
                     self.outbox.pong().ok_or(Violation::Unexpected(Kind::Pong))?;
                 }
                 Kind::Open | Kind::Data | Kind::Finish | Kind::Reset if self.class == Class::Bulk => {
-                    self.hear_stream(header, body)?;
+                    self.on_bulk_frame(header, body)?;
                 }
                 other => return Err(Violation::Unexpected(other)),
             }
         }
     }
 
-    /// The caller has given up: nothing more is received, worked out or answered for it.
+    /// Cancels a request, whether it is being received, handled or answered.
     fn cancel(&mut self, request: u32) {
         if let Some(postponed) = self.postponed.remove(request) {
             self.postponed_bytes -= weight_of(&postponed.call);
@@ -87,7 +87,7 @@ impl Inbound {
         Ok(())
     }
 
-    /// Lets a request wait until there is room for its answer.
+    /// Defers a request until there is room for its response.
     #[cold]
     fn postpone(&mut self, header: Header, mut call: Incoming, now: Instant) {
         let bytes = self.postponed_bytes + weight_of(&call);
@@ -101,12 +101,12 @@ impl Inbound {
             return self.answer(header.request, Lane::Control.index() as u8, Err(status));
         }
         self.postponed_bytes = bytes;
-        // What is longer than a frame was put together here, in memory of its own.
+        // A body longer than a frame was reassembled into its own allocation, so it pins no read buffer.
         call.body = detached(&call.body, Header::BODY_MAX);
         self.postponed.push(Some(header.request), Postponed { header, call, came: now });
     }
 
-    /// Begins what was postponed, as far as there is room.
+    /// Starts deferred requests while there is room.
     #[cold]
     fn resume(&mut self, cx: &mut Context<'_>, now: Instant) {
         while self.has_room() {
@@ -132,7 +132,7 @@ impl Inbound {
         };
         let expires = call.deadline.and_then(|deadline| now.checked_add(deadline));
         let mut answer = Box::pin(self.services.registry.answer(self.peer, call));
-        // Polled once right here: most handlers answer without waiting, and need no task of their own.
+        // Poll once inline, because most handlers are immediately ready and need no task.
         if let Poll::Ready(result) = answer.as_mut().poll(cx) {
             drop((answer, place));
             return self.answer(request, lane, result);
@@ -143,7 +143,7 @@ impl Inbound {
             let result = answer.await;
             drop((held, taken));
             unsorted.fetch_add(weight(&result), Ordering::Relaxed);
-            // An error says that the connection is gone.
+            // An error means that the connection has closed.
             let _ = events.send(Event::Answered(request, result));
         });
         self.calls.insert(request, InProgress { task: task.abort_handle(), lane, expires });
@@ -179,7 +179,7 @@ impl Inbound {
         Err(Status::new(StatusCode::Overloaded, text))
     }
 
-    fn hear_stream(&mut self, header: Header, body: Bytes) -> Result<(), Violation> {
+    fn on_bulk_frame(&mut self, header: Header, body: Bytes) -> Result<(), Violation> {
         let id = header.request;
         match (header.kind, self.streams.get(&id)) {
             (Kind::Open, Some(_)) => return Err(Violation::Stream(id)),
@@ -190,7 +190,7 @@ impl Inbound {
                 stream.abandon();
                 self.streams.remove(&id);
             }
-            // It was refused or failed here, and the sender can't have known that yet.
+            // The stream was refused or failed here, and the sender does not know yet.
             (_, None) => {}
         }
         Ok(())
@@ -218,7 +218,7 @@ impl Inbound {
         }
     }
 
-    /// A handler of a stream has done something.
+    /// Handles an event from a stream's handler.
     pub(super) fn stream_event(&mut self, event: Event) {
         match event {
             Event::Accepted(id, offset) => {
@@ -250,7 +250,7 @@ impl Inbound {
     }
 }
 
-/// What a postponed request counts for, in bytes.
+/// The accounted size of a deferred request, in bytes.
 fn weight_of(call: &Incoming) -> usize {
     size_of::<Postponed>() + call.body.len()
 }

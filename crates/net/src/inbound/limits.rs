@@ -7,13 +7,13 @@ use quorate_transport::{Lane, ProtocolId, Status, StatusCode};
 
 use crate::EndpointConfig;
 
-/// Limits on calls in progress: of protocols that have one of their own, and of each peer. Clones share the counts.
+/// Per-protocol and per-peer limits on calls in progress. Clones share the counts.
 #[derive(Clone)]
 pub(crate) struct CallLimits(Arc<Inner>);
 
 struct Inner {
     protocols: BTreeMap<ProtocolId, Arc<Limit>>,
-    /// Of the peers that are connected.
+    /// The usage of each connected peer.
     peers: Mutex<BTreeMap<NodeId, Weak<Share>>>,
     peer_calls_max: usize,
     peer_bytes_max: usize,
@@ -41,7 +41,7 @@ struct Counts {
     bytes: AtomicUsize,
 }
 
-/// What one handler takes of it, until this is dropped.
+/// One handler's part of that usage, released on drop.
 pub(super) struct Taken {
     share: Arc<Share>,
     lane: Lane,
@@ -59,7 +59,7 @@ impl CallLimits {
         }))
     }
 
-    /// The share of a peer, for one more of its connections.
+    /// Returns a peer's usage, which all its connections share.
     pub(super) fn share(&self, peer: NodeId) -> Arc<Share> {
         let mut peers = self.0.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(share) = peers.get(&peer).and_then(Weak::upgrade) {
@@ -76,7 +76,7 @@ impl CallLimits {
         share
     }
 
-    /// A place for a call of this protocol, if there is one.
+    /// Acquires a permit for a call of this protocol, if one is free.
     #[inline]
     pub(super) fn place(&self, protocol: ProtocolId) -> Result<Place, Status> {
         let Some(limit) = self.0.protocols.get(&protocol) else { return Ok(Place(None)) };
@@ -106,8 +106,8 @@ impl Share {
         if lane == Lane::Control { &self.control } else { &self.others }
     }
 
-    /// Whether the peer may have one more call in progress on this lane, with a body of this length. One that is longer than
-    /// all of them may be together has to be alone.
+    /// Checks that the peer may start another call of this length on this lane. A call that alone exceeds the byte
+    /// limit may run only when no other does.
     #[inline]
     pub(super) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
         let Counts { calls, bytes } = self.counts(lane);
@@ -124,7 +124,7 @@ impl Share {
         Err(Status::new(StatusCode::Overloaded, text))
     }
 
-    /// Counts a call whose handler didn't answer at once. Those that do take nothing.
+    /// Counts a call whose handler is pending. Handlers that are immediately ready are not counted.
     pub(super) fn take(self: &Arc<Self>, lane: Lane, len: usize) -> Taken {
         let counts = self.counts(lane);
         counts.calls.fetch_add(1, Ordering::Relaxed);

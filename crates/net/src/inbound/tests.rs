@@ -49,7 +49,7 @@ fn inbound(class: Class, config: &EndpointConfig) -> Inbound {
 async fn handlers_of_streams_that_do_not_stop_are_not_piled_up() {
     let config = EndpointConfig { orphans_max: 3, ..EndpointConfig::default() };
     let mut inbound = inbound(Class::Bulk, &config);
-    // No other task has a turn meanwhile, so none of the handlers stops when it is told to.
+    // No other task runs meanwhile, so none of the cancelled handlers stops.
     for stream in 0..20 {
         for kind in [Kind::Open, Kind::Reset] {
             let mut header = Header::of_request(kind, stream);
@@ -66,9 +66,9 @@ async fn handlers_of_streams_that_do_not_stop_are_not_piled_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_that_are_given_up_leave_no_deadlines_behind() {
+async fn cancelled_requests_leak_no_deadlines() {
     let mut inbound = inbound(Class::Main, &EndpointConfig::default());
-    // A deadline that passes brings those of the next 100 ms into order.
+    // An expiring deadline advances the horizon by 100 ms.
     inbound.deadlines.add(Instant::now(), 0, 0, |_, _| false);
     inbound.expire(Instant::now());
     for round in 0..5000 {
@@ -91,7 +91,7 @@ async fn requests_that_are_given_up_leave_no_deadlines_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_postponed_keeps_no_reads_in_memory() {
+async fn deferred_requests_pin_no_read_buffers() {
     let mut inbound = inbound(Class::Main, &EndpointConfig::default());
     let mut cx = Context::from_waker(Waker::noop());
     inbound.answer(0, 1, Ok(vec![0; ANSWERS_MAX].into()));
@@ -108,7 +108,7 @@ async fn what_is_postponed_keeps_no_reads_in_memory() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_postponed_request_that_nobody_waits_for_is_not_begun() {
+async fn a_deferred_request_that_was_abandoned_is_not_started() {
     let mut inbound = inbound(Class::Main, &EndpointConfig::default());
     let mut cx = Context::from_waker(Waker::noop());
     inbound.answer(0, 1, Ok(vec![0; ANSWERS_MAX].into()));
@@ -130,7 +130,7 @@ async fn a_postponed_request_that_nobody_waits_for_is_not_begun() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_to_no_ping_is_a_violation() {
+async fn an_unsolicited_pong_is_a_violation() {
     let mut inbound = inbound(Class::Bulk, &EndpointConfig::default());
     let mut cx = Context::from_waker(Waker::noop());
     inbound.outbox.ping();

@@ -7,7 +7,7 @@ use super::{Left, Link, Phase};
 use crate::BulkError;
 use crate::frame::{Header, Violation};
 
-/// The bulk streams of a link, as their owners and the connection see them.
+/// A link's bulk streams, as used by their sinks and by the connection.
 impl Link {
     /// Begins a stream.
     pub(crate) fn open(&self, protocol: u16, channel: u64, mut head: Bytes) -> Result<u32, BulkError> {
@@ -52,11 +52,11 @@ impl Link {
         polled
     }
 
-    pub(crate) fn headway(&self, id: u32) -> (u64, u64) {
-        self.lock().streams.headway(id)
+    pub(crate) fn progress(&self, id: u32) -> (u64, u64) {
+        self.lock().streams.progress(id)
     }
 
-    /// The owner of a stream lets go of it. True if the peer had been told of it.
+    /// Releases a stream for its sink. Returns whether it had been announced to the peer.
     pub(crate) fn release(&self, id: u32) -> bool {
         let mut left = Left::default();
         let mut state = self.lock();
@@ -70,18 +70,18 @@ impl Link {
         self.lock().streams.has_work()
     }
 
-    /// Takes out pieces of streams, up to about `budget` bytes. They are given out, and not written here, because a
-    /// short one is copied and then dropped.
+    /// Dequeues about `budget` bytes of stream data. They are written outside the lock, because a short chunk is copied
+    /// and then dropped.
     pub(crate) fn take_pieces(&self, budget: usize, pieces: &mut Vec<(Header, Body)>) {
         let mut left = Left::default();
         self.lock().streams.take(budget, pieces, &mut left);
     }
 
-    /// The peer has said something of a stream.
-    pub(crate) fn hear_of_stream(&self, header: Header, body: &Bytes) -> Result<(), Violation> {
+    /// Handles a frame about a stream.
+    pub(crate) fn on_stream_frame(&self, header: Header, body: &Bytes) -> Result<(), Violation> {
         let mut left = Left::default();
         let mut state = self.lock();
-        // A credit may let more go out.
+        // A credit may allow more data to be sent.
         state.wake();
         state.streams.hear(header, body, &mut left)
     }

@@ -29,7 +29,7 @@ pub(super) struct Calls {
 
 pub(super) struct Call {
     id: u32,
-    /// The place of its request in the queue, until that is sent.
+    /// The request's position in the queue, until it is sent.
     pub(super) queued: u64,
     answer: oneshot::Sender<Answer>,
     expires: Option<Instant>,
@@ -44,7 +44,7 @@ impl Call {
     }
 }
 
-/// A call that has ended. The caller is woken when this is dropped, which is to happen without the lock.
+/// A finished call. Dropping this wakes the caller, and must happen outside the lock.
 pub(super) struct Ended {
     answer: Option<(oneshot::Sender<Answer>, Answer)>,
 }
@@ -53,7 +53,7 @@ impl Drop for Ended {
     #[inline]
     fn drop(&mut self) {
         if let Some((answer, result)) = self.answer.take() {
-            // An error only says that the caller has given up.
+            // An error only means that the caller has cancelled.
             let _ = answer.send(result);
         }
     }
@@ -99,7 +99,7 @@ impl Calls {
     }
 
     fn grow(&mut self) {
-        let len = (2 * self.slots.len()).max(SLOTS_LEAST);
+        let len = (2 * self.slots.len()).max(SLOTS_MIN);
         let before = std::mem::replace(&mut self.slots, (0..len).map(|_| None).collect());
         for call in before.into_iter().flatten() {
             let at = place(call.id, len);
@@ -124,7 +124,7 @@ impl Calls {
         let live = self.slots.iter().flatten().filter_map(|call| Some((call.expires?, call.id)));
         self.deadlines.look_ahead(now, live);
         while let Some((at, id)) = self.deadlines.take_passed(now) {
-            // Numbers come round again; the deadline tells whether it is still the same call.
+            // IDs wrap around, so the deadline identifies the call.
             if found(&self.slots, id).is_some_and(|call| call.expires == Some(at)) {
                 return self.remove(id).map(|call| (id, call));
             }
@@ -143,7 +143,7 @@ impl Calls {
         Some(call)
     }
 
-    /// Notes that a call leaves this node. False if it has ended already.
+    /// Marks a call as sent. Returns false if it has already ended.
     #[inline]
     pub(super) fn mark_sent(&mut self, id: u32) -> bool {
         if self.slots.is_empty() {
@@ -164,7 +164,7 @@ impl Calls {
         self.remove(id).map(|call| Ended { answer: Some((call.answer, result)) })
     }
 
-    /// Ends a call that an answer came for; there is none to one that wasn't sent.
+    /// Completes a call with its response. An unsent call cannot have one.
     #[inline(always)]
     pub(super) fn end_sent(&mut self, id: u32, result: Answer) -> Option<Ended> {
         if found(&self.slots, id)?.sent { self.end(id, result) } else { None }
@@ -207,7 +207,7 @@ fn found(slots: &[Option<Call>], id: u32) -> Option<&Call> {
     slots[place(id, slots.len())].as_ref().filter(|call| call.id == id)
 }
 
-/// A call that waits for its answer; dropping it cancels the call.
+/// A call that awaits its response. Dropping it cancels the call.
 pub(crate) struct Ticket {
     link: Arc<Link>,
     id: u32,
@@ -228,7 +228,7 @@ impl Future for Ticket {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Answer> {
         let answer = std::task::ready!(Pin::new(&mut self.answer).poll(cx));
         self.ended = true;
-        // A link never forgets a call without ending it; if it did, nothing would be known.
+        // A link completes every call that it drops. Otherwise the outcome would be unknown.
         Poll::Ready(answer.unwrap_or(Err(CallError::Indeterminate(Reason::Closed))))
     }
 }
@@ -242,11 +242,11 @@ impl Drop for Ticket {
     }
 }
 
-/// How many bits of a call's number count within its lane; the two above them are the lane.
+/// The bits of a call ID that count within its lane. The two bits above them are the lane.
 const NUMBER_BITS: u32 = 30;
 const NUMBER_MASK: u32 = (1 << NUMBER_BITS) - 1;
-/// How many places the table has at first.
-const SLOTS_LEAST: usize = 64;
+/// The table's initial size.
+const SLOTS_MIN: usize = 64;
 
 #[cfg(test)]
 mod tests {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_a_lane_grow_though_calls_stay_open() {
+    fn call_ids_of_a_lane_increase_while_calls_stay_open() {
         let mut calls = Calls::new(1000);
         let stuck = begin(&mut calls, Lane::Normal).expect("there is room");
         let mut last = stuck;
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_all_lanes_differ_when_the_table_grows() {
+    fn call_ids_stay_unique_when_the_table_grows() {
         let mut calls = Calls::new(500);
         let mut seen = BTreeSet::new();
         for round in 0..500 {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_round() {
+    fn call_ids_wrap_around() {
         let mut calls = Calls::new(4);
         calls.next[1] = NUMBER_MASK;
         let last = begin(&mut calls, Lane::Normal).expect("there is room");

@@ -9,8 +9,7 @@ use bytes::Bytes;
 
 use super::{Queued, State, calls};
 
-/// The state of a link while it is locked. When the lock is released, the task that serves the link is woken, if that
-/// was asked for meanwhile.
+/// The locked state of a link. Unlocking wakes the link's task, if that was requested.
 pub(super) struct Locked<'a>(Option<MutexGuard<'a, State>>);
 
 impl<'a> Locked<'a> {

@@ -4,13 +4,13 @@ use quorate_core::BootId;
 use quorate_transport::Reason;
 use tokio::time::Instant;
 
-use super::{Left, Link, Phase, Reawakening};
+use super::{Left, Link, Phase, WakeReason};
 
 /// Connection state transitions.
 impl Link {
-    /// For the time without a connection: waits until `until`, or for the link to be closing, or for the
-    /// reason that is given. Meanwhile it ends calls whose deadlines pass.
-    pub(crate) async fn wait(&self, until: Option<Instant>, reason: Reawakening) {
+    /// While disconnected, waits for `until`, for the link to close, or for the given event. Meanwhile it fails calls
+    /// whose deadlines pass.
+    pub(crate) async fn wait(&self, until: Option<Instant>, reason: WakeReason) {
         loop {
             let now = Instant::now();
             self.expire(now);
@@ -45,7 +45,7 @@ impl Link {
         std::mem::replace(&mut self.lock().peer_max, body_max) != body_max
     }
 
-    /// A connection to `boot` stands. What was queued for another boot is dropped.
+    /// Records a connection to incarnation `boot`, and drops messages queued for another.
     pub(crate) fn connected(&self, boot: BootId) {
         let left = {
             let mut state = self.lock();
@@ -58,7 +58,7 @@ impl Link {
         drop(left);
     }
 
-    /// The connection is lost: calls that were sent end; what is queued stays for the next connection.
+    /// Records a lost connection. Sent calls fail, and queued messages wait for the next connection.
     pub(crate) fn lost(&self, why: Reason) {
         let left = {
             let mut state = self.lock();
@@ -83,7 +83,7 @@ impl Link {
         }
     }
 
-    /// An attempt has failed: what is queued is dropped, and messages are refused until the next attempt.
+    /// Records a failed attempt. Queued messages are dropped, and new ones are refused until the next attempt.
     pub(crate) fn failed(&self, why: Reason) {
         let left = {
             let mut state = self.lock();
@@ -111,8 +111,7 @@ impl Link {
         drop(left);
     }
 
-    /// The peer takes nothing new: calls that wait to be sent end so, and new ones are refused. One-way messages
-    /// that were taken still go out.
+    /// Handles a goaway. Queued calls fail and new ones are refused, but queued one-way messages are still sent.
     pub(crate) fn peer_leaves(&self) {
         let mut left = Left::default();
         let mut state = self.lock();
@@ -121,14 +120,13 @@ impl Link {
         state.streams.purge(Reason::Disconnected, &mut left);
     }
 
-    /// Whether the peer has said so.
-    pub(crate) fn is_left(&self) -> bool {
+    /// Whether the peer has sent a goaway.
+    pub(crate) fn is_peer_leaving(&self) -> bool {
         self.lock().leaving
     }
 
-    /// The connection is about to be replaced, and has waited for long enough: the calls and streams that it still
-    /// carries end as lost.
-    pub(crate) fn give_up_sent(&self) {
+    /// Fails the remaining calls and streams as lost, when a renewal's grace period has ended.
+    pub(crate) fn fail_sent(&self) {
         let left = self.lock().end_sent(Reason::Disconnected);
         drop(left);
     }
@@ -140,7 +138,7 @@ impl Link {
         state.reopen();
     }
 
-    /// Takes nothing new from now on.
+    /// Refuses new messages from now on.
     pub(crate) fn close(&self) {
         let mut state = self.lock();
         if state.phase != Phase::Closed {

@@ -34,7 +34,7 @@ pub(super) struct Queues {
 
 #[derive(Default)]
 struct Queue {
-    /// Each with its place; places grow. What was taken out of the middle has left a gap.
+    /// The messages with their increasing positions. A removal from the middle leaves a gap.
     messages: VecDeque<(u64, Option<Queued>)>,
     gaps: usize,
     next: u64,
@@ -104,7 +104,7 @@ impl Queues {
         queue.len() < self.messages_max && queue.bytes.saturating_add(len) <= self.bytes_max
     }
 
-    /// The place that the next message of a lane will have.
+    /// The position of a lane's next message.
     pub(super) fn next(&self, lane: Lane) -> u64 {
         self.lanes[lane.index()].next
     }
@@ -124,8 +124,8 @@ impl Queues {
         queue.next += 1;
     }
 
-    /// Moves one-way messages that have expired by now from the queue of a lane to `dead`. Costs a search only if there may be
-    /// any. Calls are ended by their deadlines, and taken out then.
+    /// Moves a lane's expired one-way messages to `dead`. It scans only if there may be any. Calls are removed when
+    /// their deadlines fail them.
     pub(super) fn expire(&mut self, lane: Lane, now: Instant, dead: &mut Vec<Queued>) {
         let queue = &mut self.lanes[lane.index()];
         if queue.earliest.is_some_and(|earliest| earliest <= now) {
@@ -133,12 +133,12 @@ impl Queues {
         }
     }
 
-    /// Takes out the message at a place of a lane, if it is still there.
+    /// Removes the message at this position of a lane, if it is still queued.
     pub(super) fn remove(&mut self, lane: usize, place: u64) -> Option<Queued> {
         self.lanes.get_mut(lane)?.remove(place)
     }
 
-    /// The oldest message of the most urgent of the first `lanes` lanes that has any.
+    /// Dequeues from the most urgent non-empty lane among the first `lanes`.
     #[inline(always)]
     pub(super) fn pop(&mut self, lanes: usize) -> Option<Queued> {
         self.lanes[..lanes].iter_mut().find(|queue| queue.len() > 0)?.pop()
@@ -149,7 +149,7 @@ impl Queues {
     }
 
     /// Whether nothing waits on the control lane.
-    pub(super) fn is_calm(&self) -> bool {
+    pub(super) fn is_control_empty(&self) -> bool {
         self.lanes[Lane::Control.index()].len() == 0
     }
 
@@ -167,8 +167,7 @@ impl Queues {
     }
 }
 
-/// How many messages of a lane may be slices of reads, which stay in memory as a whole. Copying those of a queue that moves
-/// would only take time.
+/// How many of a lane's messages may pin read buffers. Copying the messages of a short queue would only waste time.
 const SLICES_MAX: usize = 256;
-/// Slices up to this length are copied after that: a quarter of a read.
+/// Beyond that, slices up to this length are copied. It is a quarter of a read buffer.
 const DETACHED_MAX: usize = 16 << 10;

@@ -13,10 +13,10 @@ use crate::frame::{Header, Kind, Violation};
 /// All streams of a link.
 pub(super) struct Streams {
     open: BTreeMap<u32, Sending>,
-    /// Streams that were given up after the peer had been told of them.
+    /// Streams that were cancelled after they were announced to the peer.
     resets: Vec<u32>,
     next: u32,
-    /// The stream that was served last; the others come first.
+    /// The stream served last, for round-robin.
     served: u32,
     max: usize,
     buffer_max: usize,
@@ -26,13 +26,13 @@ struct Sending {
     protocol: u16,
     channel: u64,
     head: Bytes,
-    /// Whether the peer was told of it.
+    /// Whether the stream was announced to the peer.
     told: bool,
-    /// The offset that the receiver wants, once it has taken the stream.
+    /// The receiver's start offset, once it has accepted the stream.
     accepted: Option<u64>,
     chunks: VecDeque<Bytes>,
     queued: usize,
-    /// The offset of the first byte that isn't sent, and up to which offset the peer takes any.
+    /// The offset of the first unsent byte, and the credit limit.
     at: u64,
     granted: u64,
     finished: bool,
@@ -82,11 +82,11 @@ impl Streams {
     }
 
     /// Whether an active stream has been announced to the peer.
-    pub(super) fn has_told(&self) -> bool {
+    pub(super) fn has_announced(&self) -> bool {
         self.open.values().any(|stream| stream.told && !stream.is_over())
     }
 
-    /// Begins a stream, and takes its head; `None` if there are too many.
+    /// Opens a stream with its header. `None` if there are too many.
     pub(super) fn begin(&mut self, protocol: u16, channel: u64, head: &mut Bytes) -> Option<u32> {
         if self.open.len() >= self.max {
             return None;
@@ -125,7 +125,7 @@ impl Streams {
         }
     }
 
-    /// Takes bytes in if there is room for them.
+    /// Buffers bytes if there is room.
     pub(super) fn poll_write(
         &mut self,
         id: u32,
@@ -146,7 +146,7 @@ impl Streams {
         Poll::Ready(Ok(()))
     }
 
-    /// Whether all bytes are on their way, and what the receiver made of them.
+    /// Polls until all bytes are sent and the receiver has responded.
     pub(super) fn poll_finish(&mut self, id: u32, cx: &Context<'_>) -> Poll<Result<Bytes, BulkError>> {
         let Some(stream) = self.open.get_mut(&id) else { return Poll::Ready(Err(gone())) };
         stream.finished = true;
@@ -156,12 +156,12 @@ impl Streams {
         }
     }
 
-    /// What changes when the stream makes headway: by this its owner tells a slow peer from one that stands still.
-    pub(super) fn headway(&self, id: u32) -> (u64, u64) {
+    /// A value that changes whenever the stream advances. The sink uses it to distinguish a slow peer from a stalled one.
+    pub(super) fn progress(&self, id: u32) -> (u64, u64) {
         self.open.get(&id).map_or((0, 0), |stream| (stream.at, stream.granted))
     }
 
-    /// The owner lets go. True if the peer had been told of the stream.
+    /// Releases a stream for its sink. Returns whether it had been announced to the peer.
     pub(super) fn release(&mut self, id: u32, left: &mut Left) -> bool {
         let Some(mut stream) = self.open.remove(&id) else { return false };
         if stream.told && !stream.is_over() {
@@ -171,7 +171,7 @@ impl Streams {
         stream.told
     }
 
-    /// Takes out up to about `budget` bytes, a piece of each stream in its turn.
+    /// Dequeues about `budget` bytes, round-robin over the streams.
     pub(super) fn take(&mut self, budget: usize, pieces: &mut Vec<(Header, Body)>, left: &mut Left) {
         for id in self.resets.drain(..) {
             let text = Status::new(StatusCode::Failed, "the sender cancelled the stream");
@@ -196,7 +196,7 @@ impl Streams {
         }
     }
 
-    /// The peer has said something of a stream. What it says of one that was given up means nothing.
+    /// Handles a frame about a stream. Frames about cancelled streams are ignored.
     pub(super) fn hear(&mut self, header: Header, body: &Bytes, left: &mut Left) -> Result<(), Violation> {
         let id = header.request;
         let Some(stream) = self.open.get_mut(&id).filter(|stream| stream.told && !stream.is_over()) else {
@@ -222,13 +222,13 @@ impl Streams {
         Ok(())
     }
 
-    /// The connection is gone: what the peer knew of is lost, and the rest waits for the next one.
+    /// Handles a lost connection. Announced streams fail, and the others wait for the next connection.
     pub(super) fn lost(&mut self, why: Reason, left: &mut Left) {
         self.resets.clear();
         self.end_where(|stream| stream.told, &BulkError::Lost(why), left);
     }
 
-    /// What was never sent won't be.
+    /// Fails the streams that were never announced.
     pub(super) fn purge(&mut self, why: Reason, left: &mut Left) {
         self.end_where(|stream| !stream.told, &BulkError::NotSent(why), left);
     }

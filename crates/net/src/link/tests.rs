@@ -66,7 +66,7 @@ async fn bodies_are_dropped_without_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_queue_of_short_messages_keeps_no_reads_in_memory() {
+async fn a_long_queue_of_short_messages_pins_no_read_buffers() {
     let link = Arc::new(Link::new(&EndpointConfig::default()));
     let dropped = Arc::new(AtomicUsize::new(0));
     for _ in 0..4096 {
@@ -90,7 +90,7 @@ async fn bodies_of_streams_are_dropped_without_the_lock() {
     let accept = |id| {
         let mut header = Header::of_request(Kind::Accept, id);
         header.deadline_ms = 1 << 20;
-        link.hear_of_stream(header, &Bytes::new()).expect("the stream waits for it");
+        link.on_stream_frame(header, &Bytes::new()).expect("the stream waits for it");
     };
     let take = || {
         let mut pieces = Vec::new();
@@ -153,7 +153,7 @@ async fn tasks_are_woken_without_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_were_given_up_leave_their_room_to_others() {
+async fn cancelled_calls_free_their_queue_space() {
     let config = EndpointConfig { queue_bytes: 4 << 20, ..EndpointConfig::default() };
     let link = Arc::new(Link::new(&config));
     let message = |len| Message::new(ProtocolId::USER, vec![0; len]);
@@ -161,7 +161,7 @@ async fn calls_that_were_given_up_leave_their_room_to_others() {
         link.send(message(4)).expect("there is room");
     }
     for _ in 0..3 {
-        // Too few to be worth a search, but long.
+        // Too few calls to trigger a sweep by count, but each is long.
         drop(link.clone().call(message(4_000_000)).expect("those before it were given up"));
     }
     link.send(message(1 << 20)).expect("nobody wants what is before it");
@@ -172,7 +172,7 @@ async fn calls_that_were_given_up_leave_their_room_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn giving_up_at_a_full_queue_costs_no_search() {
+async fn cancelling_does_not_scan_a_full_queue() {
     let count = 100_000;
     let config = EndpointConfig { queue_messages: count, ..EndpointConfig::default() };
     let link = Arc::new(Link::new(&config));
@@ -180,7 +180,7 @@ async fn giving_up_at_a_full_queue_costs_no_search() {
     for _ in 1..count {
         link.send(message()).expect("there is room");
     }
-    // Were the queue searched for each, this would take minutes.
+    // With a linear search for each, this would take minutes.
     for _ in 0..count {
         drop(link.clone().call(message()).expect("those before it were given up"));
     }
@@ -189,7 +189,7 @@ async fn giving_up_at_a_full_queue_costs_no_search() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_expired_leaves_its_room_to_others() {
+async fn expired_calls_free_their_queue_space() {
     let config = EndpointConfig { queue_messages: 8, ..EndpointConfig::default() };
     let link = Arc::new(Link::new(&config));
     let message = || Message::new(ProtocolId::USER, "x");

@@ -12,7 +12,7 @@ use super::places::{Place, Places};
 use crate::endpoint::Shared;
 use crate::frame::FrameReader;
 use crate::guests::{Invitation, Visit};
-use crate::handshake::{self, HandshakeError, Hello, Objection, within};
+use crate::handshake::{self, HandshakeError, Hello, Rejection, within};
 use crate::outbound::Dialled;
 use crate::{Accepted, Stream, telemetry};
 
@@ -23,7 +23,7 @@ pub(super) struct Arrived {
     pub(super) theirs: Hello,
     pub(super) place: Place,
     pub(super) visit: Option<Visit>,
-    /// The number of the connection.
+    /// The connection's sequence number.
     pub(super) arrival: u64,
     /// Orders a peer's connections. It is taken before the peer can learn of this one and open the next.
     pub(super) order: u64,
@@ -81,26 +81,26 @@ impl Arriving {
             // A stream that began with an inquiry may have waited while the peer used other connections.
             order = shared.boots.arrival();
             if shared.boots.is_old(&theirs.met(*arrival)) {
-                return Objection::OldBoot;
+                return Rejection::OldBoot;
             }
             match (theirs.is_reverse, is_anonymous) {
-                (true, true) => return Objection::Distrust,
+                (true, true) => return Rejection::Distrust,
                 (true, false) => link = shared.lock_peers().take_invited(node, theirs.class),
                 (false, _) => place = places.take(node, theirs.class),
             }
             if place.is_some() && theirs.is_invitable && !is_anonymous {
                 visit = Some(Visit::new(shared.clone(), node));
             }
-            if place.is_some() || link.is_some() { Objection::None } else { Objection::Full }
+            if place.is_some() || link.is_some() { Rejection::None } else { Rejection::Full }
         };
         let answer = |theirs: &Hello| shared.hello(theirs.identity.node, theirs.class);
         let theirs = match handshake::accept(&mut stream, &mut reader, answer, object).await {
             Err(refused @ HandshakeError::Refused(_)) => {
                 // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
-                stream.finish(FAREWELL_MAX).await;
+                stream.finish(CLOSE_WAIT_MAX).await;
                 return Err(refused);
             }
-            shaken => shaken?,
+            negotiated => negotiated?,
         };
         if let Some(link) = link {
             let standing = shared.boots.meet(&theirs.met(*arrival)).ok_or(Refusal::OldBoot)?;
@@ -130,5 +130,5 @@ impl Arriving {
     }
 }
 
-/// How long a peer that is refused may take to hang up.
-const FAREWELL_MAX: Duration = Duration::from_millis(500);
+/// How long a refused peer may take to close the connection.
+const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -15,12 +15,12 @@ pub(super) struct Places {
 
 #[derive(Default)]
 struct State {
-    /// How many connections share each place.
+    /// The number of connections that share each slot.
     taken: BTreeMap<(NodeId, Class), usize>,
     warnings: Throttle,
 }
 
-/// A share of a place, given back when this is dropped.
+/// A share of a slot, released on drop.
 pub(super) struct Place {
     places: Arc<Places>,
     key: (NodeId, Class),
@@ -31,7 +31,7 @@ impl Places {
         Self { state: Mutex::default(), max }
     }
 
-    /// A place for one more connection; none if all are taken by others.
+    /// Acquires a slot for a connection. `None` if other peers hold them all.
     pub(super) fn take(self: &Arc<Self>, node: NodeId, class: Class) -> Option<Place> {
         let mut state = self.lock();
         let key = (node, class);
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_of_one_peer_and_class_share_a_place() {
+    fn connections_of_one_peer_and_class_share_a_slot() {
         let places = Arc::new(Places::new(2));
         let (one, two) = (NodeId::new(1), NodeId::new(2));
         let first = places.take(one, Class::Main);

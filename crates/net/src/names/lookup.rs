@@ -41,7 +41,7 @@ async fn blocking<T: Send + 'static>(
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
 /// The maximum number of concurrent system resolver lookups.
 const LOOKUPS_MAX: usize = 32;
-/// How many addresses of an answer count.
+/// The maximum number of addresses used from one answer.
 const ADDRESSES_MAX: usize = 64;
 
 #[cfg(test)]
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn questions_that_were_given_up_still_count_until_they_end() {
+    async fn abandoned_lookups_count_until_they_finish() {
         static TWO: Semaphore = Semaphore::const_new(2);
         let begun = Arc::new(AtomicUsize::new(0));
         let mut endings = Vec::new();

@@ -74,7 +74,7 @@ impl Answer {
         Self { targets: vec![Target { priority: 0, weight: 0, addresses }], ttl: None }
     }
 
-    /// Every address once.
+    /// The distinct addresses.
     pub(super) fn addresses(&self) -> BTreeSet<SocketAddr> {
         self.targets.iter().flat_map(|target| target.addresses.iter().copied()).collect()
     }
@@ -95,7 +95,7 @@ impl Answer {
         }
         let mut ordered = Vec::new();
         for mut equals in priorities.into_values() {
-            // Those of weight zero first, so that they have a chance at all: when zero is drawn.
+            // Targets of weight zero go first, so that they are chosen when the random number is zero.
             equals.sort_by_key(|target| target.weight > 0);
             while !equals.is_empty() {
                 let sum: u64 = equals.iter().map(|target| u64::from(target.weight)).sum();
@@ -105,7 +105,7 @@ impl Answer {
                     drawn = drawn.saturating_sub(u64::from(target.weight));
                     reached
                 });
-                // One is always reached, because no more than the sum of all is drawn.
+                // A target is always found, because the random number is at most the sum of the weights.
                 ordered.extend(&equals.remove(chosen.unwrap_or(0)).addresses);
             }
         }
@@ -180,7 +180,7 @@ mod tests {
             assert_eq!(ordered.len(), 3);
             firsts[usize::from(ordered[0])] += 1;
         }
-        // Of the 41 numbers that can be drawn, one means the third target, 30 the first, ten the second.
+        // Of the 41 possible numbers, 30 select the first target, 10 the second and 1 the third.
         assert!(firsts[1].abs_diff(3000) < 150 && firsts[2].abs_diff(1000) < 150, "{firsts:?}");
         assert!(firsts[3] > 40, "{firsts:?}");
     }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_answer_is_cut() {
+    fn an_oversized_answer_is_truncated() {
         let mut answer = Answer { targets: vec![target(1, 1, &[1; 1000]); 1000], ttl: None };
         answer.bound();
         assert_eq!((answer.targets.len(), answer.targets[0].addresses.len()), (TARGETS_MAX, ADDRESSES_MAX));

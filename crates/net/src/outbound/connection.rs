@@ -34,14 +34,14 @@ pub(super) struct Connection<'a> {
     invitations: &'a mpsc::Sender<(NodeId, Invitation)>,
     /// The replacement that takes over once this connection is idle.
     retiring: Option<Retiring>,
-    has_spoken: bool,
-    /// How many answers the last read that brought any held: about as many calls are likely to follow it.
+    has_sent_data: bool,
+    /// The number of responses in the last read that had any. About as many new calls are likely to follow.
     crowd: usize,
-    /// When anything was last read, written, and asked for as a sign of life.
+    /// The times of the last read, write and ping.
     heard: Instant,
     spoke: Instant,
     pinged: Instant,
-    /// Whether the answer to the last ping is awaited.
+    /// Whether a ping is outstanding.
     is_pinging: bool,
     batch: Batch,
     pieces: Vec<(Header, Body)>,
@@ -51,9 +51,9 @@ pub(super) struct Connection<'a> {
 
 /// Why a connection isn't used any more.
 pub(super) enum Ended {
-    /// It is over.
+    /// It ended for this reason.
     For(Reason),
-    /// Another one takes over, and this one has to be ended in order.
+    /// A renewal replaces it, so it must be closed gracefully.
     Succeeded { old: Stream, by: Box<Dialled> },
 }
 
@@ -79,7 +79,7 @@ impl Retiring {
     }
 }
 
-/// What there is to do.
+/// The work for one turn of the connection's loop.
 #[derive(Default)]
 struct Step {
     read: bool,
@@ -110,7 +110,7 @@ impl<'a> Connection<'a> {
             config,
             invitations: &shared.invitations,
             retiring: None,
-            has_spoken: false,
+            has_sent_data: false,
             crowd: 0,
             heard: now,
             spoke: now,
@@ -124,18 +124,18 @@ impl<'a> Connection<'a> {
     }
 
     /// Extends the first keepalive timeout while the peer drains the previous connection.
-    pub(super) fn behind_another(mut self, patience: Duration) -> Self {
+    pub(super) fn extend_first_timeout(mut self, patience: Duration) -> Self {
         self.heard += patience;
         self
     }
 
-    /// Works until the connection ends, or can be ended because `successor` has brought another, and says which.
+    /// Runs until the connection ends or `successor` replaces it, and returns which happened.
     pub(super) async fn run(
         mut self,
         mut successor: Pin<&mut (impl Future<Output = Result<Dialled, Reason>> + Send)>,
     ) -> Ended {
         let mut timer = pin!(sleep_until(self.ping_at()));
-        // Something may have come right behind the hello, and been read already.
+        // Frames that followed the hello may already be buffered.
         if let Err(violation) = self.hear() {
             return cut(self.peer, violation);
         }
@@ -160,17 +160,17 @@ impl<'a> Connection<'a> {
                 Some(Signal::Restarted) => return Ended::For(Reason::PeerRestarted),
                 Some(Signal::Done) => {
                     // A peer that was sent nothing has nothing to lose, and need not be waited for.
-                    if self.has_spoken {
+                    if self.has_sent_data {
                         self.stream.finish(self.config.shutdown_max / 2).await;
                     }
-                    return Ended::For(if self.link.is_left() {
+                    return Ended::For(if self.link.is_peer_leaving() {
                         Reason::Disconnected
                     } else {
                         Reason::Closed
                     });
                 }
                 Some(signal) => {
-                    // Unless it is the one call of one caller, others are about to send as well.
+                    // Unless this is a lone call, other tasks are probably about to send too.
                     let is_alone = signal == Signal::SendAlone && self.crowd <= 1;
                     if !is_alone && self.outbox.pending() == 0 {
                         self.link.gather().await;
@@ -189,20 +189,20 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// What takes over, if this is the moment.
+    /// The replacement, if it is time to switch.
     fn retired(&mut self) -> Option<Retiring> {
-        if !self.is_to_retire() {
+        if !self.must_retire() {
             return None;
         }
         if self.link.has_sent() {
-            self.link.give_up_sent();
+            self.link.fail_sent();
         }
         let is_last = Instant::now() >= self.retiring.as_ref()?.last;
         if self.outbox.is_done() || is_last { self.retiring.take() } else { None }
     }
 
-    /// Whether another connection is to take over, or this one to give up the calls that keep it from that.
-    fn is_to_retire(&self) -> bool {
+    /// Whether it is time to switch to the replacement, or to fail the calls that prevent that.
+    fn must_retire(&self) -> bool {
         self.retiring.as_ref().is_some_and(|retiring| {
             let now = Instant::now();
             let is_due = if self.link.has_sent() { now >= retiring.end } else { self.outbox.is_done() };
@@ -210,7 +210,7 @@ impl<'a> Connection<'a> {
         })
     }
 
-    /// Hears of the connection that will take over.
+    /// Polls for the replacement connection.
     fn poll_successor(
         &mut self,
         cx: &mut Context<'_>,
@@ -225,10 +225,10 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Time has passed. False if the peer has been silent for too long.
+    /// Handles the timer. Returns false if the peer has been silent for too long.
     fn tick(&mut self, now: Instant) -> bool {
         self.link.expire(now);
-        self.heard = self.stream.heard_beneath().map_or(self.heard, |beneath| beneath.max(self.heard));
+        self.heard = self.stream.last_raw_read().map_or(self.heard, |beneath| beneath.max(self.heard));
         if now.duration_since(self.heard) >= self.config.silence_max {
             return false;
         }
@@ -246,7 +246,7 @@ impl<'a> Connection<'a> {
             if let Poll::Ready(Err(_)) = self.outbox.poll_write(cx, &mut self.stream.writer) {
                 return Poll::Ready(Err(Reason::Disconnected));
             }
-            // A long frame over a slow link: the peer reads, though it has nothing to say yet.
+            // A long frame on a slow link: the peer is reading, although it has sent nothing yet.
             if self.outbox.take_unstuck() {
                 self.heard = self.heard.max(Instant::now());
             }
@@ -281,7 +281,7 @@ impl<'a> Connection<'a> {
             timer.as_mut().reset(wanted);
         }
         step.timer = timer.poll(cx).is_ready();
-        let is_over = self.is_to_retire();
+        let is_over = self.must_retire();
         if step.read || step.timer || step.signal.is_some() || is_over {
             Poll::Ready(Ok(step))
         } else {
@@ -289,7 +289,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// When the next sign of life is due: after a pause of either side, but not at once again.
+    /// When the next ping is due: after either direction has been idle, but not right after the last ping.
     fn ping_at(&self) -> Instant {
         self.heard.min(self.spoke).max(self.pinged) + self.config.ping_interval
     }
@@ -297,7 +297,7 @@ impl<'a> Connection<'a> {
     fn speak(&mut self) {
         let (now, budget) = (Instant::now(), self.outbox.budget());
         self.spoke = now;
-        self.has_spoken = true;
+        self.has_sent_data = true;
         let has_pieces = self.class == Class::Bulk && self.link.has_pieces();
         let share = if has_pieces { budget / 2 } else { budget };
         let mut batch = std::mem::take(&mut self.batch);
@@ -312,7 +312,7 @@ impl<'a> Connection<'a> {
             self.outbox.push(header, &queued.message.body);
         }
         batch.messages.clear();
-        // After the requests: one of them may be cancelled here.
+        // Cancellations follow the requests, because they may refer to one in this batch.
         for request in batch.cancels.drain(..) {
             if self.outbox.abandon(request) != Abandoned::Untouched {
                 self.outbox.push_urgent(Header::of_request(Kind::Cancel, request), &Body::new());
@@ -320,13 +320,13 @@ impl<'a> Connection<'a> {
         }
         self.batch = batch;
         if has_pieces {
-            self.speak_pieces(budget.saturating_sub(self.outbox.pending()).max(taken));
+            self.send_stream_data(budget.saturating_sub(self.outbox.pending()).max(taken));
         }
     }
 
-    /// Streams get what messages have left of the budget, and at least as many bytes as those got: a flood of either
-    /// takes half of the connection at most.
-    fn speak_pieces(&mut self, budget: usize) {
+    /// Streams get the rest of the budget, and at least as many bytes as messages got. So a flood of either takes at
+    /// most half of the connection.
+    fn send_stream_data(&mut self, budget: usize) {
         let mut pieces = std::mem::take(&mut self.pieces);
         self.link.take_pieces(budget, &mut pieces);
         for (header, body) in pieces.drain(..) {
@@ -361,7 +361,7 @@ impl<'a> Connection<'a> {
                 }
                 Kind::Goaway => self.link.peer_leaves(),
                 Kind::Accept | Kind::Credit | Kind::Done | Kind::Reset if self.class == Class::Bulk => {
-                    self.link.hear_of_stream(header, &body)?;
+                    self.link.on_stream_frame(header, &body)?;
                 }
                 other => return Err(Violation::Unexpected(other)),
             }
@@ -404,6 +404,6 @@ pub(crate) fn status_of(mut body: Bytes) -> Status {
     Status::new(code, String::from_utf8_lossy(&body))
 }
 
-/// For how long nothing new is sent before calls that don't end are given up with their connection. Long enough for
-/// quick calls to end, short enough for heartbeats to wait.
+/// How long new sends are paused before a renewal fails the remaining calls. It is long enough for quick calls to
+/// finish, and short enough for heartbeats to wait.
 const HOLD_MAX: Duration = Duration::from_millis(100);

@@ -36,5 +36,5 @@ impl AsyncWrite for Writer {
     }
 }
 
-/// How many bytes may wait here beyond those that can be on their way: as many as over TCP.
+/// The bytes to buffer beyond the congestion window. It matches the limit for TCP.
 const UNSENT_MAX: u64 = 64 << 10;

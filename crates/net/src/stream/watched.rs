@@ -11,16 +11,16 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// When the other end of a stream was last known to live.
+/// The last evidence that the peer is alive.
 #[derive(Clone)]
-pub(super) struct Signs {
+pub(super) struct Activity {
     since: Instant,
-    /// When it last spoke, and when it last took more, in nanoseconds after that.
+    /// The times of the last read and the last resumed write, in nanoseconds since that instant.
     spoke: Arc<AtomicU64>,
     took: Arc<AtomicU64>,
 }
 
-impl Signs {
+impl Activity {
     pub(super) fn new() -> Self {
         Self { since: Instant::now(), spoke: Arc::default(), took: Arc::default() }
     }
@@ -43,16 +43,16 @@ impl Signs {
     }
 }
 
-/// Half of a stream that notes them: when bytes come, or when it takes more after it was full. That it takes any while it has
-/// room says nothing, since the kernel does so for a dead peer too.
+/// A stream half that records reads and resumed writes. An unblocked write proves nothing, because the kernel also
+/// accepts it for a dead peer.
 pub(super) struct Watched<H> {
     half: H,
-    signs: Signs,
+    signs: Activity,
     is_full: bool,
 }
 
 impl<H> Watched<H> {
-    pub(super) const fn new(half: H, signs: Signs) -> Self {
+    pub(super) const fn new(half: H, signs: Activity) -> Self {
         Self { half, signs, is_full: false }
     }
 

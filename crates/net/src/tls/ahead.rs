@@ -21,7 +21,7 @@ impl<S> ReadAhead<S> {
         Self { inner, buffer: Vec::new(), from: 0, to: 0 }
     }
 
-    /// The stream underneath. What was read ahead is lost.
+    /// Returns the inner stream and discards the buffered bytes.
     pub(super) fn into_inner(self) -> S {
         self.inner
     }
@@ -36,7 +36,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
         let this = &mut *self;
         if this.from == this.to {
             if this.to == this.buffer.len() && this.buffer.len() < AHEAD_MAX {
-                let len = (2 * this.buffer.len()).max(AHEAD_LEAST);
+                let len = (2 * this.buffer.len()).max(AHEAD_MIN);
                 this.buffer.resize(len, 0);
             }
             let mut ahead = ReadBuf::new(&mut this.buffer);
@@ -62,7 +62,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match slices {
-            // The library writes even a single record vectored, which takes a longer way through the kernel.
+            // rustls uses a vectored write even for a single record, which is slower in the kernel.
             [record] => Pin::new(&mut self.inner).poll_write(cx, record),
             _ => Pin::new(&mut self.inner).poll_write_vectored(cx, slices),
         }
@@ -81,8 +81,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
     }
 }
 
-/// The buffer's first length, and its greatest.
-const AHEAD_LEAST: usize = 4 << 10;
+/// The buffer's initial and maximum lengths.
+const AHEAD_MIN: usize = 4 << 10;
 const AHEAD_MAX: usize = 64 << 10;
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_read_ahead_is_what_was_written() {
+    async fn read_ahead_returns_the_written_bytes() {
         let (mut near, far) = duplex(1 << 20);
         let sent: Vec<u8> = (0..300_000u32).map(|number| (number % 251) as u8).collect();
         near.write_all(&sent).await.expect("there is room");
@@ -119,6 +119,6 @@ mod tests {
             near.write_all(&piece).await.expect("there is room");
             ahead.read_exact(&mut piece).await.expect("nothing fails in memory");
         }
-        assert_eq!(ahead.buffer.len(), AHEAD_LEAST);
+        assert_eq!(ahead.buffer.len(), AHEAD_MIN);
     }
 }

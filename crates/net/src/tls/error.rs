@@ -140,7 +140,7 @@ pub(crate) fn refusal_of(error: &rustls::Error) -> Option<Refusal> {
         Error::InvalidCertificate(error) => Refusal::Untrusted(mistrust_of(error)),
         Error::NoCertificatesPresented => Refusal::Untrusted(Mistrust::Missing),
         Error::AlertReceived(alert) => return refusal_of_alert(*alert),
-        // Whatever is there, it doesn't speak TLS as nodes do.
+        // The peer does not speak a compatible TLS.
         Error::InvalidMessage(_) | Error::PeerIncompatible(_) | Error::NoApplicationProtocol => {
             Refusal::NotQuorate
         }

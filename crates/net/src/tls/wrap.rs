@@ -19,7 +19,7 @@ use crate::{Accepted, Acceptor, Connector, Stream};
 pub struct TlsConnector<C> {
     tls: Tls,
     inner: C,
-    /// Which material was last used for a node.
+    /// The certificate generation last used for each node.
     used: Used,
 }
 
@@ -108,7 +108,7 @@ impl<A: Acceptor> Acceptor for TlsAcceptor<A> {
     }
 }
 
-/// The accepting end's part of the handshake.
+/// Runs the server side of the handshake.
 async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls.current().server);
     let mut certificate: Option<CertificateDer<'static>> = None;
@@ -118,7 +118,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
             Ok(mut secured) => {
                 secured.get_mut().1.set_buffer_limit(Some(UNSENT_MAX));
                 if let Err(error) = speaks_quorate(secured.get_ref().1) {
-                    Stream::new(secured).finish(FAREWELL_MAX).await;
+                    Stream::new(secured).finish(CLOSE_WAIT_MAX).await;
                     return Err(error);
                 }
                 *shown = leaf(secured.get_ref().1);
@@ -126,7 +126,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
             }
             Err((error, plain)) => {
                 // Close gracefully, so that a TCP reset does not discard the alert.
-                plain.into_inner().finish(FAREWELL_MAX).await;
+                plain.into_inner().finish(CLOSE_WAIT_MAX).await;
                 Err(error)
             }
         }
@@ -150,8 +150,8 @@ fn speaks_quorate(secured: &CommonState) -> io::Result<()> {
     }
 }
 
-/// How many bytes the library may hold that are encrypted and not written yet. Above what is commonly written at once, or the
-/// rest of that would be a write of its own.
+/// The limit on encrypted bytes that rustls buffers. It exceeds the usual write size, whose remainder would otherwise
+/// need its own write.
 const UNSENT_MAX: usize = 96 << 10;
-/// How long a peer that is refused may take to hang up. It counts among the unfinished handshakes meanwhile.
-const FAREWELL_MAX: Duration = Duration::from_millis(500);
+/// How long a refused peer may take to close. Meanwhile it counts as an unfinished handshake.
+const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -1,5 +1,5 @@
-//! A link in memory with a bandwidth and a latency, which all connections between two ends share as they would share a
-//! cable: in turns of a packet. Time is the runtime's, so a test with a paused clock is exact and takes no time.
+//! An in-memory link with a bandwidth and a latency, which its connections share packet by packet. It uses the
+//! runtime's clock, so a test with a paused clock is exact and fast.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,25 +13,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
-/// What one packet holds at most.
+/// The maximum payload of a packet.
 const PACKET: usize = 1_448;
-/// What an end holds that isn't on its way yet: the unsent bytes that a socket with TCP_NOTSENT_LOWAT takes.
+/// The send buffer, as on a socket with `TCP_NOTSENT_LOWAT`.
 const UNSENT: usize = 64 << 10;
-/// As many packets can be on their way before the sender has to wait.
-const UNDER_WAY: usize = 4_096;
+/// The maximum number of packets in flight.
+const IN_FLIGHT_MAX: usize = 4_096;
 const TICK: Duration = Duration::from_millis(1);
 
-/// A cable between any number of ends.
+/// A link that any number of endpoints share.
 #[derive(Clone)]
 pub(crate) struct Link {
-    /// One direction each: towards the end that listens, and back.
+    /// The bandwidth of each direction: towards the listener, and back.
     ways: [Arc<Semaphore>; 2],
     latency: Duration,
     listening: Arc<Mutex<BTreeMap<String, mpsc::Sender<DuplexStream>>>>,
 }
 
 impl Link {
-    /// A cable of so many bytes a second in each direction.
+    /// Creates a link with this many bytes per second in each direction.
     pub(crate) fn new(bytes_per_second: usize, latency: Duration) -> Self {
         let ways = [(); 2].map(|()| {
             let way = Arc::new(Semaphore::new(0));
@@ -49,7 +49,7 @@ impl Link {
     }
 }
 
-/// Gives the bytes of each tick out; what isn't used in a tick is lost.
+/// Grants each tick's bandwidth. Unused bandwidth does not carry over.
 async fn refill(way: Arc<Semaphore>, bytes: usize) {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
@@ -79,7 +79,7 @@ async fn carry(
     way: Arc<Semaphore>,
     latency: Duration,
 ) {
-    let (packets, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
+    let (packets, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT_MAX);
     tokio::spawn(async move {
         while let Some((at, packet)) = arriving.recv().await {
             sleep_until(at).await;
@@ -92,7 +92,7 @@ async fn carry(
     });
     let mut packet = vec![0; PACKET];
     while let Ok(length @ 1..) = from.read(&mut packet).await {
-        // The semaphore serves in the order of asking, so connections take turns.
+        // The semaphore is fair, so connections take turns.
         way.acquire_many(length as u32).await.expect("it is never closed").forget();
         if packets.send((Instant::now() + latency, packet[..length].to_vec())).await.is_err() {
             return;

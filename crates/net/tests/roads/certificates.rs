@@ -56,7 +56,7 @@ impl Authority {
         (certificate.pem(), key.serialize_pem())
     }
 
-    /// What node `node` needs, trusting this authority alone.
+    /// The TLS material for `node`, which trusts only this authority.
     pub(crate) fn material(&self, node: u64) -> TlsMaterial {
         self.material_with(&[node], |_| {})
     }
@@ -81,7 +81,7 @@ impl Authority {
         tls(self.material(node))
     }
 
-    /// A list that takes back the certificate with a serial number.
+    /// A revocation list for the certificate with this serial number.
     pub(crate) fn revoking(&self, serial: u64) -> String {
         let revoked = RevokedCertParams {
             serial_number: SerialNumber::from(serial),

@@ -32,7 +32,7 @@ impl Lines {
         self.0.dialled.lock().expect("no panic").clone()
     }
 
-    /// Dials an address, again and again, and says `begun` each time and nothing more. Never ends.
+    /// Dials an address endlessly, and sends only `begun` on each connection.
     pub(crate) async fn flood(&self, address: &str, begun: &[u8], every: Duration) {
         let mut open = VecDeque::new();
         loop {
@@ -64,11 +64,11 @@ impl Connector for Lines {
     }
 }
 
-/// Lines on which everything takes some time.
-pub(crate) struct Far(pub(crate) Lines, pub(crate) Duration);
+/// A network with latency.
+pub(crate) struct WithLatency(pub(crate) Lines, pub(crate) Duration);
 
 #[async_trait]
-impl Connector for Far {
+impl Connector for WithLatency {
     async fn connect(&self, _: NodeId, address: &str) -> io::Result<Stream> {
         let (near, here) = duplex(64 << 10);
         let (far_hear, far_say) = split(self.0.dial(address)?);

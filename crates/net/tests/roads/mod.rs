@@ -1,4 +1,4 @@
-//! What the tests of roads share: certificates, and a network of in-memory streams for paused time.
+//! Helpers for the tests of connection types: certificates, and an in-memory network for a paused clock.
 #![allow(dead_code, unused_imports, reason = "each test uses a part")]
 
 #[cfg(feature = "tls")]
@@ -22,7 +22,7 @@ use quorate_transport::{
 
 #[cfg(feature = "tls")]
 pub(crate) use self::certificates::{Authority, tls};
-pub(crate) use self::lines::{Far, Lines};
+pub(crate) use self::lines::{Lines, WithLatency};
 #[cfg(feature = "tls")]
 pub(crate) use self::secure::{SECURE, Secure};
 
@@ -31,7 +31,7 @@ pub(crate) const ONE: NodeId = NodeId::new(1);
 pub(crate) const TWO: NodeId = NodeId::new(2);
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(1);
 
-/// Short pauses and a fixed seed. After a refusal nothing is tried again for an hour, unless something changes.
+/// Short backoffs and a fixed seed. After a refusal, the next attempt is an hour later unless something changes.
 pub(crate) fn config() -> EndpointConfig {
     let mut config = EndpointConfig::default();
     config.backoff_min = Duration::from_millis(1);
@@ -58,7 +58,7 @@ pub(crate) fn builder_with(node: NodeId, config: EndpointConfig) -> Builder {
     Endpoint::builder(CLUSTER, node).boot(BootId::new(node.get())).config(config)
 }
 
-/// Waits for what must come, but not for ever.
+/// Awaits a future, with a timeout.
 pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), coming).await.expect("it comes within a minute")
 }
@@ -72,7 +72,7 @@ pub(crate) async fn refusal(events: &mut PeerEvents) -> Refusal {
     }
 }
 
-/// Echoes, and counts what comes. `stick` is never answered.
+/// Echoes calls and counts messages. It never answers `stick`.
 #[derive(Default)]
 pub(crate) struct Echo {
     pub(crate) calls: AtomicUsize,
@@ -86,7 +86,7 @@ impl Echo {
         (echo, registration)
     }
 
-    /// The numbers that came one way.
+    /// The numbers received in one-way messages.
     pub(crate) fn messages(&self) -> Vec<u64> {
         self.messages.lock().expect("no panic").clone()
     }
@@ -112,7 +112,7 @@ impl Handler for Echo {
     }
 }
 
-/// A call that must be answered, however often the connection has to be made first.
+/// Retries a call until the connection is established and the call is answered.
 pub(crate) async fn echoed(from: &Endpoint, to: NodeId, body: &'static str) {
     let answered = async {
         loop {
@@ -125,7 +125,7 @@ pub(crate) async fn echoed(from: &Endpoint, to: NodeId, body: &'static str) {
     soon(answered).await;
 }
 
-/// Dials node 2 by hand: the stream is sealed, and the hello that answers any other says so of its own.
+/// Dials node 2 directly, and checks that the stream and the peer's hello both offer integrity protection.
 pub(crate) async fn assert_sealed(connector: impl quorate_net::Connector, two: &Endpoint) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = soon(connector.connect(TWO, two.local_addr())).await.expect("two listens");

@@ -1,4 +1,4 @@
-//! What the tests of endpoints share.
+//! Helpers for the endpoint tests.
 #![allow(dead_code, reason = "each test uses a part")]
 
 mod logs;
@@ -25,7 +25,7 @@ pub(crate) fn identity(node: u64, boot: u64) -> NodeIdentity {
     NodeIdentity::new(ClusterId::new(1), NodeId::new(node), BootId::new(boot))
 }
 
-/// Short pauses and a fixed seed.
+/// Short backoffs and a fixed seed.
 pub(crate) fn config() -> EndpointConfig {
     let mut config = EndpointConfig::default();
     config.backoff_min = Duration::from_millis(1);
@@ -51,12 +51,12 @@ pub(crate) async fn bind(node: u64, boot: u64, config: EndpointConfig) -> Arc<En
     Arc::new(builder(node, boot).config(config).bind("127.0.0.1:0").await.expect("loopback is free"))
 }
 
-/// Waits for what must come, but not for ever.
+/// Awaits a future, with a timeout.
 pub(crate) async fn soon<T>(coming: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(60), coming).await.expect("it comes within a minute")
 }
 
-/// A frame by hand, so that the wire format stands in a second place.
+/// Encodes a frame independently of the crate, as a second definition of the wire format.
 pub(crate) fn frame(kind: u8, lane: u8, request: u32, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.extend((body.len() as u32).to_le_bytes());
@@ -70,7 +70,7 @@ pub(crate) fn frame(kind: u8, lane: u8, request: u32, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The same frame with checksums that fit.
+/// The same frame with correct checksums.
 pub(crate) fn checksummed(mut frame: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&frame[32..]);
     frame[4..8].copy_from_slice(&crc.to_le_bytes());
@@ -79,7 +79,7 @@ pub(crate) fn checksummed(mut frame: Vec<u8>) -> Vec<u8> {
     frame
 }
 
-/// What a dialling node 9 says to node 2, in a range of versions.
+/// The hello that node 9 sends to node 2, with this range of versions.
 pub(crate) fn hello(versions: (u16, u16)) -> Vec<u8> {
     let mut body = b"quorate\0".to_vec();
     body.extend(versions.0.to_le_bytes());
@@ -93,8 +93,8 @@ pub(crate) fn hello(versions: (u16, u16)) -> Vec<u8> {
     frame(1, 0, 0, &body)
 }
 
-/// Answers `stick` never, `wait` when released, `wait long` too but with more, `yield` after a yield, `too long` with more than is allowed, and
-/// echoes the rest.
+/// A test handler. It never answers `stick`, answers `wait` and `wait long` when released, `yield` after a yield and
+/// `too long` with an oversized response, and echoes the rest.
 struct Answerer {
     begun: mpsc::UnboundedSender<String>,
     dropped: mpsc::UnboundedSender<()>,
@@ -118,7 +118,7 @@ impl Answers {
         Self { begun: begun_seen, dropped: dropped_seen, released, _registration: registration }
     }
 
-    /// Waits for the next message or call, and says what is in it.
+    /// Waits for the next message or call, and returns its content.
     pub(crate) async fn begun(&mut self) -> String {
         soon(self.begun.recv()).await.expect("the handler lives")
     }
@@ -128,7 +128,7 @@ impl Answers {
         soon(self.dropped.recv()).await.expect("the handler lives");
     }
 
-    /// Lets one waiting call go on.
+    /// Releases one waiting call.
     pub(crate) fn release(&self) {
         self.released.notify_one();
     }

@@ -26,11 +26,11 @@ struct Inner {
     /// Bytes a second, and how long a stream lasts; zero for no limit.
     rate: AtomicUsize,
     life_ms: AtomicUsize,
-    /// How many of the next attempts come to nothing, without failing.
+    /// How many of the next connection attempts hang.
     held: AtomicUsize,
     dials: AtomicUsize,
     writes: Arc<AtomicUsize>,
-    /// Whether accepted streams bring nothing more.
+    /// Whether accepted streams deliver no more data.
     silent: Arc<AtomicBool>,
 }
 
@@ -48,7 +48,7 @@ impl Wires {
     }
 
     /// From now on, endpoints read nothing from the streams that they accepted.
-    pub(crate) fn fall_silent(&self) {
+    pub(crate) fn stop_reading(&self) {
         self.0.silent.store(true, SeqCst);
     }
 
@@ -65,7 +65,7 @@ impl Wires {
         self.0.writes.load(SeqCst)
     }
 
-    /// A node that listens at the text of its number.
+    /// Starts a node whose address is its ID.
     pub(crate) fn start(&self, node: u64, boot: u64, config: EndpointConfig) -> Arc<Endpoint> {
         let (streams, arriving) = mpsc::unbounded_channel();
         let address = node.to_string();
@@ -164,7 +164,7 @@ impl Acceptor for WireAcceptor {
     }
 }
 
-/// Has nothing to read once its flag is set.
+/// Stops delivering data once its flag is set.
 struct Silenced<R>(R, Arc<AtomicBool>);
 
 impl<R: AsyncRead + Unpin> AsyncRead for Silenced<R> {

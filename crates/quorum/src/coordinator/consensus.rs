@@ -300,7 +300,7 @@ impl Coordinator {
         }
         pending.outbid += 1;
         pending.attempt += 1;
-        let pace = self.paxos.pace.clamp(PACE_LEAST, cx.config.resend_after.max(PACE_LEAST));
+        let pace = self.paxos.pace.clamp(PACE_MIN, cx.config.resend_after.max(PACE_MIN));
         // On the first preemption, the rival may have finished long ago.
         let is_news = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
         let lot = cx.rng.duration(Duration::ZERO..pace * (4 * pending.outbid.min(LOTS_MAX)));
@@ -355,6 +355,6 @@ const PURGES_MAX: usize = 1 << 16;
 /// The maximum number of ballots under which one change is proposed.
 const BALLOTS_MAX: usize = 64;
 /// The shortest round time used for backoff, which is the timer resolution.
-const PACE_LEAST: Duration = Duration::from_millis(1);
+const PACE_MIN: Duration = Duration::from_millis(1);
 /// The number of preemptions after which the backoff stops growing.
 const LOTS_MAX: u32 = 32;

@@ -250,7 +250,7 @@ fn mark_delay(cx: &Ctx) -> Duration {
     PACE * cx.view.members.len().max(20) as u32
 }
 
-/// Marks precede other messages at most this often, after a burst of so many.
+/// The minimum interval between marks that precede other messages, and the burst that is allowed first.
 const PACE: Duration = Duration::from_millis(5);
 const BURST: u32 = 64;
 const DOUBLINGS_MAX: u32 = 6;

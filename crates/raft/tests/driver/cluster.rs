@@ -8,11 +8,11 @@ use quorate_core::{BootId, NodeId};
 use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RestoreError, StartError, StateMachine, Status};
 use tokio::time::timeout;
 
-/// Remembers every command, in order; answers with how many it has.
+/// Records every command in order, and responds with their number.
 #[derive(Default, Debug)]
 pub(crate) struct Journal(pub(crate) Vec<Bytes>);
 
-/// A journal panics when it is told to apply this.
+/// Applying this command makes a journal panic.
 pub(crate) const POISON: &[u8] = b"poison";
 
 impl StateMachine for Journal {
@@ -97,7 +97,7 @@ impl Cluster {
         self.nodes.iter().flatten()
     }
 
-    /// As kill -9 and a power cut would: nothing is told to anyone, and what was not synced is lost.
+    /// Simulates a power failure: peers are not notified, and unsynced writes are lost.
     pub(crate) async fn kill(&mut self, id: u64) {
         self.hub.isolate(id);
         let at = id as usize - 1;
@@ -138,7 +138,7 @@ pub(crate) fn command(text: impl Into<String>) -> Bytes {
     Bytes::from(text.into())
 }
 
-/// Everything resolves within this, on the paused clock.
+/// Awaits a future, with a timeout on the paused clock.
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(30), future).await.expect("an answer within thirty seconds")
 }

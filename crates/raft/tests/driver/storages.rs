@@ -1,4 +1,4 @@
-//! Storages that block, panic, or are held up.
+//! Storages that block, panic or stall.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ impl Storage for Blocking {
     }
 }
 
-/// A memory storage whose syncs can be held up.
+/// A memory storage whose syncs can be stalled.
 pub(super) struct Slow {
     disk: Memory,
     seen: Arc<Seen>,
@@ -47,7 +47,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Holds syncs up until the guard is dropped.
+    /// Stalls syncs until the guard is dropped.
     pub(super) fn shut(&self) -> Shut<'_> {
         *self.gate() = true;
         Shut(self)
@@ -58,7 +58,7 @@ impl Seen {
     }
 }
 
-/// Opens again on drop.
+/// Resumes syncs on drop.
 pub(super) struct Shut<'a>(&'a Seen);
 
 impl Drop for Shut<'_> {

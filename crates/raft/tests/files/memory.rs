@@ -7,7 +7,7 @@ use quorate_raft::{Backup, Bytes, Log, RestoreError, SnapshotWriter, StateMachin
 
 use super::start;
 
-/// A state of so many zeros, which takes no memory.
+/// A state of this many zeros, which takes no memory.
 struct Zeros(u64);
 
 impl StateMachine for Zeros {

@@ -75,7 +75,7 @@ async fn of_two_changes_on_one_version_one_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mistakes_are_refused_and_change_nothing() {
+async fn invalid_changes_are_refused_and_change_nothing() {
     let mut fleet = Fleet::formed(0, listed).await;
     let [leader, a, b] = fleet.roles();
     fleet.kill(b);

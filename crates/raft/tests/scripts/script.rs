@@ -1,4 +1,4 @@
-//! Runs scripts: see the parent.
+//! The script interpreter. The parent module describes the commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use quorate_raft::{
     ReadId, Snapshot, Storage, Write, WriteId,
 };
 
-/// Runs a script and compares.
+/// Runs a script and compares its output with the recorded one.
 pub(crate) fn run(name: &str) {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(format!("{name}.txt"));
     let expected =
@@ -28,7 +28,7 @@ pub(crate) fn run(name: &str) {
     assert_eq!(actual.lines().count(), expected.lines().count(), "{}", path.display());
 }
 
-/// The script with what comes of each command now.
+/// Returns the script with each command's current output.
 fn replay(script: &str) -> String {
     let mut cluster = Cluster::default();
     let mut text = String::new();
@@ -69,7 +69,7 @@ struct Cluster {
     options: BTreeMap<String, String>,
     /// Patterns of links that lose everything.
     cuts: BTreeSet<String>,
-    /// Heartbeats are not worth a line while time passes.
+    /// Whether heartbeats are omitted from the output, as they are while time passes.
     hides_heartbeats: bool,
     log: String,
 }
@@ -339,7 +339,7 @@ fn matches_link(pattern: &str, from: NodeId, to: NodeId) -> bool {
 /// The configuration that a script's options make.
 fn options(id: NodeId, options: &BTreeMap<String, String>) -> Config {
     let mut config = Config::new(id);
-    // Node 1 runs first, then 2, then 3, so that a script can say who leads.
+    // The nodes time out in ID order, so that a script can choose the leader.
     config.election_timeout_min = Duration::from_millis(200 + 100 * id.get());
     config.election_timeout_max = config.election_timeout_min + Duration::from_millis(1);
     for (key, value) in options {

@@ -102,7 +102,7 @@ impl Cluster {
         Self::with_view(view, seed, configure)
     }
 
-    /// Two zones of half the nodes each, which all own every key.
+    /// Two zones with half the nodes each. Every node is a replica of every key.
     pub(crate) fn in_zones(nodes: u64, seed: u64, configure: fn(&mut Config)) -> Self {
         let zone = |node| Zone::new(if node > nodes / 2 { 2 } else { 1 });
         let member = |node| Member { zone: zone(node), ..Member::new(NodeId::new(node)) };
@@ -330,7 +330,7 @@ impl Cluster {
         }
     }
 
-    /// Until a second has passed, or the time given.
+    /// Runs the cluster for this long.
     pub(crate) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {

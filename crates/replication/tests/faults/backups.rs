@@ -55,7 +55,7 @@ async fn an_old_copy_revives_no_deleted_key_and_keeps_writes_made_before_it_noti
     assert_eq!(records(&disks[1]), KEYS - 1, "the tombstone is purged");
     stores[0].shutdown().await;
     network.links.isolate(NodeId::new(1));
-    // It outruns the lost history before any peer can tell it.
+    // Its counters pass those of the lost history before any peer can correct them.
     for _ in 0..3 {
         let alone = network.start(&backup, config(1, &view(3))).await;
         for _ in 0..KEYS {

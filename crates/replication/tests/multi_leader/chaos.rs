@@ -21,7 +21,7 @@ type View = BTreeMap<Bytes, Seen>;
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn sites_converge_whatever_happens() {
+fn sites_converge_under_faults() {
     seeds(0..200).check(|run| chaos(run, |_, _| {}));
 }
 

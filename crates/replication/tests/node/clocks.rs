@@ -43,7 +43,7 @@ fn timestamps_from_a_wrong_clock_hide_nothing_after_its_correction() {
     }
 }
 
-/// The refusal was lost with the process, and what it has reserved is an hour ahead.
+/// The restart forgets the refusal, and the node's reserved timestamps are an hour ahead.
 #[test]
 fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
     for seed in Cluster::seeds(20) {
@@ -116,14 +116,14 @@ fn no_configured_duration_panics_a_node() {
     }
 }
 
-/// The first write is on all owners or on a quorum, and has the later stamp.
+/// The first write is on all replicas or on a quorum, and has the later timestamp.
 #[test]
 fn a_write_by_a_clock_that_is_behind_is_not_lost_to_an_earlier_one() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(5, seed, plain);
         (1..=4).for_each(|node| skew(&mut cluster, node, Duration::from_millis(300)));
-        // An owner would have seen the first write.
+        // A coordinator that is a replica would have seen the first write.
         let keys: Vec<_> = (0..100).map(|at| key(LATEST, &format!("k{at}"))).collect();
         let others = keys.into_iter().filter(|key| !owners_of(&cluster, key).contains(&5));
         let others: Vec<_> = others.take(2).collect();

@@ -63,7 +63,7 @@ fn a_view_of_an_impossible_epoch_is_refused() {
 }
 
 #[test]
-fn a_false_store_of_a_node_causes_no_storm() {
+fn a_wrong_store_id_causes_no_message_storm() {
     for generation in [1, 60_000, 1 << 20, 1 << 31, u32::MAX] {
         println!("generation {generation}");
         let mut cluster = Cluster::new(3, 5, plain);

@@ -1,4 +1,4 @@
-//! Hints for owners that were away.
+//! Hinted handoff for replicas that were down.
 
 use std::time::Duration;
 
@@ -28,9 +28,9 @@ fn a_hint_never_counts_to_a_strict_level() {
     };
     let done = cluster.call(owners[0], &key, sloppy).expect("others stand in").done;
     assert!(matches!(done, Done::WrittenSloppy { owners: 1, hinted: 2, .. }), "{done:?}");
-    // What was sent again is lost with them.
+    // Wait until the resent messages have been lost too.
     cluster.run_for(Duration::from_secs(1));
-    // Readers of the owners' quorum don't see it before it is handed over.
+    // A quorum read of the replicas does not see the write before its hint is delivered.
     cluster.start(owners[1], Start::Found);
     cluster.start(owners[2], Start::Found);
     cluster.crash(owners[0]);

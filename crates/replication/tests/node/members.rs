@@ -1,4 +1,4 @@
-//! Nodes that restart, lose their disk, come and go.
+//! Nodes that restart, lose their disk, join and leave.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ fn a_wiped_node_does_not_count_until_it_has_caught_up() {
         cluster.call(2, &key(CONSENSUS, "c"), Action::Change(Change::Set(Some(bytes("kept"))))).expect("up");
         cluster.start(3, Start::Found);
         cluster.wipe(2);
-        // Even if the supervisor starts it as a founder.
+        // This holds even if the supervisor starts it in bootstrap mode.
         cluster.start(2, if seed % 2 == 0 { Start::Join } else { Start::Found });
         cluster.run(200);
         if !cluster.has_event(2, |event| matches!(event, Event::Filled { .. })) {
@@ -160,7 +160,7 @@ fn a_change_keeps_what_only_one_live_owner_has() {
 }
 
 #[test]
-fn an_old_coordinator_is_told_of_the_new_view() {
+fn an_outdated_coordinator_learns_the_new_view() {
     let mut cluster = Cluster::new(4, 4, plain);
     cluster.run(200);
     let next = cluster.view.joint((1..=3).map(|node| Member::new(NodeId::new(node))));

@@ -160,9 +160,9 @@ fn a_deleted_consensus_register_leaves_no_record_with_one_or_two_owners() {
     }
 }
 
-/// Its proposer hears of it only after the register was deleted and has other owners.
+/// The proposer learns the outcome only after the register was deleted and has moved to other replicas.
 #[test]
-fn a_compare_and_set_takes_effect_once_whatever_has_become_of_the_register() {
+fn a_compare_and_set_takes_effect_once_despite_later_changes() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(4, seed, plain);

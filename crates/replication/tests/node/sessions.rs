@@ -135,7 +135,7 @@ fn a_key_that_is_tracked_again_keeps_its_evicted_version() {
     }
 }
 
-/// Both have written more than a token can name, and one has read what the other wrote.
+/// Both have written more keys than a token can track, and one has read the other's write.
 #[test]
 fn sessions_continue_at_weak_levels_with_a_replica_down() {
     for seed in Cluster::seeds(10) {
@@ -163,7 +163,7 @@ fn sessions_continue_at_weak_levels_with_a_replica_down() {
     }
 }
 
-/// Zones that can't reach each other go on by themselves.
+/// Partitioned zones continue independently.
 #[test]
 fn a_session_continues_in_a_partitioned_zone() {
     for seed in Cluster::seeds(10) {
@@ -181,7 +181,7 @@ fn a_session_continues_in_a_partitioned_zone() {
     }
 }
 
-/// The first two owners have what the session wrote longer ago than deletions are remembered, and the third has not.
+/// The first two replicas have a session's write that is older than the tombstone grace period, and the third does not.
 fn beyond_the_horizon(seed: u64) -> (Cluster, Token) {
     let mut cluster = Cluster::new(3, seed, |config| {
         plain(config);
@@ -200,7 +200,7 @@ fn beyond_the_horizon(seed: u64) -> (Cluster, Token) {
 }
 
 #[test]
-fn a_session_gives_up_nothing_that_a_quorum_has() {
+fn a_session_does_not_report_a_write_lost_while_a_quorum_has_it() {
     for seed in Cluster::seeds(10) {
         println!("seed {seed}");
         let (mut cluster, mut session) = beyond_the_horizon(seed);

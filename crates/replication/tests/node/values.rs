@@ -185,7 +185,7 @@ fn a_later_write_wins_though_the_clock_of_its_node_is_behind() {
 
 /// A coordinator that is not a replica asks one to assign the dot.
 #[test]
-fn a_causal_write_goes_on_when_the_owner_that_was_asked_first_is_down() {
+fn a_causal_write_fails_over_when_its_first_replica_is_down() {
     for seed in Cluster::seeds(20) {
         println!("seed {seed}");
         let mut cluster = Cluster::new(5, seed, plain);

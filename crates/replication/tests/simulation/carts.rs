@@ -46,7 +46,7 @@ struct Write {
 struct Read {
     key: u64,
     level: Level,
-    /// With what it has read. Empty outside of a session.
+    /// The session's causal past, including its reads. Empty outside a session.
     past: Past,
     begun: usize,
     ended: usize,
@@ -80,7 +80,7 @@ impl Carts {
         (write.acked, write.has_failed) = (acked.then_some(now), !acked);
     }
 
-    /// Adds to the past of a session that it has read these values.
+    /// Adds the values that a session has read to its causal past.
     pub(crate) fn learn(&self, past: &mut Past, values: &[i64]) {
         for place in values.iter().filter_map(|value| self.by_value.get(value)) {
             past.insert(*place);
@@ -109,7 +109,7 @@ impl Carts {
         cover
     }
 
-    /// Judges the whole history.
+    /// Checks the whole history.
     pub(crate) fn check(&self) -> Result<(), Violation> {
         for read in &self.reads {
             for value in &read.values {
@@ -171,7 +171,7 @@ impl Carts {
                     && !shown.acked.is_some_and(is_earlier)
             })
         } else {
-            write.value.is_some_and(|value| !self.is_there(value, read, &mut BTreeSet::new()))
+            write.value.is_some_and(|value| !self.is_visible(value, read, &mut BTreeSet::new()))
         };
         if is_lost {
             return Err(Violation::new(lost, format!("{write:?}\nis not in {read:?}")));
@@ -180,7 +180,7 @@ impl Carts {
     }
 
     /// Whether a value was read, or one that replaced it, or a deletion may have.
-    fn is_there(&self, value: i64, read: &Read, tried: &mut BTreeSet<i64>) -> bool {
+    fn is_visible(&self, value: i64, read: &Read, tried: &mut BTreeSet<i64>) -> bool {
         read.values.contains(&value)
             || (tried.insert(value)
                 && self.writes.iter().any(|write| {
@@ -188,7 +188,7 @@ impl Carts {
                         && !write.has_failed
                         && write.begun < read.ended
                         && write.replaces.contains(&value)
-                        && write.value.is_none_or(|value| self.is_there(value, read, tried))
+                        && write.value.is_none_or(|value| self.is_visible(value, read, tried))
                 }))
     }
 }

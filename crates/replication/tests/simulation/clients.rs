@@ -21,14 +21,14 @@ pub(crate) struct Clients {
     clients: Vec<Client>,
     open: BTreeMap<OperationId, usize>,
     operations: u64,
-    /// Why the operation that was answered last has failed, if it has.
+    /// The error of the last answered operation, if it failed.
     pub(crate) error: Option<Error>,
     /// The number of operations left at the normal pace, and in the current burst.
     left: u64,
     hurried: u64,
     /// The key that all clients read in this burst.
     watched: Option<u64>,
-    /// The partitioned node that gets all operations of this hurry, at level ONE.
+    /// The partitioned node that gets all operations of this burst, at level ONE.
     isolated: Option<NodeId>,
     processes: u64,
     values: i64,
@@ -50,7 +50,7 @@ struct Client {
     asked: Option<Asked>,
     session: Option<Token>,
     past: Past,
-    /// What it has read last of each key.
+    /// The client's last read of each key.
     known: BTreeMap<u64, Known>,
 }
 
@@ -67,7 +67,7 @@ struct Asked {
 }
 
 enum What {
-    /// Judged by the checkers of histories.
+    /// Checked by the history checkers.
     Recorded(Ticket, Call),
     Fill(usize),
     Look(usize, Level),
@@ -115,12 +115,12 @@ impl Clients {
 
     /// Starts a burst of operations, to expose short-lived faults.
     pub(crate) fn hurry(&mut self, now: Time) {
-        (self.hurried, self.watched, self.isolated) = (HURRIED, None, None);
+        (self.hurried, self.watched, self.isolated) = (BURST_OPERATIONS, None, None);
         self.clients.iter_mut().filter(|client| client.asked.is_none()).for_each(|client| client.next = now);
     }
 
     /// Sends a burst of operations to a node that cannot reach a quorum.
-    pub(crate) fn hurry_to(&mut self, now: Time, isolated: NodeId) {
+    pub(crate) fn burst_to(&mut self, now: Time, isolated: NodeId) {
         self.hurry(now);
         self.isolated = Some(isolated);
     }
@@ -158,7 +158,7 @@ impl Clients {
         }
     }
 
-    /// Has a client read a key at a node. Whether it was asked.
+    /// Has a client read a key at a node. Returns whether the request was sent.
     pub(crate) fn read(
         &mut self,
         world: &mut World<Host>,
@@ -182,7 +182,7 @@ impl Clients {
     ) -> bool {
         if options.strands_copies() && self.clients[place].session.as_ref().is_some_and(Token::has_overflowed)
         {
-            // The token has said that its guarantees end here.
+            // The token has reported that its guarantees have ended.
             self.renew(place);
         }
         let known = self.clients[place].known.get(&key).cloned().unwrap_or_default();
@@ -281,7 +281,7 @@ impl Clients {
         self.error = outcome.as_ref().err().cloned();
         let is_unknown = matches!(&outcome, Err(error) if error.outcome() == Effect::Unknown);
         if is_unknown {
-            // It may take effect yet.
+            // It may still take effect.
             self.open.insert(id, place);
             self.give_up(place);
         }
@@ -290,7 +290,7 @@ impl Clients {
         client.next = now + pause;
         let Some(Asked { key, what }) = client.asked.take() else { return };
         if self.error == Some(Error::SessionExpired) {
-            // The session has said that its guarantees end here.
+            // The session has reported that its guarantees have ended.
             self.renew(place);
         }
         let client = &mut self.clients[place];
@@ -343,6 +343,6 @@ fn number(value: Option<i64>) -> Value {
 }
 
 /// The number of operations in a burst.
-const HURRIED: u64 = 16;
+const BURST_OPERATIONS: u64 = 16;
 /// How long an operation may take.
 const PATIENCE: Duration = Duration::from_millis(800);

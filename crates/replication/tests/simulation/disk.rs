@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::Disk as Contents;
 
-/// What survives a crash: batches that were synced, and of those behind them the first few.
+/// A disk. A crash keeps the synced batches and a prefix of the unsynced ones.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     pub(crate) store: StoreId,

@@ -17,7 +17,7 @@ use super::disk::Disk;
 use super::operator::{Board, Mounted};
 use super::options::Options;
 
-/// What became of an operation.
+/// The result of an operation.
 pub(crate) type Outcome = Result<Success, Error>;
 
 #[derive(Debug)]
@@ -30,9 +30,9 @@ pub(crate) struct Host {
     board: Board,
     options: Rc<Options>,
     now: Time,
-    /// When the wall clock and the shelf are looked at next.
+    /// When to check the wall clock and the hint queue next.
     look: Time,
-    /// Whether it is about to carry out what the core wants.
+    /// Whether a turn to execute the core's outputs is scheduled.
     turning: bool,
     /// Whether it runs on another cluster's volume.
     is_stranger: bool,

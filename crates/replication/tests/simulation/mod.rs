@@ -1,6 +1,5 @@
-//! A replicated store under all faults: lost, doubled and late messages, partitions, crashes, disks that are lost, pauses,
-//! clocks that differ, slow links, members that change, and an operator's mistakes.
-//! Every run is judged by the checkers of `quorate-sim`.
+//! A replicated store under all faults: lost, duplicated and delayed messages, partitions, crashes, disk loss, pauses,
+//! clock skew, slow links, membership changes and operator errors. The checkers of `quorate-sim` verify every run.
 //!
 //! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-replication --test integration simulation::a_store_keeps -- --nocapture` runs many more
 //! seeds; `QUORATE_SEED=17 cargo test …` replays one.
@@ -25,7 +24,7 @@ fn a_few_seeds_keep_the_invariants() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_store_keeps_its_promises_under_faults() {
+fn a_store_keeps_its_invariants_under_faults() {
     Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));
 }
 
@@ -38,7 +37,7 @@ fn sessions_on_causal_keys_see_causes_first() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn every_kind_of_mistake_is_made() {
+fn every_kind_of_operator_error_is_injected() {
     let made = std::sync::Mutex::new(std::collections::BTreeSet::new());
     Seeds::exactly(0..400, REPLAY).check(|run| {
         let mistakes = scenario::simulate_counting(run, &["register", "consensus"])?;

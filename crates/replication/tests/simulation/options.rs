@@ -30,14 +30,14 @@ pub(crate) struct Options {
     pub(crate) nodes: u64,
     /// The initial view.
     pub(crate) first: View,
-    /// Whether clients have tokens, and mix levels.
+    /// Whether clients use session tokens and mixed consistency levels.
     pub(crate) sessions: bool,
     pub(crate) keyspace: KeyspaceId,
     pub(crate) keys: u64,
     pub(crate) clients: u64,
     pub(crate) operations: u64,
     pub(crate) think_max: Duration,
-    /// Whether all clients now and then rush to read a key that is being written.
+    /// Whether all clients occasionally read a key in a burst while it is being written.
     pub(crate) rushes: bool,
     pub(crate) chaos: Duration,
     /// How long a sync takes at most.
@@ -49,20 +49,20 @@ pub(crate) struct Options {
     /// How many mistakes the operator makes at most, and how likely one is at a restart, in millionths.
     pub(crate) losses: u32,
     pub(crate) loss_chance: u32,
-    /// How long before the faults end one node goes down that only comes back with their end: longer than deletions are
-    /// remembered, in some runs. Zero for none.
+    /// How long one node is down before the faults end. In some runs this exceeds the tombstone grace period. Zero for
+    /// none.
     pub(crate) absence: Duration,
     /// Whether clients delete everything once that node is down, and then only read.
     pub(crate) farewell: bool,
     /// Whether new members are cut off from most old ones just before a change is completed.
     pub(crate) split: bool,
-    /// Whether that cut is mended as the change is completed, or outlasts it.
-    pub(crate) split_mended: bool,
+    /// Whether that partition heals when the change completes, or outlasts it.
+    pub(crate) split_healed: bool,
     /// Whether the operator removes members that are partitioned from their peers but still serve clients.
     pub(crate) evicts: bool,
-    /// How long the members stay the same; zero for ever.
+    /// The interval between membership changes. Zero for none.
     pub(crate) change_every: Duration,
-    /// Of how many operations one deletes.
+    /// One operation in this many is a delete.
     pub(crate) deletes: u64,
     /// Whether clients without sessions also write at level ONE and to sloppy quorums.
     pub(crate) weak_writes: bool,
@@ -141,7 +141,7 @@ impl Options {
         };
         let absence = ms(swarm.pick("absence_ms", &[0, 0, 0, 1_000, 5_000, 8_000]));
         let farewell = !absence.is_zero() && swarm.chance("farewell", 500_000);
-        // The operations are used up in half of the time, or last to its end.
+        // The clients finish their operations halfway through the faults, or at their end.
         let think_max = chaos * clients as u32 * swarm.pick("leisure", &[1, 2]) / operations as u32;
         let bytes_per_second = swarm.pick("bytes_per_second", &[0, 0, 0, 100_000, 1_250_000]);
         let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
@@ -158,7 +158,7 @@ impl Options {
             first,
             keyspace,
             sessions,
-            // More than a session's token can name, in some runs.
+            // In some runs, more keys than a session token can track.
             keys: if sessions {
                 swarm.pick("session_keys", &[1, 2, 5, 40])
             } else {
@@ -178,7 +178,7 @@ impl Options {
             absence,
             farewell,
             split: changes && swarm.chance("split", 500_000),
-            split_mended: changes && swarm.chance("split_mended", 500_000),
+            split_healed: changes && swarm.chance("split_mended", 500_000),
             evicts,
             change_every: if changes {
                 ms(swarm.pick("change_every_ms", &[200, 500, 1_500]))

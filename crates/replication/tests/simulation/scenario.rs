@@ -25,12 +25,12 @@ struct Cluster {
     options: Rc<Options>,
     clients: Clients,
     rng: Rng,
-    /// When the operator looks at the members next.
+    /// When the operator next checks the membership.
     change: Time,
-    /// Whether new members are cut off from the old ones before they take over, and the cut that does it.
+    /// Whether new members are partitioned from the old ones before they take over, and that partition's ID.
     splits: bool,
     split: Option<u64>,
-    /// Such a cut that has outlasted its change, until the operator looks again.
+    /// Such a partition that outlasts its change, until the operator's next check.
     outlasting: Option<u64>,
     /// The member that is being evicted, and the partition that keeps it from hearing of that.
     evicted: Option<(NodeId, u64)>,
@@ -104,7 +104,7 @@ impl Cluster {
                 }
             }
             if self.clients.mood == Mood::Deleting
-                && end.since(self.world.now()) + FAREWELL <= self.options.absence
+                && end.since(self.world.now()) + DELETE_PHASE <= self.options.absence
             {
                 self.clients.mood = Mood::Reading;
             }
@@ -112,7 +112,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs until then, or until an answer has come.
+    /// Runs until the given time or the next response.
     fn run_until(&mut self, limit: Time) -> Result<(), Violation> {
         let board = self.board.clone();
         self.world
@@ -137,7 +137,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The operator changes the members now and then: the first step, and the second once all have been filled.
+    /// The operator changes the membership periodically: first to the joint view, then to the final one once all have
+    /// caught up.
     fn submit_views(&mut self) {
         self.change = self.world.now() + self.options.change_every.max(Duration::from_millis(200));
         if let Some(cut) = self.outlasting.take() {
@@ -175,7 +176,8 @@ impl Cluster {
                     return self.tell();
                 }
                 if self.splits && self.split.is_none() {
-                    // What is written from now on doesn't come to them, nor to one more: that can be a quorum of the new owners.
+                    // Later writes reach neither the new members nor one other, which together can be a quorum of the
+                    // new replicas.
                     let mut new: BTreeSet<NodeId> = next.iter().map(|member| member.node).collect();
                     new.retain(|node| !view.is_member(*node));
                     new.insert(next[self.rng.index(next.len())].node);
@@ -183,8 +185,8 @@ impl Cluster {
                     return self.clients.hurry(self.world.now());
                 }
                 if let Some(cut) = self.split.take() {
-                    // The new owners are asked before anything has repaired them.
-                    if self.options.split_mended {
+                    // Read from the new replicas before anything has repaired them.
+                    if self.options.split_healed {
                         self.world.mend(cut);
                     } else {
                         self.outlasting = Some(cut);
@@ -204,7 +206,7 @@ impl Cluster {
         let mut members = view.members.clone();
         let node = members.remove(self.rng.index(members.len())).node;
         self.evicted = Some((node, self.world.cut(apart(&BTreeSet::from([node]), self.options.nodes))));
-        self.clients.hurry_to(self.world.now(), node);
+        self.clients.burst_to(self.world.now(), node);
         view.joint(members)
     }
 
@@ -348,7 +350,7 @@ impl Cluster {
     }
 }
 
-/// The owners of a key in a view.
+/// The replicas of a key in a view.
 fn owners(view: &View, key: &Key) -> BTreeSet<NodeId> {
     let mut owners = Vec::new();
     ZonedRendezvous.place(key, &view.members, view.members.len().min(view.replicas.into()), &mut owners);
@@ -371,7 +373,7 @@ fn is_alike(world: &World<Host>, view: &View, key: &Key) -> bool {
     records.len() <= 1
 }
 
-/// These nodes on one side, the others on the other.
+/// A partition between these nodes and all others.
 fn apart(some: &BTreeSet<NodeId>, nodes: u64) -> Partition {
     let pairs =
         (1..=nodes).flat_map(|one| (1..=nodes).map(move |other| (NodeId::new(one), NodeId::new(other))));
@@ -379,9 +381,9 @@ fn apart(some: &BTreeSet<NodeId>, nodes: u64) -> Partition {
     Partition { kind: PartitionKind::Halves, cuts }
 }
 
-/// How long everything is deleted when a node has gone for long.
-const FAREWELL: Duration = Duration::from_millis(700);
-/// How often a key is read at a node of a quiet cluster until that must have succeeded.
+/// The length of the phase in which clients delete everything while a node is down.
+const DELETE_PHASE: Duration = Duration::from_millis(700);
+/// The attempts within which a read must succeed on a quiet cluster.
 const READS_MAX: usize = 8;
 /// The time limit for convergence.
 const QUIET: Duration = Duration::from_secs(60);

@@ -21,7 +21,7 @@ pub(super) async fn restored(group: &Group, node: u64) -> SimulatedStorage {
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_restored_node_catches_up_before_the_group_writes_on() {
+async fn a_restored_node_catches_up_before_the_group_resumes_writing() {
     for mode in [Acknowledge::Asynchronous, Acknowledge::SemiSynchronous(1), Acknowledge::Synchronous] {
         for (nodes, node, is_backup) in (0..8).map(|case| (2 + case / 4, 1 + case % 2, case & 2 != 0)) {
             let config = move |node| Config::new(node, 1..=nodes).acknowledge(mode);

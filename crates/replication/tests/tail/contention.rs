@@ -13,7 +13,7 @@ fn way<const MICROS: u64>(_: &Message, rng: &mut Rng) -> Duration {
     Duration::from_micros(rng.range(MICROS..MICROS * 3 / 2 + 1))
 }
 
-/// What the changes of one node came to.
+/// The totals of one node's changes.
 #[derive(Clone, Copy, Default, Debug)]
 struct Tally {
     done: u32,

@@ -15,7 +15,7 @@ pub(crate) const CONSENSUS: KeyspaceId = KeyspaceId::new(2);
 /// Three of four nodes own a key; the fourth asks them.
 const NODES: u64 = 4;
 
-/// How long an owner takes to answer: half a millisecond, and an exponential 0.3 ms. One answer in a hundred stalls for 50 ms.
+/// A replica's response time: 0.5 ms plus an exponential 0.3 ms. One response in a hundred stalls for 50 ms.
 pub(crate) fn answer_time(rng: &mut Rng) -> Duration {
     let unit = (rng.range(0..1 << 53) + 1) as f64 / (1_u64 << 53) as f64;
     let stall = if rng.chance(10_000) { 0.05 } else { 0.0 };
@@ -39,7 +39,7 @@ pub(crate) fn p99(mut times: Vec<Duration>) -> f64 {
     times[times.len() * 99 / 100].as_secs_f64() * 1e3
 }
 
-/// What happens next, in order of time.
+/// The simulated nodes and their event queue.
 pub(crate) struct World {
     nodes: BTreeMap<NodeId, Node>,
     records: BTreeMap<(NodeId, Key), Bytes>,
@@ -54,7 +54,7 @@ pub(crate) struct World {
 
 /// How long reads or writes at a quorum take, one after another.
 pub(crate) fn latencies(ask: AskFirst, writes: bool, count: usize) -> Vec<Duration> {
-    // The whole way there and back is drawn for the answer.
+    // The whole round-trip delay is applied to the response.
     let delay = |message: &Message, rng: &mut Rng| match message.body {
         Body::Reply { .. } => answer_time(rng),
         _ => Duration::ZERO,

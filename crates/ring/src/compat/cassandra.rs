@@ -24,7 +24,7 @@ pub fn cassandra_token(key: &[u8]) -> i64 {
         h2 = h2.wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
     let (low, high) = tail.split_at(tail.len().min(8));
-    // An empty half leaves its hash alone, since both mixes send 0 to 0.
+    // An empty half leaves the hash unchanged, because both mixes map 0 to 0.
     h2 ^= second(signed(high));
     h1 ^= first(signed(low));
     h1 ^= key.len() as u64;
@@ -39,7 +39,7 @@ fn word(bytes: &[u8]) -> u64 {
     bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte))
 }
 
-/// Bytes whose upper bit spreads over all bits above it: Cassandra's Java has signed bytes.
+/// Sign-extends each byte, because Java's bytes are signed.
 fn signed(bytes: &[u8]) -> u64 {
     bytes
         .iter()

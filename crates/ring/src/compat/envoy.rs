@@ -72,7 +72,7 @@ impl EnvoyRing {
         let list = servers(list)?;
         let total = total(&list) as f64;
         let share = |server: &Server| f64::from(server.weight) / total;
-        // Envoy computes in doubles; each of these operations is one that IEEE 754 rounds in one way only.
+        // Envoy computes in doubles. IEEE 754 specifies the rounding of each of these operations exactly.
         let lightest = list.iter().map(share).fold(1.0, f64::min);
         let scale = ((lightest * f64::from(size_min)).ceil() / lightest).min(f64::from(size_max));
         check_points(scale.ceil() as u64 + list.len() as u64)?;
@@ -192,7 +192,7 @@ impl Placement for EnvoyMaglev {
     }
 }
 
-/// How far a host has come in filling the table.
+/// A host's progress in filling the table.
 struct Entry {
     next: u64,
     skip: u64,
@@ -211,8 +211,8 @@ fn fill(size: u64, list: &[(String, Server)]) -> Vec<u32> {
         })
         .collect();
     let heaviest = entries.iter().map(|entry| entry.weight).fold(0.0, f64::max);
-    // Envoy goes through all hosts in every round and skips those whose target is ahead. Here the rounds that a host
-    // is skipped in are computed instead, by the same comparison, or a host of one millionth would cost a million.
+    // Envoy visits every host in every round and skips those ahead of their target. This computes each host's next
+    // round with the same comparison. Otherwise a host with a millionth of the weight would cost a million rounds.
     let mut queue: BinaryHeap<Reverse<(u64, usize)>> =
         (0..entries.len()).map(|entry| Reverse((1, entry))).collect();
     let mut table = vec![FREE; if entries.is_empty() { 0 } else { size as usize }];

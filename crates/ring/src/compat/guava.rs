@@ -23,7 +23,7 @@ pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
 fn leap(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
     let (floor, rest) = (exact / divisor, exact % divisor);
-    // A fraction can reach the next whole number by rounding only if it is within 2⁻²² of it.
+    // Rounding can reach the next integer only if the fraction is within 2⁻²² of it.
     if divisor - rest > divisor >> 22 || rest == 0 {
         return floor;
     }

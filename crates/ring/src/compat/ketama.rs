@@ -89,8 +89,7 @@ impl KetamaRing {
         })
     }
 
-    /// The originals' floating point has to be followed to the last bit here. These are single operations of
-    /// IEEE 754, whose results the standard fixes.
+    /// This must match the originals' floating point bit for bit. IEEE 754 specifies each of these operations exactly.
     fn weighted(
         list: impl IntoIterator<Item = Server>,
         digests: impl Fn(f32, f32) -> f32,

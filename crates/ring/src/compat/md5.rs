@@ -12,7 +12,7 @@ pub(super) fn md5(message: &[u8]) -> [u32; 4] {
 mod tests {
     use super::*;
 
-    /// The test suite of RFC 1321, appendix A.5, of messages of no, one and more blocks.
+    /// The test suite of RFC 1321, appendix A.5: empty, single-block and multi-block messages.
     #[test]
     fn digests_are_those_of_the_rfc() {
         let hex = |message: &[u8]| -> String {

@@ -1,6 +1,6 @@
 use quorate_core::NodeId;
 
-/// Points in order, as the originals search them, and how keys are hashed.
+/// Sorted points, searched as in the original implementations, and the key hash.
 #[derive(Clone, Debug)]
 pub(super) struct Points<T> {
     points: Vec<(T, u32)>,
@@ -11,7 +11,7 @@ pub(super) struct Points<T> {
 }
 
 impl<T: Ord + Copy> Points<T> {
-    /// Points and the index of each one's node in `ids`. Of equal points the node given first counts.
+    /// Takes points with their node's index in `ids`. If points collide, the first node wins.
     pub(super) fn new(mut points: Vec<(T, u32)>, ids: Vec<NodeId>, hash: fn(&[u8]) -> T) -> Self {
         points.sort_unstable();
         points.dedup_by_key(|(point, _)| *point);
@@ -58,7 +58,7 @@ impl<T: Ord + Copy> Points<T> {
     }
 }
 
-/// Makes a ring of [`Points`] a placement.
+/// Implements the placement traits for a ring of [`Points`].
 macro_rules! placement {
     ($ring:ty) => {
         impl $crate::Placement for $ring {

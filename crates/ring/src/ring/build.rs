@@ -6,13 +6,13 @@ use crate::hash::point_hash;
 use crate::{Error, Node, POINTS_MAX};
 
 impl Snapshot {
-    /// A ring of these nodes, which are in the order of their ids.
+    /// Builds a ring of nodes that are in ID order.
     pub(crate) fn build(config: RingConfig, nodes: Vec<Node>) -> Result<Self, Error> {
         let count = count_points(config, &nodes)?;
         let members: Vec<Member> =
             nodes.into_iter().zip(0..).map(|(node, slot)| Member { node, slot }).collect();
         let ids: Vec<NodeId> = members.iter().map(|member| member.node.id).collect();
-        // Slots are in the order of ids, so that points at one position come out in it too.
+        // Slots are in ID order, so colliding points are too.
         let runs = (members.iter())
             .map(|member| points_of(member.node.id, member.slot, 0..points_number(config, member.node)));
         let lines = Lines::deal(count, ids.len(), runs);
@@ -38,7 +38,7 @@ pub(super) fn points_number(config: RingConfig, node: Node) -> u32 {
     node.weight.saturating_mul(config.points_per_weight)
 }
 
-/// How many points all nodes have together, if a ring can hold them.
+/// The total number of points. Fails if a ring cannot hold that many.
 pub(super) fn count_points(config: RingConfig, nodes: &[Node]) -> Result<usize, Error> {
     if config.check().is_err() {
         return Err(Error::Config { field: "points_per_weight", reason: "must be 1 to 65,536" });

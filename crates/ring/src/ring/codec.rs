@@ -68,12 +68,12 @@ impl Ring {
 }
 
 impl Writer {
-    /// The nodes, which are in the order of ids.
+    /// Writes nodes that are in ID order.
     pub(crate) fn nodes(&mut self, nodes: impl ExactSizeIterator<Item = Node>) {
         self.numbered(nodes.map(|node| (node.id, node.weight)));
     }
 
-    /// Ids in their order, each with a number.
+    /// Writes ascending IDs, each with a number.
     pub(crate) fn numbered(&mut self, ids: impl ExactSizeIterator<Item = (NodeId, u32)>) {
         self.number(ids.len() as u64);
         let mut before = 0;
@@ -84,7 +84,7 @@ impl Writer {
         }
     }
 
-    /// Ids in their order.
+    /// Writes ascending IDs.
     pub(crate) fn ids(&mut self, ids: &[NodeId]) {
         self.number(ids.len() as u64);
         let mut before = 0;
@@ -96,17 +96,17 @@ impl Writer {
 }
 
 impl Reader<'_> {
-    /// Nodes in strictly rising order of ids.
+    /// Reads nodes with strictly ascending IDs.
     pub(crate) fn nodes(&mut self) -> Result<Vec<Node>, Error> {
         self.rising(2, |reader, id| Ok(Node { id, weight: reader.number_u32()? }))
     }
 
-    /// Ids in strictly rising order.
+    /// Reads strictly ascending IDs.
     pub(crate) fn ids(&mut self) -> Result<Vec<NodeId>, Error> {
         self.rising(1, |_, id| Ok(id))
     }
 
-    /// Items that begin with the distance of their id from the one before, of so many bytes at least.
+    /// Reads items of a minimum size, each starting with a delta-encoded ID.
     pub(crate) fn rising<T>(
         &mut self,
         bytes: usize,
@@ -129,5 +129,5 @@ impl Reader<'_> {
     }
 }
 
-/// Keeps the head's placement code within the two bytes it has.
+/// The placement code must fit in its two bytes of the header.
 const _: () = assert!(PlacementId::V1.code() > 0);

@@ -115,7 +115,7 @@ impl ReplicaMove {
 pub fn diff(before: &Ring, after: &Ring) -> Diff {
     let mut moves: Vec<Moved> = Vec::new();
     ranges(before, after, |start, end| {
-        // Within the range no point of either ring lies before its last hash.
+        // Neither ring has a point in the range before its last hash.
         let (from, to) = (before.owner_of(end), after.owner_of(end));
         if from == to {
             return;
@@ -150,7 +150,7 @@ pub fn diff_owners(before: &Ring, after: &Ring, count: usize) -> Vec<ReplicaMove
     replica_moves(before, after, |hash| owners(before, hash), |hash| owners(after, hash))
 }
 
-/// The ranges whose set of owners changes, where these depend on nothing but the point that a hash meets first.
+/// The ranges whose set of owners changes. The owners must depend only on the first point at or after a hash.
 pub(crate) fn replica_moves(
     before: &Ring,
     after: &Ring,
@@ -173,7 +173,7 @@ pub(crate) fn replica_moves(
     moves
 }
 
-/// Visits the ranges between the points of both rings, in order: together they are all hashes.
+/// Visits the ranges between the points of both rings, in order. They cover the whole hash space.
 fn ranges(before: &Ring, after: &Ring, mut visit: impl FnMut(KeyHash, KeyHash)) {
     let (mut old, mut new) =
         (before.snapshot.lines.iter().peekable(), after.snapshot.lines.iter().peekable());

@@ -20,9 +20,9 @@ pub(crate) struct Lines {
     grid: Grid,
     /// The first halves of [`BLOCK`] lines, their second halves, the first halves of the next ones, and so on.
     halves: Vec<Half>,
-    /// How many points each line has in its lanes; [`MORE`] if others are spilled.
+    /// The number of points in each line's lanes, or [`MORE`] if the line has spilled.
     counts: Vec<u8>,
-    /// The points that their lines had no lane for, in the order of lines, and within a line in order.
+    /// The points that did not fit in their lines, sorted by line and position.
     spilled: Vec<(u32, Entry)>,
     /// How many points there are.
     points: usize,
@@ -30,23 +30,23 @@ pub(crate) struct Lines {
     far: bool,
 }
 
-/// A point as its line knows it: 40 bits of position within the line, moved into signed numbers, which is what baseline
-/// x86-64 compares; and below them 24 bits of slot.
+/// A point within its line: 40 bits of position above 24 bits of slot. It is biased to a signed number, because
+/// baseline x86-64 has only signed SIMD comparisons.
 type Entry = i64;
 
 /// Two of the four words of each lane.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
 struct Half {
-    /// The upper 16 bits of the entries, in order, and the highest number in lanes without a point; or the 16 bits below
-    /// these.
+    /// In a first half: the entries' upper 16 bits, sorted, with `i16::MAX` in empty lanes. In a second half: the next
+    /// 16 bits.
     keys: [i16; LANES],
-    /// The lower 16 bits of the slots, behind the last point that of the next point on the ring, and any behind that; or the
-    /// 16 bits above these.
+    /// In a first half: the slots' lower 16 bits. The lane after the last point has the slot of the ring's next point,
+    /// and later lanes are arbitrary. In a second half: the 16 bits above these.
     slots: [u16; LANES],
 }
 
-/// A point's place: lanes from [`LANES`] on count the spilled ones.
+/// A point's location. Lanes from [`LANES`] on index the spilled points.
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     line: usize,
@@ -54,7 +54,7 @@ pub(super) struct Place {
 }
 
 impl Lines {
-    /// The lines of no points.
+    /// The lines of an empty ring.
     pub(super) fn none() -> Self {
         Self {
             grid: Grid::new(0),
@@ -66,13 +66,12 @@ impl Lines {
         }
     }
 
-    /// How many points there are.
     pub(super) fn len(&self) -> usize {
         self.points
     }
 
-    /// The slot of the first point at or after the hash, if half a line tells. It doesn't where there are no points, where 16
-    /// bits don't decide, behind the last lane, and in rings of more than 65,536 slots.
+    /// The fast path: the slot of the first point at or after the hash, from a line's first half only. It fails if the
+    /// ring is empty, if 16 bits do not decide, past the last lane, or if the ring has over 65,536 slots.
     #[inline]
     pub(super) fn slot(&self, hash: u64) -> Option<u16> {
         let (line, entry) = self.grid.place(hash);
@@ -83,7 +82,7 @@ impl Lines {
         if undecided | self.far { None } else { half.slots.get(before).copied() }
     }
 
-    /// Where the first point at or after the hash is, if there are points.
+    /// The location of the first point at or after the hash, unless the ring is empty.
     pub(super) fn seek(&self, hash: u64) -> Place {
         let (line, entry) = self.grid.place(hash);
         let lanes = self.lanes(line);
@@ -94,12 +93,12 @@ impl Lines {
         self.settle(Place { line, lane })
     }
 
-    /// The place after this one, and after the last one the first.
+    /// The next location, wrapping around.
     pub(super) fn next(&self, place: Place) -> Place {
         self.settle(Place { line: place.line, lane: place.lane + 1 })
     }
 
-    /// This place if it has a point, or else the next one that has. There has to be one.
+    /// The first location from this one on that has a point. The ring must not be empty.
     fn settle(&self, mut place: Place) -> Place {
         debug_assert!(self.points > 0, "there is a point to be found");
         loop {
@@ -130,7 +129,7 @@ impl Lines {
         })
     }
 
-    /// The bytes that they take on the heap.
+    /// The heap size in bytes.
     pub(super) fn memory(&self) -> usize {
         self.halves.capacity() * size_of::<Half>()
             + self.counts.capacity()
@@ -168,9 +167,9 @@ impl Lines {
         &spilled[..spilled.partition_point(|(of, _)| *of as usize == line)]
     }
 
-    /// Names the slot of the next point on the ring behind the last point of a line.
+    /// Stores the slot of the ring's next point in the lane after a line's last point.
     #[inline]
-    fn name_next(&mut self, line: usize, slot: u16) {
+    fn set_next_slot(&mut self, line: usize, slot: u16) {
         let lane = usize::from(self.counts[line]);
         if let Some(next) = self.halves[Grid::first_half(line)].slots.get_mut(lane) {
             *next = slot;
@@ -181,8 +180,7 @@ impl Lines {
 impl Half {
     const BLANK: Self = Self { keys: [i16::MAX; LANES], slots: [0; LANES] };
 
-    /// How many keys are below this one. They are in order, so these are the first ones, and in the mask of what is not
-    /// below as many zeros come before the first one.
+    /// The number of keys below this one. The keys are sorted, so it is the comparison mask's number of trailing zeros.
     #[inline]
     fn before(&self, key: i16) -> usize {
         let below = i16x16::splat(key).cmp_gt(i16x16::new(self.keys));
@@ -200,22 +198,22 @@ fn write(first: &mut Half, second: &mut Half, lane: usize, entry: Entry) {
     second.slots[lane] = (entry >> 16) as u16;
 }
 
-/// How many lines so many points take. As many as memory allows: 8.5 points in sixteen lanes, so that one line in a hundred
-/// has too few, and a few lines less for what small rings need beside them.
+/// The number of lines for this many points: as many as the memory target allows. At 8.5 points per sixteen lanes, one
+/// line in a hundred spills. A few lines are subtracted for the fixed overhead of small rings.
 fn number(points: usize) -> usize {
     ((points * 2).saturating_sub(96) / 17).max(points.div_ceil(12))
 }
 
-/// How many slots the 16 bits tell apart that first halves have for them.
+/// The number of slots that the 16 bits in a first half can address.
 pub(super) const NEAR_MAX: usize = 1 << 16;
 
 const LANES: usize = 16;
 
-/// How many lines keep their first halves together: as many as fill a page of memory, so that lookups need few pages.
+/// The number of lines whose first halves are contiguous. They fill one memory page, so lookups touch few pages.
 const BLOCK: usize = 64;
 
-/// A count that says that some points of a line are spilled.
+/// The count that marks a line with spilled points.
 const MORE: u8 = LANES as u8 + 1;
 
-/// What a lane without a point holds.
+/// The entry in an empty lane.
 const BLANK: Entry = (i16::MAX as Entry) << 48;

@@ -8,7 +8,7 @@ use super::{Member, Snapshot};
 use crate::{Error, NODES_MAX, Node};
 
 impl Snapshot {
-    /// The snapshot of the nodes `after`, which are in the order of ids; `before` are those of this one.
+    /// Returns the ring with the nodes `after`, which are in ID order. `before` are this ring's nodes.
     pub(super) fn update(&self, before: &[Node], after: Vec<Node>) -> Result<Self, Error> {
         let count = count_points(self.config, &after)?;
         let touched = touched(self, before, &after);
@@ -16,7 +16,7 @@ impl Snapshot {
             return Self::build(self.config, after);
         }
         let (members, mut ids, mut free) = self.settle(&after);
-        // Slots of nodes that left cost memory, and beyond the near ones a cache line in each lookup.
+        // The slots of removed nodes cost memory and, beyond 65,536 slots, an extra cache line per lookup.
         let left = members.slots > 2 * after.len() || members.slots > NEAR_MAX && after.len() <= NEAR_MAX;
         if left || members.slots > NODES_MAX {
             return Self::build(self.config, after);
@@ -34,8 +34,8 @@ impl Snapshot {
         Ok(Self { config: self.config, members: members.all, ids, free, lines, live })
     }
 
-    /// Gives every node after the update a slot: the one it has, one that is free, or a new one. Slots of nodes
-    /// that leave become free only for the next update.
+    /// Assigns each node its existing slot, a free one or a new one. The slots of removed nodes become free only in the
+    /// next update.
     fn settle(&self, after: &[Node]) -> (Settled, Vec<NodeId>, Vec<u32>) {
         let mut free = self.free.clone();
         let mut slots = self.ids.len() as u32;
@@ -69,7 +69,7 @@ impl Snapshot {
         (Settled { all, joined, slots: slots as usize }, ids, free)
     }
 
-    /// The points that come and go.
+    /// The points to add and remove.
     fn edits(&self, after: &[Member], touched: usize) -> Vec<Edit> {
         let mut edits = Vec::with_capacity(touched);
         let mut old = self.members.iter().peekable();
@@ -97,11 +97,11 @@ impl Snapshot {
 struct Settled {
     all: Vec<Member>,
     joined: Vec<(u32, NodeId)>,
-    /// How many slots there are then.
+    /// The number of slots after the update.
     slots: usize,
 }
 
-/// How many points come and go.
+/// The number of points added or removed.
 fn touched(snapshot: &Snapshot, before: &[Node], after: &[Node]) -> usize {
     let count = |node: &Node| points_number(snapshot.config, *node) as usize;
     let (mut old, mut new) = (before.iter().peekable(), after.iter().peekable());

@@ -7,17 +7,17 @@ use crate::KeyHash;
 /// An iterator over distinct nodes in ring order. See [`Ring::walk`](crate::Ring::walk).
 pub struct Walk<'a> {
     snapshot: &'a Snapshot,
-    /// Which point comes next; none in a ring without points.
+    /// The next point, or `None` in an empty ring.
     at: Option<Place>,
-    /// How many points are left before the walk has come round.
+    /// The points left before the walk has covered the ring.
     points: usize,
-    /// How many nodes are left to be met.
+    /// The nodes not yet visited.
     nodes: usize,
-    met: Met,
+    met: Visited,
 }
 
-/// The slots that were met: a short list first, because most walks end after a few nodes.
-enum Met {
+/// The visited slots. They start as a short list, because most walks end after a few nodes.
+enum Visited {
     Few { slots: [u32; FEW], count: usize },
     Many(Vec<u64>),
 }
@@ -26,10 +26,10 @@ impl<'a> Walk<'a> {
     pub(super) fn new(snapshot: &'a Snapshot, hash: KeyHash) -> Self {
         let points = snapshot.lines.len();
         let at = (points > 0).then(|| snapshot.lines.seek(hash.get()));
-        Self { snapshot, at, points, nodes: snapshot.live, met: Met::Few { slots: [0; FEW], count: 0 } }
+        Self { snapshot, at, points, nodes: snapshot.live, met: Visited::Few { slots: [0; FEW], count: 0 } }
     }
 
-    /// The slots of the nodes that come.
+    /// The slots of the remaining nodes.
     pub(crate) fn slots(mut self) -> impl Iterator<Item = usize> {
         std::iter::from_fn(move || self.next_slot())
     }
@@ -66,8 +66,8 @@ impl Iterator for Walk<'_> {
 impl ExactSizeIterator for Walk<'_> {}
 impl std::iter::FusedIterator for Walk<'_> {}
 
-impl Met {
-    /// Whether the slot is met for the first time.
+impl Visited {
+    /// Returns whether the slot is new.
     fn insert(&mut self, slot: u32, slots_max: usize) -> bool {
         match self {
             Self::Few { slots, count } => {
@@ -96,5 +96,5 @@ impl Met {
     }
 }
 
-/// Up to as many slots are compared one by one.
+/// The maximum number of slots to search linearly.
 const FEW: usize = 16;

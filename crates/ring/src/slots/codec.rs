@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 
-use super::{NOBODY, Slots};
+use super::{Slots, VACANT};
 use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, PlacementId};
 
@@ -64,7 +64,7 @@ impl Slots {
                 let holder = number(&mut reader, ids.len())?;
                 let before = *replicas[from..].last().unwrap_or(owner);
                 let twice = *owner == holder || replicas[from..].contains(&holder);
-                if holder != NOBODY && (twice || before == NOBODY) {
+                if holder != VACANT && (twice || before == VACANT) {
                     return Err(reader.error("a slot's replica list has a duplicate or a gap"));
                 }
                 replicas.push(holder);
@@ -84,7 +84,7 @@ impl Slots {
     }
 }
 
-/// The zones of nodes, whose numbers are all those from 0 on.
+/// Reads the nodes' zones, which must be numbered densely from 0.
 fn zones(reader: &mut Reader<'_>) -> Result<Vec<(NodeId, u32)>, Error> {
     let zones = reader.rising(2, |reader, id| Ok((id, reader.number_u32()?)))?;
     let numbers: BTreeSet<u32> = zones.iter().map(|(_, zone)| *zone).collect();
@@ -111,7 +111,7 @@ fn owners(reader: &mut Reader<'_>, count: usize, nodes: usize) -> Result<Vec<u32
     Ok(owners)
 }
 
-/// The number of a node, or [`NOBODY`].
+/// The number of a node, or [`VACANT`].
 fn number(reader: &mut Reader<'_>, nodes: usize) -> Result<u32, Error> {
     match reader.number_u32()? {
         number if number as usize <= nodes => Ok(number.wrapping_sub(1)),

@@ -1,6 +1,6 @@
 use std::collections::BinaryHeap;
 
-use super::NOBODY;
+use super::VACANT;
 use super::plan::{Holders, less};
 use super::spread::{Shares, Spread};
 use crate::Node;
@@ -23,7 +23,7 @@ pub(super) fn level(
     let mut dealt = deal(nodes, &spread, now, owners, places);
     // Rounding and zone limits depend on the current assignment. Repeat until nothing improves, or applying a plan
     // would leave another one to apply.
-    for _ in 0..DEALS_MAX {
+    for _ in 0..PASSES_MAX {
         if !dealt.better {
             break;
         }
@@ -35,13 +35,13 @@ pub(super) fn level(
 
 struct Dealt {
     others: Vec<u32>,
-    /// Whether it is nearer to the shares than what was there.
+    /// Whether the result is closer to the target shares than the previous assignment.
     better: bool,
 }
 
 fn deal(nodes: &[Node], spread: &Spread, now: &Holders, owners: &[u32], places: usize) -> Dealt {
-    let mut dealer = Dealer::new(nodes, spread, now, owners, places);
-    let before = if dealer.others.contains(&NOBODY) { u64::MAX } else { dealer.excess() };
+    let mut dealer = LineBuilder::new(nodes, spread, now, owners, places);
+    let before = if dealer.others.contains(&VACANT) { u64::MAX } else { dealer.excess() };
     if before == 0 {
         return Dealt { others: dealer.others, better: false };
     }
@@ -53,33 +53,33 @@ fn deal(nodes: &[Node], spread: &Spread, now: &Holders, owners: &[u32], places: 
     Dealt { others: if better { dealer.others } else { kept }, better }
 }
 
-struct Dealer<'a> {
+struct LineBuilder<'a> {
     spread: &'a Spread,
     owners: &'a [u32],
     others: Vec<u32>,
     places: usize,
-    /// How many places each node is to have.
+    /// Each node's target number of replicas.
     targets: Vec<u32>,
-    /// How many places each node has too many.
+    /// Each node's number of replicas above its target.
     surplus: Vec<u32>,
-    /// Which nodes are to hold every slot.
+    /// The nodes that must hold every slot.
     everywhere: Vec<bool>,
-    /// The nodes that have too few, by zone. Together they lack as many places as are vacant or too many.
+    /// The nodes below their targets, by zone. Their total deficit equals the vacant and surplus positions.
     short: Vec<Zone>,
 }
 
-/// The nodes of a zone that have too few, the shortest first.
+/// A zone's nodes that are below their targets, largest deficit first.
 #[derive(Clone, Default)]
 struct Zone {
-    /// Whether it is to have as much of every slot as it can.
+    /// Whether the zone must hold as many copies of each slot as it can.
     full: bool,
-    /// How many places they lack together.
+    /// The nodes' total deficit.
     places: u64,
     nodes: BinaryHeap<Short>,
 }
 
-/// A node that lacks so many places. Those that are to be everywhere come first, since no slot may pass them by. Of equally short ones
-/// another comes first each time, or one would mostly stand in for the node before it.
+/// A node and its deficit. Nodes that must hold every slot come first, because they cannot skip one. Ties rotate, or a
+/// node would mostly replicate the slots of the node before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Short {
     everywhere: bool,
@@ -88,12 +88,12 @@ struct Short {
     node: u32,
 }
 
-impl<'a> Dealer<'a> {
-    /// Those who hold a slot now keep it, unless there are more of them than places, or than their zone can have.
+impl<'a> LineBuilder<'a> {
+    /// Keeps each slot's current holders, unless they exceed the number of copies or their zone's limit.
     fn new(nodes: &[Node], spread: &'a Spread, now: &Holders, owners: &'a [u32], places: usize) -> Self {
         // A former owner stays as a replica if it can.
         let holders = |slot: usize| {
-            let former = Some(now.owners[slot]).filter(|former| *former != NOBODY);
+            let former = Some(now.owners[slot]).filter(|former| *former != VACANT);
             let holders = now.others(slot).chain(former);
             holders.filter(move |holder| *holder != owners[slot] && nodes[*holder as usize].weight > 0)
         };
@@ -109,7 +109,7 @@ impl<'a> Dealer<'a> {
         for (slot, owner) in owners.iter().enumerate() {
             list.clear();
             list.extend(holders(slot));
-            // Those with the most too many go first.
+            // Drop the holders with the largest surplus first.
             list.sort_by_key(|holder| {
                 i64::from(held[*holder as usize]) - i64::from(targets[*holder as usize])
             });
@@ -124,7 +124,7 @@ impl<'a> Dealer<'a> {
             }
             let from = others.len();
             others.extend(holders(slot).filter(|holder| kept.contains(holder)));
-            others.resize(from + places, NOBODY);
+            others.resize(from + places, VACANT);
         }
         let (surplus, short) = (less(&held, &targets), less(&targets, &held));
         let zones = full.into_iter().map(|full| Zone { full, ..Zone::default() }).collect();
@@ -133,39 +133,39 @@ impl<'a> Dealer<'a> {
         dealer
     }
 
-    /// How many places each node has.
+    /// Each node's number of replicas.
     fn held(&self) -> Vec<u32> {
         let mut held = vec![0; self.targets.len()];
-        for holder in self.others.iter().filter(|holder| **holder != NOBODY) {
+        for holder in self.others.iter().filter(|holder| **holder != VACANT) {
             held[*holder as usize] += 1;
         }
         held
     }
 
-    /// How many places nodes have above their targets.
+    /// The total number of replicas above the nodes' targets.
     fn excess(&self) -> u64 {
         less(&self.held(), &self.targets).into_iter().map(u64::from).sum()
     }
 
-    /// Who holds the slot of this place, but for who has the place.
+    /// The other holders of this position's slot.
     fn beside(&self, place: usize) -> impl Iterator<Item = u32> + Clone + '_ {
         let slot = place / self.places;
         let others = (slot * self.places..(slot + 1) * self.places).filter(move |other| *other != place);
-        let others = others.map(|other| self.others[other]).filter(|holder| *holder != NOBODY);
+        let others = others.map(|other| self.others[other]).filter(|holder| *holder != VACANT);
         std::iter::once(self.owners[slot]).chain(others)
     }
 
-    /// Whether the node can replace the current holder of this place.
+    /// Whether the node can replace the current holder of this position.
     fn fits(&self, place: usize, node: u32) -> bool {
         self.beside(place).all(|holder| holder != node) && self.spread.admits(self.beside(place), node)
     }
 
-    /// Whether the place is vacant, or its node has too many.
+    /// Whether the position is vacant, or its node has a surplus.
     fn opens(&self, place: usize) -> bool {
         self.surplus.get(self.others[place] as usize).is_none_or(|surplus| *surplus > 0)
     }
 
-    /// Gives the place to another node.
+    /// Assigns the position to another node.
     fn give(&mut self, place: usize, node: u32) {
         let former = std::mem::replace(&mut self.others[place], node);
         if let Some(surplus) = self.surplus.get_mut(former as usize) {
@@ -173,8 +173,8 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// Gives each place that opens to a short node that fits there, and returns those for which there was none.
-    /// The slots come in an order that has nothing to do with their owners, so that those of one are spread over all others.
+    /// Assigns each open position to a node with a deficit, and returns the positions where none fits. Visits the slots
+    /// in an order unrelated to their owners, so that one owner's replicas spread over all other nodes.
     fn fill(&mut self) -> Vec<usize> {
         let mut slots: Vec<usize> = (0..self.owners.len()).collect();
         slots.sort_unstable_by_key(|slot| mix(*slot as u64));
@@ -192,7 +192,7 @@ impl<'a> Dealer<'a> {
         stuck
     }
 
-    /// Notes how many places the node lacks.
+    /// Records the node's deficit.
     fn lacks(&mut self, node: u32, places: u32) {
         if places > 0 {
             let draw = mix(u64::from(places) << 32 | u64::from(node));
@@ -202,7 +202,8 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// A node that lacks a place less then: of the zone that lacks the most, the shortest. If a place is given it fits there.
+    /// Picks the node with the largest deficit in the zone with the largest deficit, and decrements it. If a position
+    /// is given, the node must fit there.
     fn take(&mut self, place: Option<usize>) -> Option<u32> {
         let (mut tried, mut passed) = (Vec::new(), Vec::new());
         loop {
@@ -214,7 +215,7 @@ impl<'a> Dealer<'a> {
                 found.filter(|short| place.is_some_and(|place| !self.fits(place, short.node)))
             {
                 passed.push(short);
-                // One that holds the slot already may have neighbours that don't.
+                // If this node already holds the slot, another in its zone may not.
                 let holds = place.is_some_and(|place| self.beside(place).any(|holder| holder == short.node));
                 found = if holds { self.short[zone].nodes.pop() } else { None };
             }
@@ -228,10 +229,11 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// Settles places where no short node fits. The node takes a place in another slot, whose holder comes here.
+    /// Fills positions where no node with a deficit fits, by a swap: the node takes a position in another slot, whose
+    /// holder moves here.
     fn exchange(&mut self, stuck: &[usize]) {
         let places = self.others.len();
-        // Where each node's search went to: it goes round once, but for slots that the node has had to leave.
+        // Each node's search cursor. It makes one pass, except for slots that the node had to leave.
         let mut searched = vec![0; self.surplus.len()];
         let rounds = if self.short.len() > 1 { ZONES_ROUNDS_MAX } else { ROUNDS_MAX };
         let mut looks = places * rounds;
@@ -244,7 +246,7 @@ impl<'a> Dealer<'a> {
                     continue;
                 }
                 let here = self.others[*place];
-                let comes = |holder: u32| holder == NOBODY || holder == here || self.fits(*place, holder);
+                let comes = |holder: u32| holder == VACANT || holder == here || self.fits(*place, holder);
                 let from = searched[node as usize];
                 let mut all = (from..places).chain(0..from).take(looks);
                 let there = all.find(|at| self.fits(*at, node) && comes(self.others[*at]));
@@ -252,7 +254,7 @@ impl<'a> Dealer<'a> {
                 let Some(there) = there else { break };
                 searched[node as usize] = there;
                 let holder = self.others[there];
-                if holder == NOBODY || holder == here {
+                if holder == VACANT || holder == here {
                     self.give(there, node);
                 } else {
                     self.others[there] = node;
@@ -262,11 +264,11 @@ impl<'a> Dealer<'a> {
         }
     }
 
-    /// Fills places that are vacant still, because zones come before the nodes' balance.
+    /// Fills the remaining vacant positions, because zone spread takes priority over balance.
     fn complete(&mut self, nodes: &[Node]) {
         let mut held = self.held();
         for place in 0..self.others.len() {
-            if self.others[place] == NOBODY {
+            if self.others[place] == VACANT {
                 let live = (0u32..).zip(nodes).filter(|(_, node)| node.weight > 0);
                 let fits = live.filter(|(at, _)| self.fits(place, *at));
                 let least = fits
@@ -279,12 +281,12 @@ impl<'a> Dealer<'a> {
     }
 }
 
-/// How often exchanges look through the whole table, all together. They take fewer: only nodes that hold most slots look far, and
-/// there can't be many.
+/// The limit on passes over the table for all swaps together. Only nodes that hold most slots search far, and those are
+/// few.
 const ROUNDS_MAX: usize = 64;
 
-/// The same where zones can make a search vain.
+/// The same limit when zone constraints can make a search fail.
 const ZONES_ROUNDS_MAX: usize = 4;
 
-/// How often copies are dealt again. Once is nearly always enough.
-const DEALS_MAX: usize = 8;
+/// The maximum number of assignment passes. One is nearly always enough.
+const PASSES_MAX: usize = 8;

@@ -2,7 +2,7 @@ use std::cmp::Reverse;
 
 use quorate_core::NodeId;
 
-use super::{NOBODY, Slots, copies};
+use super::{Slots, VACANT, copies};
 use crate::{Error, Node};
 
 /// A change to one slot's replicas.
@@ -54,7 +54,7 @@ impl SlotPlan {
         self.epoch
     }
 
-    /// The plan from a table to these nodes, which are in the order of ids.
+    /// Plans the change from a table to these nodes, which are in ID order.
     pub(super) fn new(table: &Slots, nodes: Vec<Node>) -> Result<Self, Error> {
         let zones = nodes.iter().map(|node| table.zone(node.id)).collect::<Result<Vec<_>, _>>()?;
         let now = Holders::of(table, &nodes);
@@ -75,10 +75,10 @@ impl SlotPlan {
     }
 }
 
-/// Who holds each slot now, by their numbers among the nodes of a plan: those that aren't among them are [`NOBODY`].
+/// Each slot's current holders, as indices into a plan's nodes. Nodes outside the plan are [`VACANT`].
 pub(super) struct Holders {
     pub(super) owners: Vec<u32>,
-    /// Who else does, in so many places for each slot.
+    /// The non-primary replicas, with a fixed number of positions per slot.
     pub(super) others: Vec<u32>,
     pub(super) places: usize,
 }
@@ -86,10 +86,10 @@ pub(super) struct Holders {
 impl Holders {
     fn of(table: &Slots, nodes: &[Node]) -> Self {
         let number =
-            |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).map_or(NOBODY, |at| at as u32);
+            |id: &NodeId| nodes.binary_search_by_key(id, |node| node.id).map_or(VACANT, |at| at as u32);
         let numbers: Vec<u32> = table.ids.iter().map(number).collect();
         let numbered = |old: &Vec<u32>| {
-            old.iter().map(|old| numbers.get(*old as usize).copied().unwrap_or(NOBODY)).collect()
+            old.iter().map(|old| numbers.get(*old as usize).copied().unwrap_or(VACANT)).collect()
         };
         Self {
             owners: numbered(&table.owners),
@@ -98,10 +98,10 @@ impl Holders {
         }
     }
 
-    /// Who holds the slot beside its owner.
+    /// The slot's non-primary replicas.
     pub(super) fn others(&self, slot: usize) -> impl Iterator<Item = u32> + '_ {
         let others = &self.others[slot * self.places..(slot + 1) * self.places];
-        others.iter().copied().filter(|holder| *holder != NOBODY)
+        others.iter().copied().filter(|holder| *holder != VACANT)
     }
 }
 
@@ -110,7 +110,7 @@ impl Holders {
 fn level(nodes: &[Node], now: &Holders) -> Vec<u32> {
     let mut owners = now.owners.clone();
     let mut held = vec![0u32; nodes.len()];
-    for owner in owners.iter().filter(|owner| **owner != NOBODY) {
+    for owner in owners.iter().filter(|owner| **owner != VACANT) {
         held[*owner as usize] += 1;
     }
     let weights: Vec<u64> = nodes.iter().map(|node| u64::from(node.weight)).collect();
@@ -135,13 +135,13 @@ fn level(nodes: &[Node], now: &Holders) -> Vec<u32> {
     let mut heirs = (0u32..).zip(&short).flat_map(|(node, short)| std::iter::repeat_n(node, *short as usize));
     for owner in &mut owners {
         if leaves(*owner) {
-            *owner = heirs.next().unwrap_or(NOBODY);
+            *owner = heirs.next().unwrap_or(VACANT);
         }
     }
     owners
 }
 
-/// How much each number is above the other.
+/// The element-wise saturating difference.
 pub(super) fn less(from: &[u32], take: &[u32]) -> Vec<u32> {
     from.iter().zip(take).map(|(from, take)| from.saturating_sub(*take)).collect()
 }

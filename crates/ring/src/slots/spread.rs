@@ -2,8 +2,8 @@ use super::plan::targets;
 use crate::Node;
 use crate::topology::rounds;
 
-/// How the copies of each slot are dealt over zones: every zone holds one in each round while it has nodes, and in the last round
-/// only so many do.
+/// How each slot's copies are spread over zones: round-robin among the zones that have nodes left. The last round may
+/// be partial.
 pub(super) struct Spread {
     /// The zone of each node.
     zones: Vec<usize>,
@@ -13,17 +13,17 @@ pub(super) struct Spread {
     live: Vec<Vec<usize>>,
 }
 
-/// What the nodes are to hold beside what they own.
+/// The nodes' target numbers of non-primary replicas.
 pub(super) struct Shares {
     pub(super) targets: Vec<u32>,
-    /// Which nodes are to hold every slot.
+    /// The nodes that must hold every slot.
     pub(super) everywhere: Vec<bool>,
-    /// Which zones are to hold as much of every slot as they can.
+    /// The zones that must hold as many copies of each slot as they can.
     pub(super) full: Vec<bool>,
 }
 
 impl Spread {
-    /// For so many copies on these nodes, whose zones have numbers from 0 on.
+    /// Creates the spread of the copies over these nodes, whose zones are numbered from 0.
     pub(super) fn new(nodes: &[Node], zones: Vec<usize>, copies: usize) -> Self {
         let mut live = vec![Vec::new(); zones.iter().max().map_or(0, |zone| zone + 1)];
         for (at, zone) in zones.iter().enumerate().filter(|(at, _)| nodes[*at].weight > 0) {
@@ -34,7 +34,7 @@ impl Spread {
         Self { zones, rounds, last, live }
     }
 
-    /// Whether the node's zone can have one more copy of a slot beside those of the holders.
+    /// Whether the node's zone can take one more copy of a slot that has these holders.
     pub(super) fn admits(&self, holders: impl Iterator<Item = u32> + Clone, node: u32) -> bool {
         if self.live.len() == 1 {
             return true;
@@ -47,7 +47,7 @@ impl Spread {
         has < self.rounds || (has == self.rounds && last() < self.last * (self.rounds + 1))
     }
 
-    /// The shares in `places` of each slot beside its owner: by weight, first of the zones and then of the nodes within.
+    /// Apportions each slot's `places` non-primary replicas by weight: first to zones, then to the nodes in each.
     pub(super) fn shares(
         &self,
         nodes: &[Node],
@@ -70,7 +70,7 @@ impl Spread {
         let mut open: Vec<u64> = self.live.iter().map(|zone| weights(zone).iter().sum()).collect();
         let mut left = u64::from(slots) * places as u64;
         let mut zones = vec![0; open.len()];
-        // Zones whose weight is too small for what they have to hold get that, and the others share the rest.
+        // A zone whose weighted share is below its minimum gets the minimum, and the others share the rest.
         loop {
             let shares = targets(&open, &zones_held, left, &room);
             let small = (0..open.len()).filter(|zone| open[*zone] > 0 && shares[*zone] < floor[*zone]);

@@ -186,7 +186,7 @@ impl<P: Program> Cluster<P> {
             Some("the async driver does not support message corruption; use driver::promise()")
         } else if faults.pauses.is_some() {
             Some("the async driver does not support process pauses; use driver::promise()")
-        } else if !faults.clocks.are_true() {
+        } else if !faults.clocks.are_exact() {
             Some("the async driver does not support clock faults; use driver::promise()")
         } else {
             None
@@ -209,7 +209,7 @@ impl<P: Program> Cluster<P> {
         self.0.nemesis.borrow_mut().end();
         *self.0.links.borrow_mut() = Links::quiet();
         self.refresh();
-        self.take_down();
+        self.record_traffic();
         self.0.trace.advance(self.now());
         self.0.trace.record(|| What::Healed);
         self.start_all().await
@@ -281,7 +281,7 @@ impl<P: Program> Cluster<P> {
         Ok(())
     }
 
-    /// Starts all nodes that are down, at once, and returns when all run.
+    /// Starts all stopped nodes concurrently, and returns when all are running.
     pub(super) async fn start_all(&self) -> Result<(), Violation> {
         for node in &self.0.nodes {
             self.start_in_background(*node);
@@ -318,7 +318,7 @@ impl<P: Program> Cluster<P> {
         Some(Boot { node, nodes, life, transport, seed: rng.next_u64(), tasks: Tasks::default() })
     }
 
-    /// Gives every link the faults that it has now.
+    /// Applies the current link faults to the transports.
     pub(super) fn refresh(&self) {
         let (now, slots, links) = (self.now(), self.0.slots.borrow(), self.0.links.borrow());
         for (from, slot) in slots.iter() {
@@ -345,7 +345,7 @@ impl<P: Program> Cluster<P> {
     }
 
     fn event(&self, kind: StepKind, who: u64) {
-        self.take_down();
+        self.record_traffic();
         self.0.trace.event(self.now(), kind.code(), who);
     }
 
@@ -354,7 +354,7 @@ impl<P: Program> Cluster<P> {
         if let Some(violation) = self.0.violation.borrow().clone() {
             return Err(violation);
         }
-        self.take_down();
+        self.record_traffic();
         self.0.trace.advance(self.now());
         let running = self.running();
         for (id, slot) in self.0.slots.borrow().iter() {
@@ -362,7 +362,7 @@ impl<P: Program> Cluster<P> {
                 return Err(Violation::new("nothing panics", format!("n{id}: {panic}")));
             }
         }
-        // A check may add another; it is called from the next time on.
+        // A check may register another, which runs from the next round on.
         let mut checks = std::mem::take(&mut *self.0.invariants.borrow_mut());
         let broken = checks
             .iter_mut()
@@ -389,13 +389,13 @@ impl<P: Program> Cluster<P> {
     }
 
     pub(super) fn tell(&self, violation: &Violation) {
-        self.take_down();
+        self.record_traffic();
         self.0.trace.advance(self.now());
         self.0.trace.violated(None, violation);
     }
 
     /// Moves newly observed messages into the trace.
-    fn take_down(&self) {
+    fn record_traffic(&self) {
         let trace = &self.0.trace;
         for Seen { at, from, to, hash, passage } in self.0.wires.take() {
             match passage {
@@ -419,10 +419,10 @@ impl<P: Program> Cluster<P> {
         }
     }
 
-    /// Ends all nodes, and mixes what the network did to their messages into the trace.
+    /// Stops all nodes and mixes their network events into the trace.
     pub(super) fn stop_all(&self) {
         self.0.nemesis.borrow_mut().end();
-        self.take_down();
+        self.record_traffic();
         self.0.trace.mix(self.now().as_nanos());
         for node in self.nodes() {
             self.crash(*node);
@@ -457,6 +457,6 @@ impl<P: Program> fmt::Debug for Cluster<P> {
 
 const START_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(1);
-// Odd numbers without a pattern, by which the draws for different purposes are kept apart.
+// Arbitrary odd multipliers that separate the random streams.
 const NODE: u64 = 0x8ebc_6af0_9c88_c6e3;
 const LIFE: u64 = 0x5899_65cc_7537_4cc3;

@@ -30,12 +30,12 @@ impl Links {
         self.faults.remove(&number);
     }
 
-    /// Whether the links change by themselves as time passes.
+    /// Whether any link is clogged, so that its delay changes over time.
     pub(super) fn is_clogged(&self) -> bool {
         self.faults.values().any(|fault| matches!(fault, LinkFault::Clog(..)))
     }
 
-    /// The faults of what one node sends to another.
+    /// The faults on the link from one node to another.
     pub(super) fn between(&self, now: Time, from: NodeId, to: NodeId) -> Faults {
         let (mut out, mut back, mut factor, mut until) = (false, false, 1, now);
         for fault in self.faults.values() {

@@ -13,7 +13,7 @@ use quorate_transport::{
 };
 use tokio::time::Instant;
 
-/// What was seen of all transports since it was last asked.
+/// The events of all transports since they were last collected.
 #[derive(Clone)]
 pub(super) struct Wires(Arc<Mutex<Inner>>);
 
@@ -22,14 +22,14 @@ struct Inner {
     messages: u64,
     log: Vec<Seen>,
     /// The IDs and send times of messages in flight. Kept only while the trace is recording.
-    under_way: Option<BTreeMap<Key, VecDeque<(u64, Time)>>>,
+    in_flight: Option<BTreeMap<Key, VecDeque<(u64, Time)>>>,
     kept: usize,
 }
 
-/// From whom, to whom, and a hash of what it says: no message is changed on its way, so that it needs no other name.
+/// Sender, receiver and content hash. Messages are never corrupted here, so this identifies one.
 type Key = (NodeId, NodeId, u64);
 
-/// Something that was seen.
+/// An observed transport event.
 pub(super) struct Seen {
     pub(super) at: Time,
     pub(super) from: NodeId,
@@ -60,8 +60,8 @@ pub(super) enum Kind {
 
 impl Wires {
     pub(super) fn new(began: Instant, is_read: bool) -> Self {
-        let under_way = is_read.then(BTreeMap::new);
-        Self(Arc::new(Mutex::new(Inner { began, messages: 0, log: Vec::new(), under_way, kept: 0 })))
+        let in_flight = is_read.then(BTreeMap::new);
+        Self(Arc::new(Mutex::new(Inner { began, messages: 0, log: Vec::new(), in_flight, kept: 0 })))
     }
 
     pub(super) fn take(&self) -> Vec<Seen> {
@@ -73,25 +73,25 @@ impl Wires {
         let (at, message) = (inner.now(), inner.messages);
         inner.messages += 1;
         inner.log.push(Seen { at, from, to, hash, passage: Passage::Sent { message } });
-        if inner.kept >= UNDER_WAY_MAX {
-            // Most of it was lost long ago.
-            (inner.kept, inner.under_way) = (0, Some(BTreeMap::new()));
+        if inner.kept >= IN_FLIGHT_MAX {
+            // Most tracked messages were lost long ago.
+            (inner.kept, inner.in_flight) = (0, Some(BTreeMap::new()));
         }
-        if let Some(under_way) = &mut inner.under_way {
-            under_way.entry((from, to, hash)).or_default().push_back((message, at));
+        if let Some(in_flight) = &mut inner.in_flight {
+            in_flight.entry((from, to, hash)).or_default().push_back((message, at));
             inner.kept += 1;
         }
         message
     }
 
-    /// What was to be sent was not: the transport handed it back.
+    /// Forgets a message that the transport refused to send.
     fn refused(&self, from: NodeId, to: NodeId, hash: u64, refused: u64) {
         let mut inner = self.lock();
         let is_it = |seen: &Seen| matches!(seen.passage, Passage::Sent { message } if message == refused);
         if inner.log.last().is_some_and(is_it) {
             inner.log.pop();
         }
-        if let Some(queue) = inner.under_way.as_mut().and_then(|known| known.get_mut(&(from, to, hash))) {
+        if let Some(queue) = inner.in_flight.as_mut().and_then(|known| known.get_mut(&(from, to, hash))) {
             queue.retain(|(message, _)| *message != refused);
         }
     }
@@ -100,9 +100,9 @@ impl Wires {
         let hash = digest(kind, content.protocol, content.channel, std::iter::once(&content.body));
         let mut inner = self.lock();
         let at = inner.now();
-        let is_read = inner.under_way.is_some();
-        let queue = inner.under_way.as_mut().and_then(|known| known.get_mut(&(from, to, hash)));
-        // The last copy stays, for one that was doubled.
+        let is_read = inner.in_flight.is_some();
+        let queue = inner.in_flight.as_mut().and_then(|known| known.get_mut(&(from, to, hash)));
+        // Keep the last entry, in case the message was duplicated.
         let known =
             queue.and_then(|queue| if queue.len() > 1 { queue.pop_front() } else { queue.front().copied() });
         let (message, sent) = known.unwrap_or((u64::MAX, at));
@@ -112,7 +112,7 @@ impl Wires {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Every change is a single call, so a panic elsewhere leaves it whole.
+        // Each update is a single call, so a poisoned lock still holds consistent data.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -123,7 +123,7 @@ impl Inner {
     }
 }
 
-/// A node's transport, watched.
+/// A node's transport, with its traffic recorded.
 pub(super) struct Watched {
     inner: Arc<dyn Transport>,
     wires: Wires,
@@ -235,7 +235,7 @@ fn digest_of(kind: Kind, message: &Message) -> u64 {
     digest(kind, message.protocol, message.channel, message.body.chunks())
 }
 
-/// The same for the same bytes, in however many pieces.
+/// Hashes the bytes, independently of how they are split into chunks.
 fn digest<'a>(
     kind: Kind,
     protocol: ProtocolId,
@@ -249,4 +249,4 @@ fn digest<'a>(
 }
 
 /// The maximum number of in-flight messages tracked.
-const UNDER_WAY_MAX: usize = 100_000;
+const IN_FLIGHT_MAX: usize = 100_000;

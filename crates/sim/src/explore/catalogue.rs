@@ -12,21 +12,21 @@ use crate::world::Allowance;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<Fingerprint>>;
 
-/// Every node state, message, task and history that has come up, each once, and what leads from one to the
-/// other. States are made of the places in here.
+/// Interns each node state, message, task and history, and caches the transitions between them. Global states consist
+/// of indices into these tables.
 pub(super) struct Catalogue<'e, N: Node, H> {
     pub(super) explorer: &'e Explorer<N, H>,
     pub(super) nodes: Vec<Local<N>>,
     node_places: Map<(usize, u64, u64), u32>,
-    pub(super) parcels: Vec<Parcel<N>>,
+    pub(super) parcels: Vec<PendingItem<N>>,
     parcel_places: Map<String, u32>,
     histories: Vec<H>,
     history_places: Map<H, u32>,
     effects: Vec<Effect>,
     effect_places: Map<(u32, u64), u32>,
-    // By history and effect.
+    // The next history, keyed by history and effect.
     remembered: Map<(u32, u32), u32>,
-    // By node and message.
+    // The results of `lasting`, keyed by node state and message.
     lasting: Map<(u32, u32), Option<u32>>,
 }
 
@@ -35,40 +35,40 @@ pub(super) struct Local<N> {
     pub(super) node: N,
     pub(super) slot: usize,
     pub(super) life: u64,
-    /// The latest moment it has heard of; no part of what it is known by.
+    /// The latest time that the node has seen. It is not part of the state's identity.
     pub(super) now: Time,
     may_pass: bool,
-    /// Which offers it fits, as bits.
+    /// A bitset of the offers that apply to this state.
     pub(super) fits: u32,
 }
 
-/// What a node became, when it last heard of the time, in which of its lives, and what it wants done.
+/// The result of a step: the node, its latest time, its incarnation and its actions.
 type Acted<N> = (N, Time, u64, Vec<Action<N>>);
 
 /// A pending message or task.
-pub(super) enum Parcel<N: Node> {
+pub(super) enum PendingItem<N: Node> {
     Message { from: usize, to: usize, message: N::Message },
     Task { slot: usize, urgent: bool, task: N::Task },
 }
 
-/// What happens to a node.
+/// An input to a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cause {
-    Parcel(u32),
+    PendingItem(u32),
     Deadline,
     Crash,
     Offer(usize),
 }
 
-/// What comes of it.
+/// The result of an input.
 #[derive(Clone)]
 pub(super) struct Effect {
     pub(super) node: u32,
     /// The messages and tasks emitted.
     pub(super) parcels: Vec<u32>,
-    /// Which of that are tasks that are done at once.
+    /// The emitted tasks that run immediately.
     pub(super) urgent: Vec<u32>,
-    /// Whether the node ended itself.
+    /// Whether the node crashed itself.
     pub(super) crashed: bool,
     pub(super) violation: Option<Violation>,
 }
@@ -79,7 +79,7 @@ impl Cause {
             Self::Deadline => 1,
             Self::Crash => 2,
             Self::Offer(offer) => 3 + offer as u64,
-            Self::Parcel(parcel) => 1 << 32 | u64::from(parcel),
+            Self::PendingItem(parcel) => 1 << 32 | u64::from(parcel),
         }
     }
 }
@@ -107,7 +107,7 @@ where
         catalogue
     }
 
-    /// Starts the node of a slot; the effect's place.
+    /// Starts the node in a slot, and returns the index of the effect.
     pub(super) fn begin(&mut self, slot: usize) -> Result<u32, Violation> {
         let (node, actions) = self.start(slot, 0, Time::ZERO, None)?;
         let effect = self.settle(slot, 0, Time::ZERO, node, actions);
@@ -115,7 +115,7 @@ where
         Ok(self.effects.len() as u32 - 1)
     }
 
-    /// What a cause does to a node state: the effect's place.
+    /// Returns the index of the effect that `cause` has on a node state.
     pub(super) fn effect(&mut self, node: u32, cause: Cause) -> u32 {
         let key = (node, cause.code());
         if let Some(place) = self.effect_places.get(&key) {
@@ -147,17 +147,19 @@ where
         Ok(place)
     }
 
-    /// The effect of a parcel that, if it changes nothing now, never will; `None` if it may yet.
+    /// The effect of a pending item that will always be a no-op if it is one now. `None` if it may matter later.
     pub(super) fn lasting(&mut self, node: u32, parcel: u32) -> Option<u32> {
         if let Some(known) = self.lasting.get(&(node, parcel)) {
             return *known;
         }
         let lasts = match (&self.explorer.lasts, &self.parcels[parcel as usize]) {
-            (Some(lasts), Parcel::Message { message, .. }) => lasts(&self.nodes[node as usize].node, message),
+            (Some(lasts), PendingItem::Message { message, .. }) => {
+                lasts(&self.nodes[node as usize].node, message)
+            }
             _ => false,
         };
-        let effect = lasts.then(|| self.effect(node, Cause::Parcel(parcel)));
-        // If the node changes, only a later one can have done with it.
+        let effect = lasts.then(|| self.effect(node, Cause::PendingItem(parcel)));
+        // If the item changes the node, it can only become obsolete in a later state.
         let effect = effect.filter(|effect| {
             let done = self.effect_at(*effect);
             done.node == node && done.urgent.is_empty() && !done.crashed && done.violation.is_none()
@@ -166,7 +168,7 @@ where
         effect
     }
 
-    /// Whether the deadline of a node may pass now.
+    /// Whether the node's timer may fire now.
     pub(super) fn may_pass(&self, node: u32, history: u32) -> bool {
         let local = &self.nodes[node as usize];
         local.may_pass && (self.explorer.may_pass)(&local.node, &self.histories[history as usize])
@@ -183,35 +185,35 @@ where
     /// The text that identifies a message or task.
     pub(super) fn text(&self, parcel: u32) -> String {
         match &self.parcels[parcel as usize] {
-            Parcel::Message { from, to, message } => message_text(*from, *to, message),
-            Parcel::Task { slot, task, .. } => format!("{slot} task {task:?}"),
+            PendingItem::Message { from, to, message } => message_text(*from, *to, message),
+            PendingItem::Task { slot, task, .. } => format!("{slot} task {task:?}"),
         }
     }
 
-    /// Whom a parcel goes to.
+    /// The recipient of a pending item.
     pub(super) fn receiver(&self, parcel: u32) -> usize {
         match &self.parcels[parcel as usize] {
-            Parcel::Message { to, .. } => *to,
-            Parcel::Task { slot, .. } => *slot,
+            PendingItem::Message { to, .. } => *to,
+            PendingItem::Task { slot, .. } => *slot,
         }
     }
 
     pub(super) fn is_task_of(&self, parcel: u32, node: usize) -> bool {
-        matches!(&self.parcels[parcel as usize], Parcel::Task { slot, .. } if *slot == node)
+        matches!(&self.parcels[parcel as usize], PendingItem::Task { slot, .. } if *slot == node)
     }
 
-    /// A step as a line.
+    /// Describes a step in one line.
     pub(super) fn line(&self, slot: usize, cause: Cause) -> String {
         let id = |slot: usize| self.explorer.ids[slot];
         match cause {
             Cause::Deadline => format!("n{} deadline", id(slot)),
             Cause::Crash => format!("n{} crashes and starts again", id(slot)),
             Cause::Offer(offer) => format!("n{} {}", id(slot), self.explorer.offers[offer].name),
-            Cause::Parcel(parcel) => match &self.parcels[parcel as usize] {
-                Parcel::Message { from, to, message } => {
+            Cause::PendingItem(parcel) => match &self.parcels[parcel as usize] {
+                PendingItem::Message { from, to, message } => {
                     format!("n{} -> n{} {}", id(*from), id(*to), N::describe(message))
                 }
-                Parcel::Task { task, .. } => format!("n{} {task:?}", id(slot)),
+                PendingItem::Task { task, .. } => format!("n{} {task:?}", id(slot)),
             },
         }
     }
@@ -230,7 +232,7 @@ where
         }
     }
 
-    /// Has a cause act on a copy of the node.
+    /// Applies an input to a copy of the node.
     fn act(&self, place: u32, cause: Cause) -> Result<Acted<N>, Violation> {
         let local = &self.nodes[place as usize];
         let (mut node, mut now, mut life) = (local.node.clone(), local.now, local.life);
@@ -259,11 +261,11 @@ where
                 Event::Deadline
             }
             Cause::Offer(offer) => Event::Task((self.explorer.offers[offer].task)()),
-            Cause::Parcel(parcel) => match &self.parcels[parcel as usize] {
-                Parcel::Message { from, message, .. } => {
+            Cause::PendingItem(parcel) => match &self.parcels[parcel as usize] {
+                PendingItem::Message { from, message, .. } => {
                     Event::Message { from: self.explorer.ids[*from], message: message.clone() }
                 }
-                Parcel::Task { task, .. } => Event::Task(task.clone()),
+                PendingItem::Task { task, .. } => Event::Task(task.clone()),
             },
         };
         node.handle(*now, event);
@@ -295,7 +297,7 @@ where
                     parcels.push(self.message(slot, to, message));
                 }
                 Action::After { task, .. } => parcels.push(self.task(slot, task)),
-                // Nothing that comes after either is done.
+                // Actions after either of these are not executed.
                 Action::Crash { .. } => {
                     crashed = true;
                     break;
@@ -315,7 +317,7 @@ where
         }
         let node = self.local(slot, life, now, node);
         let is_urgent =
-            |parcel: &u32| matches!(self.parcels[*parcel as usize], Parcel::Task { urgent: true, .. });
+            |parcel: &u32| matches!(self.parcels[*parcel as usize], PendingItem::Task { urgent: true, .. });
         let (urgent, parcels) = parcels.into_iter().partition(is_urgent);
         Effect { node, parcels, urgent, crashed, violation }
     }
@@ -335,15 +337,15 @@ where
     }
 
     fn message(&mut self, from: usize, to: usize, message: N::Message) -> u32 {
-        self.parcel(message_text(from, to, &message), || Parcel::Message { from, to, message })
+        self.parcel(message_text(from, to, &message), || PendingItem::Message { from, to, message })
     }
 
     fn task(&mut self, slot: usize, task: N::Task) -> u32 {
         let urgent = (self.explorer.is_urgent)(&task);
-        self.parcel(format!("{slot} task {task:?}"), || Parcel::Task { slot, urgent, task })
+        self.parcel(format!("{slot} task {task:?}"), || PendingItem::Task { slot, urgent, task })
     }
 
-    fn parcel(&mut self, text: String, make: impl FnOnce() -> Parcel<N>) -> u32 {
+    fn parcel(&mut self, text: String, make: impl FnOnce() -> PendingItem<N>) -> u32 {
         if let Some(place) = self.parcel_places.get(&text) {
             return *place;
         }
@@ -369,7 +371,7 @@ pub(super) fn message_text(from: usize, to: usize, message: &impl fmt::Debug) ->
     format!("{from} {to} {message:?}")
 }
 
-/// What a node wants done, all of it.
+/// Collects all of a node's actions.
 pub(super) fn drain<N: Node>(node: &mut N) -> Result<Vec<Action<N>>, Violation> {
     let mut actions = Vec::new();
     while let Some(action) = node.poll() {
@@ -386,7 +388,7 @@ pub(super) fn drain<N: Node>(node: &mut N) -> Result<Vec<Action<N>>, Violation> 
     Ok(actions)
 }
 
-/// A step that begets crashes or urgent tasks without end.
+/// The violation for a step that causes crashes or urgent tasks endlessly.
 pub(super) fn endless(node: NodeId) -> Violation {
     let detail =
         format!("n{node} chained {CASCADE_MAX} crashes or urgent tasks in one step; look for a loop");
@@ -394,5 +396,5 @@ pub(super) fn endless(node: NodeId) -> Violation {
 }
 
 const POLLS_MAX: usize = 1_000_000;
-/// More urgent tasks and crashes than this, one out of the other, and the step has no end.
+/// A longer chain of urgent tasks and crashes counts as an endless step.
 pub(super) const CASCADE_MAX: u32 = 100;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::hash::Hash;
 
 use super::WatchFn;
-use super::catalogue::{CASCADE_MAX, Catalogue, Cause, Parcel, endless};
+use super::catalogue::{CASCADE_MAX, Catalogue, Cause, PendingItem, endless};
 use super::report::{CounterExample, Explored, Level};
 use super::seen::Seen;
 use super::state::{Item, State};
@@ -18,20 +18,20 @@ struct Origins {
     ordinals: Vec<u16>,
 }
 
-/// One level of states, each with its length in front.
+/// One breadth-first level of states, each prefixed with its length.
 #[derive(Default)]
 struct Frontier {
     words: Vec<u32>,
     count: u64,
 }
 
-/// Something that can happen in a state.
+/// An enabled transition.
 #[derive(Clone, Copy)]
 struct Choice {
     slot: usize,
     cause: Cause,
     item: Option<Item>,
-    /// After so many of the urgent tasks that it leads to, the node crashes.
+    /// The node crashes after this many of the resulting urgent tasks.
     crash_after: Option<usize>,
 }
 
@@ -43,7 +43,7 @@ struct Search<'c, 'e, N: Node, H> {
     explored: Explored,
 }
 
-/// How many answers to answers are followed to see that a message does nothing.
+/// The depth to which replies are followed to prove that a message is a no-op.
 const ANSWERS_MAX: u32 = 2;
 
 pub(super) fn run<N, H>(
@@ -90,7 +90,7 @@ where
     N: Node<Task: Clone> + Clone,
     H: Clone + Eq + Hash,
 {
-    /// All nodes, just started.
+    /// The initial state, in which all nodes have just started.
     fn root(&mut self) -> Result<State, Violation> {
         let (mut nodes, mut effects) = (Vec::new(), Vec::new());
         for slot in 0..self.catalogue.explorer.ids.len() {
@@ -136,7 +136,7 @@ where
         Ok(())
     }
 
-    /// What can happen in a state, in an order that is always the same.
+    /// The enabled transitions of a state, in a deterministic order.
     fn steps(&mut self, state: &State, is_first: bool, steps: &mut Vec<Choice>) {
         steps.clear();
         let (explorer, history) = (self.catalogue.explorer, state.history());
@@ -152,10 +152,10 @@ where
         }
         let catalogue = &self.catalogue;
         let arrive =
-            |item: Item| choice(catalogue.receiver(item.what()), Cause::Parcel(item.what()), Some(item));
+            |item: Item| choice(catalogue.receiver(item.what()), Cause::PendingItem(item.what()), Some(item));
         steps.extend(state.items().map(arrive));
         if may_crash {
-            // In the middle of each of these, and between them.
+            // Add crashes during each of these steps, and between them.
             for place in 0..steps.len() {
                 let choice = steps[place];
                 let effect = self.catalogue.effect(state.nodes()[choice.slot], choice.cause);
@@ -165,12 +165,12 @@ where
             steps.extend((0..state.nodes().len()).map(|slot| choice(slot, Cause::Crash, None)));
         }
         if is_first && explorer.alike {
-            // Whatever begins with another node is the same with the names exchanged.
+            // By symmetry, a path that starts at another node differs only in the node IDs.
             steps.retain(|choice| choice.slot == 0);
         }
     }
 
-    /// Takes a step; false if it changes nothing but that it can't be taken again.
+    /// Takes a step. Returns false if its only effect is to use itself up.
     fn take(&mut self, state: &mut State, choice: Choice) -> Result<bool, Violation> {
         let Choice { slot, cause, item, crash_after } = choice;
         let (before, history) = (state.nodes()[slot], state.history());
@@ -178,7 +178,7 @@ where
         if let Some(item) = item {
             let done = self.catalogue.effect_at(effect);
             let sends = !done.parcels.is_empty() || !done.urgent.is_empty();
-            // To lose a message that does nothing is no step: whatever can happen without it can with it.
+            // Delivering a no-op is not a step: every state reachable without the message is reachable with it.
             if done.node == before && !sends && !done.crashed && done.violation.is_none() {
                 let is_task = self.catalogue.is_task_of(item.what(), slot);
                 if !is_task && self.catalogue.remember(history, effect)? == history {
@@ -204,8 +204,7 @@ where
         state.retain(|parcel| !self.catalogue.is_task_of(parcel, slot));
     }
 
-    /// What an effect brings, and then the urgent tasks that it leads to, all of them or so many before a
-    /// crash.
+    /// Applies an effect and then its urgent tasks: all of them, or those before a crash.
     fn take_effect(
         &mut self,
         state: &mut State,
@@ -235,11 +234,11 @@ where
         }
         let (urgent, life) = (done.urgent.clone(), self.catalogue.nodes[node as usize].life);
         for (nth, parcel) in urgent.into_iter().enumerate() {
-            let effect = self.catalogue.effect(state.nodes()[slot], Cause::Parcel(parcel));
+            let effect = self.catalogue.effect(state.nodes()[slot], Cause::PendingItem(parcel));
             let crashes_here = (crash_after == Some(nth + 1)).then_some(0);
             let cascade = self.sink(cascade, slot)?;
             self.take_effect(state, effect, crashes_here, cascade)?;
-            // What is left died with the life that it was for.
+            // The remaining tasks belonged to the incarnation that crashed.
             if self.catalogue.nodes[state.nodes()[slot] as usize].life != life {
                 break;
             }
@@ -247,17 +246,17 @@ where
         Ok(())
     }
 
-    /// One step deeper in what a step brings about by itself.
+    /// Counts one more level in a chain of urgent tasks and crashes.
     fn sink(&self, cascade: u32, slot: usize) -> Result<u32, Violation> {
         cascade.checked_sub(1).ok_or_else(|| endless(self.catalogue.explorer.ids[slot]))
     }
 
-    /// Forgets messages that can do nothing any more.
+    /// Prunes messages that can no longer have an effect.
     fn forget_spent(&mut self, state: &mut State) {
         if self.catalogue.explorer.lasts.is_none() {
             return;
         }
-        // One at a time, because two that answer each other must not both go.
+        // One at a time, because two messages that trigger each other must not both be pruned.
         while let Some(spent) = self.spent_in(state) {
             state.retain(|parcel| parcel != spent);
         }
@@ -337,14 +336,14 @@ where
         Box::new(CounterExample { violation, steps: lines, states, confirmed })
     }
 
-    /// Whether the steps, done with nothing looked up, lead to the violation: each message must have been sent
-    /// on the way.
+    /// Whether replaying the steps without the cache reproduces the violation. Each delivered message must have been
+    /// sent on the path.
     fn walk(&self, causes: &[(usize, Cause, Option<usize>)], violation: &Violation) -> bool {
         let Ok(mut walk) = self.catalogue.walk() else { return false };
         let mut sent: BTreeSet<String> = walk.sent.drain(..).collect();
         for (slot, cause, crash_after) in causes {
-            if let Cause::Parcel(parcel) = cause {
-                if matches!(self.catalogue.parcels[*parcel as usize], Parcel::Message { .. })
+            if let Cause::PendingItem(parcel) = cause {
+                if matches!(self.catalogue.parcels[*parcel as usize], PendingItem::Message { .. })
                     && !sent.contains(&self.catalogue.text(*parcel))
                 {
                     return false;

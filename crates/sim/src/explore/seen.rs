@@ -1,5 +1,4 @@
-/// A set of 64-bit hashes: open addressing in one block, because a set of a hundred million boxes its keys
-/// nowhere else in eight bytes each.
+/// A set of 64-bit hashes. Open addressing in one allocation stores a hundred million keys in eight bytes each.
 pub(super) struct Seen {
     slots: Vec<u64>,
     count: usize,
@@ -10,11 +9,11 @@ impl Seen {
         Self { slots: vec![EMPTY; 1 << 16], count: 0 }
     }
 
-    /// Adds a hash; false if it was there.
+    /// Adds a hash. Returns false if it was already present.
     pub(super) fn insert(&mut self, hash: u64) -> bool {
         // Zero marks a free slot.
         let hash = hash.max(1);
-        // Three quarters full: beyond that, runs of taken slots get long.
+        // Grow at a load factor of 3/4, above which probe sequences get long.
         if (self.count + 1) * 4 > self.slots.len() * 3 {
             self.grow();
         }
@@ -28,7 +27,7 @@ impl Seen {
     }
 
     fn put(slots: &mut [u64], hash: u64) -> bool {
-        // The hash is mixed well, so its high bits, which sizes that are no powers of two need, will do.
+        // The table's size is not a power of two, so the index comes from the high bits. The hash is well mixed.
         let mut place = ((u128::from(hash) * slots.len() as u128) >> 64) as usize;
         loop {
             match slots[place] {
@@ -43,7 +42,7 @@ impl Seen {
     }
 
     fn grow(&mut self) {
-        // By half only: the two tables together are what must fit into memory.
+        // Grow by only half, because both tables must fit in memory together.
         let mut larger = vec![EMPTY; self.slots.len() + self.slots.len() / 2];
         for hash in self.slots.iter().filter(|hash| **hash != EMPTY) {
             Self::put(&mut larger, *hash);

@@ -120,7 +120,7 @@ impl State {
         }
     }
 
-    /// Forgets what this says is gone.
+    /// Keeps only the pending items that the predicate accepts.
     pub(super) fn retain(&mut self, keep: impl Fn(u32) -> bool) {
         let first = self.nodes + FIXED;
         let mut place = first;
@@ -145,7 +145,7 @@ impl State {
     }
 }
 
-/// So many deliveries left that they are not counted.
+/// The delivery count that means unlimited.
 pub(super) const ANY: u32 = 31;
 /// History, crashes and offers.
 const FIXED: usize = 3;

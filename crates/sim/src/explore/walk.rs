@@ -9,7 +9,7 @@ use super::catalogue::{CASCADE_MAX, Catalogue, Cause, drain, endless, message_te
 use crate::node::{Action, Event, Node};
 use crate::violation::Violation;
 
-/// Where a walk is.
+/// The state of a replay.
 pub(super) struct Walk<N, H> {
     nodes: Vec<(N, Time, u64)>,
     history: H,
@@ -22,7 +22,7 @@ where
     N: Node<Task: Clone> + Clone,
     H: Clone + Eq + Hash,
 {
-    /// The start of all nodes.
+    /// Starts all nodes.
     pub(super) fn walk(&self) -> Result<Walk<N, H>, Violation> {
         let mut walk = Walk { nodes: Vec::new(), history: self.explorer.history.clone(), sent: Vec::new() };
         let mut wanted = Vec::new();
@@ -32,13 +32,13 @@ where
             wanted.push(actions);
         }
         for (slot, actions) in wanted.into_iter().enumerate() {
-            self.carry_out(&mut walk, slot, actions, None, CASCADE_MAX)?;
+            self.execute(&mut walk, slot, actions, None, CASCADE_MAX)?;
         }
         self.judge(&walk)?;
         Ok(walk)
     }
 
-    /// One step further, and its urgent tasks, all of them or so many before a crash.
+    /// Replays one step and its urgent tasks: all of them, or those before a crash.
     pub(super) fn walk_on(
         &self,
         walk: &mut Walk<N, H>,
@@ -48,13 +48,12 @@ where
     ) -> Result<(), Violation> {
         let (node, now, life) = &mut walk.nodes[slot];
         let actions = self.apply(slot, node, now, life, cause)?;
-        self.carry_out(walk, slot, actions, crash_after, CASCADE_MAX)?;
+        self.execute(walk, slot, actions, crash_after, CASCADE_MAX)?;
         self.judge(walk)
     }
 
-    /// Takes in what a node wants done, and does its urgent tasks, all of them or so many before a crash, those that a
-    /// task leads to before the next.
-    fn carry_out(
+    /// Executes a node's actions and runs its urgent tasks depth first: all of them, or those before a crash.
+    fn execute(
         &self,
         walk: &mut Walk<N, H>,
         slot: usize,
@@ -87,7 +86,7 @@ where
             let cascade = sink()?;
             let (node, now, life) = &mut walk.nodes[slot];
             let actions = self.apply(slot, node, now, life, Cause::Crash)?;
-            return self.carry_out(walk, slot, actions, None, cascade);
+            return self.execute(walk, slot, actions, None, cascade);
         }
         let life = walk.nodes[slot].2;
         for (nth, task) in urgent.into_iter().enumerate() {
@@ -96,8 +95,8 @@ where
             node.handle(*now, Event::Task(task));
             let actions = drain(node)?;
             let crashes_here = (crash_after == Some(nth + 1)).then_some(0);
-            self.carry_out(walk, slot, actions, crashes_here, cascade)?;
-            // What is left died with the life that it was for.
+            self.execute(walk, slot, actions, crashes_here, cascade)?;
+            // The remaining tasks belonged to the incarnation that crashed.
             if walk.nodes[slot].2 != life {
                 break;
             }
@@ -105,7 +104,7 @@ where
         Ok(())
     }
 
-    /// What must hold once a step is done.
+    /// Checks the invariants after a step.
     fn judge(&self, walk: &Walk<N, H>) -> Result<(), Violation> {
         let nodes = self.explorer.ids.iter().copied().zip(walk.nodes.iter().map(|(node, ..)| node)).collect();
         let scene = Scene { nodes, history: &walk.history };

@@ -54,7 +54,7 @@ impl Clocks {
             skew_max,
             drift_ppm_max: if drift > 0 { swarm.pick("drift_ppm", &[0, 0, drift / 500, drift]) } else { 0 },
             jump_max: if jumps.is_some() {
-                // Even the mildest is a jump.
+                // Even the mildest choice is a non-zero jump.
                 let most = promise.jump_max;
                 let least = |part: u32| (most / part).max(Duration::from_nanos(1));
                 swarm.pick("jump_max", &[Span(least(100)), Span(least(10)), Span(most)]).0

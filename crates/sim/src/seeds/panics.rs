@@ -10,8 +10,8 @@ thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on the place of a panic on this thread is kept, until it is asked for. The hook of the process goes on
-/// being called, and those of other threads know nothing of this.
+/// Starts recording the locations of panics on this thread. The process's panic hook still runs, and other threads are
+/// not affected.
 pub(super) fn watch() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -29,13 +29,13 @@ pub(super) fn watch() {
     PLACE.set(None);
 }
 
-/// Where the last panic on this thread was since it is watched.
+/// The location of this thread's last panic since `watch`.
 pub(super) fn place() -> Option<String> {
     IS_WATCHED.set(false);
     PLACE.take()
 }
 
-/// While it lives, panics of runs on this thread print nothing: shrinking panics hundreds of times for one report.
+/// A guard that silences panics on this thread, because shrinking one failure panics hundreds of times.
 pub(super) struct Quiet(bool);
 
 impl Quiet {

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use super::{Course, Found, Run, Seeds};
+use super::{Found, Run, RunResult, Seeds};
 use crate::reduction::Reduction;
 use crate::swarm::Draw;
 use crate::violation::Violation;
 
-/// The smallest that was found, if it is smaller than the run itself.
+/// Returns the smallest failing run found, if it is smaller than the original.
 pub(super) fn shrink<S>(
     seeds: &Seeds,
     scenario: &S,
@@ -30,20 +30,20 @@ where
         seeds,
         scenario,
         found,
-        // A smaller run has fewer events, so this many take no longer than so many runs of the failing seed.
+        // Limit the events in total, so that shrinking takes no longer than that many runs of the failing seed.
         events_left: run.trace.events().saturating_mul(runs_max as u64).max(100_000),
         runs_left: runs_max,
         best: start.clone(),
         size: Size::of(run, start),
         options: options(run),
     };
-    shrinker.milden();
+    shrinker.reduce_options();
     shrinker.leave_out(Part::Faults);
     shrinker.leave_out(Part::Tasks);
-    shrinker.try_luck();
+    shrinker.try_salts();
     shrinker.leave_out(Part::Faults);
     shrinker.leave_out(Part::Tasks);
-    shrinker.milden();
+    shrinker.reduce_options();
     (shrinker.best != *start).then_some(shrinker.best)
 }
 
@@ -58,7 +58,7 @@ struct Shrinker<'a, S> {
     options: Vec<Draw>,
 }
 
-/// What is left of a run; smaller is better, the first difference decides.
+/// The size of a run, compared field by field. Smaller is better.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Size {
     weight: u64,
@@ -97,7 +97,7 @@ where
     }
 
     /// Whether a run violates the same invariant or, for a panic, panics at the same location.
-    fn is_same(&self, course: &Course) -> bool {
+    fn is_same(&self, course: &RunResult) -> bool {
         let Err(violation) = &course.result else { return false };
         let Found { violation: original, panicked_at, .. } = self.found;
         violation.invariant == original.invariant
@@ -105,14 +105,14 @@ where
     }
 
     /// Makes each option as mild as the failure allows.
-    fn milden(&mut self) {
+    fn reduce_options(&mut self) {
         let names: Vec<String> = self.options.iter().map(|draw| draw.name.clone()).collect();
         for name in names {
             let Some(draw) = self.options.iter().find(|draw| draw.name == name).cloned() else { continue };
             for choice in milder(&draw) {
                 let mut candidate = self.best.clone();
                 candidate.options.insert(name.clone(), choice);
-                // A run that takes far longer to fail is no gain, however mild it is.
+                // Reject a milder run if it takes far longer to fail.
                 if self.attempt(candidate, |new, old| new.events <= old.events.saturating_mul(2)) {
                     break;
                 }
@@ -120,7 +120,7 @@ where
         }
     }
 
-    /// Leaves out faults or tasks: half of them, then quarters, down to single ones.
+    /// Removes faults or tasks in halves, then in quarters, down to single ones.
     fn leave_out(&mut self, part: Part) {
         let mut pieces = 1;
         loop {
@@ -130,7 +130,7 @@ where
             }
             let length = present.len().div_ceil(pieces);
             let mut removed = false;
-            // The last first: what comes after the cause is the easiest to do without.
+            // Start from the end, because events after the cause are the likeliest to be irrelevant.
             for piece in present.chunks(length).rev() {
                 let mut candidate = self.best.clone();
                 part.remove(&mut candidate, piece);
@@ -145,7 +145,7 @@ where
         }
     }
 
-    /// What can still be left out, as places in the last run.
+    /// The faults or tasks that can still be removed, as indices in the last run.
     fn present(&mut self, part: Part) -> Vec<Piece> {
         let shared = Arc::new(self.best.clone());
         let run = self.seeds.once(self.scenario, self.found.seed, 0, &shared).run;
@@ -160,7 +160,7 @@ where
     }
 
     /// Tries the same options with other salts.
-    fn try_luck(&mut self) {
+    fn try_salts(&mut self) {
         for salt in 1..=(self.runs_left as u64 / 3).min(60) {
             let candidate = Reduction { salt, options: self.best.options.clone(), ..Reduction::default() };
             self.attempt(candidate, |new, old| new.events < old.events / 2);
@@ -192,7 +192,7 @@ impl Size {
     }
 }
 
-/// How many tasks were given. A run that fails early never comes to some of those that are left out.
+/// The number of tasks submitted. A run that fails early never reaches some of the removed ones.
 pub(super) fn tasks(run: &Run, reduction: &Reduction) -> u64 {
     let all = run.trace.tasks();
     all - reduction.without_tasks.range(..all).count() as u64

@@ -1,7 +1,7 @@
 use super::{Seeds, Summary};
 use crate::trace::Trace;
 
-/// A [`Summary`], and why its undecided runs were so.
+/// A [`Summary`], with the reasons for its undecided runs.
 #[derive(Default)]
 pub(super) struct Totals {
     pub(super) summary: Summary,

@@ -51,11 +51,11 @@ impl Blame {
         let mark =
             |place, event| record(place, What::Note(format!(">>> {event}: {}", self.operation))).to_string();
         let told = |records: &[Record]| -> Vec<String> {
-            records.iter().filter(|record| record.is_told()).map(ToString::to_string).collect()
+            records.iter().filter(|record| record.has_line()).map(ToString::to_string).collect()
         };
         // A quarter of the lines go before the operation, an eighth after it, and the rest inside.
         let (mut lines, mut during) = (told(&records[..invoked]), told(&records[invoked..returned]));
-        let after = records[returned..].iter().filter(|record| record.is_told()).take(lines_max / 8);
+        let after = records[returned..].iter().filter(|record| record.has_line()).take(lines_max / 8);
         let room = lines_max - lines_max / 8;
         let before = (lines_max / 4).max(room.saturating_sub(during.len()));
         lines.drain(..lines.len().saturating_sub(before));

@@ -11,7 +11,7 @@ use self::canvas::Canvas;
 use self::layout::Layout;
 use super::record::{Loss, Record, What};
 
-/// Draws the last `events_max` events that have a place in the picture.
+/// Draws the last `events_max` visible events.
 pub(super) fn draw(records: &[Record], title: &str, events_max: usize) -> String {
     let layout = Layout::of(records, events_max);
     let mut canvas = Canvas::new(layout.width(), layout.height());
@@ -32,7 +32,7 @@ pub(super) fn draw(records: &[Record], title: &str, events_max: usize) -> String
     canvas.finish()
 }
 
-/// The message that this is the end of.
+/// The message that this event delivers or drops.
 fn end_of(record: &Record) -> Option<u64> {
     match record.what {
         What::Delivered { message, .. } | What::Lost { message, .. } => Some(message),
@@ -50,7 +50,7 @@ fn legend(canvas: &mut Canvas, layout: &Layout) {
     }
 }
 
-/// The time at the left of each moment.
+/// Draws the time labels on the left.
 fn times(canvas: &mut Canvas, layout: &Layout) {
     let mut last = f64::MIN;
     for (at, y) in &layout.moments {
@@ -61,7 +61,7 @@ fn times(canvas: &mut Canvas, layout: &Layout) {
     }
 }
 
-/// The faults of the links, as bars at the right.
+/// Draws the link faults as bars on the right.
 fn gutter(canvas: &mut Canvas, layout: &Layout) {
     for (column, fault) in layout.faults.iter().enumerate() {
         let x = layout.gutter() + (column % layout::GUTTER_COLUMNS) as f64 * layout::GUTTER_STEP;
@@ -71,7 +71,7 @@ fn gutter(canvas: &mut Canvas, layout: &Layout) {
     }
 }
 
-/// The lifelines: names above, whole while a node is up, dotted while it is down, with a band for its role.
+/// Draws each node's name and lifeline: solid while it is up, dotted while it is down, with a band for its role.
 fn lifelines(canvas: &mut Canvas, layout: &Layout) {
     for (node, column) in &layout.columns {
         let x = layout.x(*column);
@@ -99,7 +99,7 @@ fn event(canvas: &mut Canvas, layout: &Layout, record: &Record, place: usize) {
             if let (Some(a), Some(b)) = (column(from), column(to)) {
                 let class = if *how == Loss::Damaged { "damaged" } else { "lost" };
                 let start = layout.sent_y(*message, *sent);
-                // One that was dropped at once still has a way that can be seen.
+                // Give a message that was dropped immediately a visible length.
                 let y = y.max(start + 9.0);
                 let end = if *how == Loss::Dropped { a + (b - a) * 0.4 } else { b - (b - a).signum() * 14.0 };
                 canvas.line((a, start), (end, y), class);

@@ -152,12 +152,12 @@ pub enum Loss {
 
 impl Record {
     /// Whether it has a line of its own: a message has one when it arrives or is lost.
-    pub(crate) fn is_told(&self) -> bool {
+    pub(crate) fn has_line(&self) -> bool {
         !matches!(self.what, What::Sent { .. } | What::Role { .. })
     }
 }
 
-/// One line: the time, who, what, and its label.
+/// One line with the time, the node, the event and its label.
 impl fmt::Display for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = self.at.to_string();

@@ -9,7 +9,7 @@ use super::record::{Record, What};
 
 type Clock = BTreeMap<NodeId, u64>;
 
-/// The log: a line with the parser's expression, an empty one, then two lines an event.
+/// Formats the log: the parser's regular expression, an empty line, and two lines for each event.
 pub(super) fn log(records: &[Record]) -> String {
     let mut text = String::from("(?<host>\\S*) (?<clock>{.*})\\n(?<event>.*)\n\n");
     let mut clocks: BTreeMap<NodeId, Clock> = BTreeMap::new();

@@ -6,7 +6,7 @@ use quorate_core::{NodeId, Rng, Time};
 
 use super::nemesis::{GENERATION, NODE};
 use super::{StepKind, World};
-use crate::clock::{either_way, nanos};
+use crate::clock::{nanos, random_offset};
 use crate::faults::Clocks;
 use crate::node::Node;
 use crate::trace::What;
@@ -16,7 +16,7 @@ impl<N: Node> World<N> {
     /// negative.
     pub fn jump(&mut self, node: NodeId, ahead: Duration, wall_nanos: i64) {
         if let Some(clock) = self.clocks.get_mut(&node) {
-            // What the test does itself is beyond what the faults may do.
+            // A jump that the test requests may exceed the fault model's bound.
             clock.widen(nanos(ahead).saturating_add(wall_nanos.saturating_abs()));
         }
         self.leap(node, ahead, wall_nanos);
@@ -49,8 +49,8 @@ impl<N: Node> World<N> {
         let mut rng = Rng::from_seed(
             self.seed ^ self.generation.wrapping_mul(GENERATION) ^ id.get().wrapping_mul(NODE) ^ CLOCK,
         );
-        let skew = either_way(&mut rng, nanos(skew_max));
-        let drift = either_way(&mut rng, i64::from(drift_ppm_max));
+        let skew = random_offset(&mut rng, nanos(skew_max));
+        let drift = random_offset(&mut rng, i64::from(drift_ppm_max));
         clock.bound(nanos(skew_max.saturating_add(jump_max)));
         clock.set_wall_error(self.now, skew);
         clock.set_drift(self.now, drift);

@@ -112,7 +112,7 @@ impl<N: Node> World<N> {
         let now = self.now;
         let awake = |slot: &&mut Slot<N>| slot.up && slot.life == life && slot.paused_until <= now;
         let Some(slot) = self.slots.get_mut(&node).filter(awake) else { return self.count_instant() };
-        // What waits for the disk takes its turn among all that waits, once the disk goes on.
+        // After a disk stall, its tasks are delivered in due order with the other deferred events.
         let disk = if slot.stalled_until > now { None } else { slot.stalled.first() };
         let disk_is_next = disk.is_some_and(|disk| slot.held.first().is_none_or(|held| disk < held));
         let next = if disk_is_next {
@@ -189,8 +189,7 @@ impl<N: Node> World<N> {
             return Ok(());
         }
         slot.timer = Time::MAX;
-        // A deadline that has moved on since the timer was set leaves the timer in the queue until it is due,
-        // because deadlines move with nearly every message.
+        // Deadlines move with nearly every message, so a stale timer stays in the queue until it is due.
         let local = self.clocks.get(&node).map_or(self.now, |clock| clock.local(self.now));
         if slot.node.deadline().is_none_or(|deadline| deadline > local) {
             self.set_timer(node);
@@ -309,7 +308,7 @@ impl<N: Node> World<N> {
     }
 }
 
-/// What a message adds to the trace hash: its own digest, or now and then its text.
+/// A message's contribution to the trace hash: its own digest, or occasionally its text.
 fn digest<N: Node>(number: u64, message: &N::Message) -> u64 {
     match N::digest(message) {
         Some(digest) => digest,
@@ -334,12 +333,11 @@ impl fmt::Write for HashText {
     }
 }
 
-/// More events than this without time passing, and the run has failed. Every node of a large cluster may have
-/// some at one moment; an endless loop has any number.
+/// More events than this at one instant are a livelock. The limit leaves room for every node of a large cluster.
 const INSTANT_EVENTS_MAX: u32 = 100_000;
-/// More outputs to one event than this, and the run has failed.
+/// More outputs than this for one event fail the run.
 const POLLS_MAX: u32 = 1_000_000;
-/// After how many events a node's fingerprint goes into the trace hash: it costs as much as the state is large.
+/// The interval, in events, at which a node's fingerprint is hashed into the trace. Its cost grows with the state.
 const STATE_HASH_EVERY: u64 = 64;
-/// Of how many messages one goes into the trace hash with its text, where it has no digest.
+/// Of messages without a digest, one in this many is hashed into the trace as text.
 const TEXT_HASH_EVERY: u64 = 16;

@@ -1,6 +1,6 @@
 use std::collections::VecDeque;
 
-/// What waits for a node or its disk to go on, in the order in which it was due.
+/// Events deferred by a pause or a disk stall, in the order in which they were due.
 pub(super) struct Waiting<T>(VecDeque<(u64, T)>);
 
 impl<T> Waiting<T> {
@@ -8,7 +8,7 @@ impl<T> Waiting<T> {
         Self(VecDeque::new())
     }
 
-    /// Adds what was due in this place. Most is added at the end; what has waited elsewhere before comes in between.
+    /// Inserts an event by its sequence number. Most go at the end; one that was already deferred elsewhere may not.
     pub(super) fn put(&mut self, order: u64, item: T) {
         let place = self.0.partition_point(|(known, _)| *known < order);
         self.0.insert(place, (order, item));
@@ -18,7 +18,7 @@ impl<T> Waiting<T> {
         self.0.pop_front()
     }
 
-    /// The place of the first.
+    /// The sequence number of the first event.
     pub(super) fn first(&self) -> Option<u64> {
         self.0.front().map(|(order, _)| *order)
     }

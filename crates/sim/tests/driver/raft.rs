@@ -1,4 +1,4 @@
-//! Raft's driver, over faulty transports and memory that loses what was not synced.
+//! Raft's driver, over faulty transports and in-memory storage that loses unsynced writes.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::driver::{self, Boot, Cluster, Plan, Program};
 use quorate_sim::{Faults, Promise, Recorder, Run, Seeds, Violation};
 
-/// Remembers the last number that it was told.
+/// Stores the last number applied.
 #[derive(Default)]
 struct Last(u64);
 
@@ -56,7 +56,7 @@ impl Program for Rafts {
 
     fn crash(&self, node: NodeId, handle: Node<Last>) {
         let mut disks = self.0.lock().unwrap();
-        // What was not synced is lost, and the old life's handles are cut off.
+        // Unsynced writes are lost, and the old incarnation's handles stop working.
         let survived = disks[&node].crash();
         disks.insert(node, survived);
         tokio::spawn(async move { handle.shutdown().await });
@@ -139,7 +139,7 @@ async fn work(cluster: Cluster<Rafts>, recorder: Recorder, client: u64) {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn rafts_driver_keeps_its_promises() {
+fn rafts_driver_keeps_its_invariants() {
     let replay =
         "cargo test --release -p quorate-sim --features tokio --test integration driver::raft::rafts_driver";
     Seeds::from_env(0..12, replay).unwrap().check(scenario);

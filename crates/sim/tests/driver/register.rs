@@ -1,5 +1,5 @@
-//! A register on three nodes, the first of which leads: it answers a write once it has replicated it, or, with
-//! the bug, before. No core is wrong: the order of two awaits is.
+//! A register on three nodes, led by the first. It acknowledges a write after replicating it or, with the bug, before.
+//! The bug is in the order of two awaits, not in a sans-IO core.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -22,7 +22,7 @@ enum Acknowledges {
 
 type Version = (u64, u64);
 
-/// What survives: each node's newest version and value.
+/// The durable state: each node's newest version and value.
 struct Registers {
     acknowledges: Acknowledges,
     disks: BTreeMap<NodeId, Arc<Mutex<Version>>>,
@@ -34,7 +34,7 @@ struct Replica {
     disk: Arc<Mutex<Version>>,
     nodes: Vec<NodeId>,
     acknowledges: Acknowledges,
-    /// Held for as long as the handler is to answer.
+    /// Keeps the handler registered.
     _registration: Arc<Registration>,
 }
 
@@ -42,7 +42,7 @@ struct Answers(Arc<Mutex<Version>>);
 
 #[async_trait]
 impl Handler for Answers {
-    /// Takes a version in if it is newer, and tells the newest.
+    /// Stores the version if it is newer, and returns the newest.
     async fn on_call(&self, _: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         let told = decode(&call.body);
         let mut disk = self.0.lock().unwrap();
@@ -85,7 +85,7 @@ impl Program for Registers {
 }
 
 impl Replica {
-    /// Tells the others of a version, and answers the newest that a majority knows of; `None` without one.
+    /// Sends a version to the other nodes and returns the newest that a majority reports. `None` without a majority.
     async fn spread(&self, version: Version) -> Option<Version> {
         let (mut known, mut newest) = (1, version);
         let here = self.transport.local().node;
@@ -98,12 +98,12 @@ impl Replica {
         (known > self.nodes.len() / 2).then_some(newest)
     }
 
-    /// Sets the value. True if it is done, false if that is unknown.
+    /// Writes the value. Returns true if it succeeded, and false if the outcome is unknown.
     async fn write(&self, value: u64) -> bool {
         let Some((newest, _)) = self.spread((0, 0)).await else { return false };
         let version = {
             let mut disk = self.disk.lock().unwrap();
-            // The node's own number makes versions of two writers different.
+            // The node ID breaks ties between the versions of two writers.
             let here = self.transport.local().node.get();
             *disk = (((newest.max(disk.0) >> 8) + 1) << 8 | here, value);
             *disk
@@ -116,7 +116,7 @@ impl Replica {
         self.spread(version).await.is_some()
     }
 
-    /// Tells the value, once a majority has it.
+    /// Returns the value once a majority has it.
     async fn read(&self) -> Option<u64> {
         let own = *self.disk.lock().unwrap();
         let newest = self.spread(own).await?;
@@ -187,14 +187,14 @@ fn a_register_that_replicates_first_is_linearizable() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn one_that_acknowledges_too_early_is_caught() {
+fn a_register_that_acknowledges_before_replicating_is_caught() {
     let seeds = Seeds::exactly(0..40, "cargo test").with_shrink_runs(30);
     let failure = seeds.run(|run| scenario(run, Acknowledges::AtOnce)).unwrap_err();
     println!("{failure}");
     assert_eq!(failure.violation.invariant, "history is linearizable");
     assert!(failure.replayed, "the same seed takes the same course");
     assert!(failure.to_string().contains(&format!("QUORATE_SEED={} cargo test", failure.seed)));
-    // Who told whom is in the lines, in the picture and in the log.
+    // The messages appear in the report's lines, its diagram and its log.
     let smallest = failure.shrunk.as_ref().map_or(&failure.lines, |shrunk| &shrunk.lines);
     let told = smallest.iter().filter(|line| line.contains("deliver") && line.contains("call version"));
     assert!(told.count() > 3, "{failure}");

@@ -1,10 +1,10 @@
-//! `quorate-check` on transactions, and what it makes of options and files that do not go together.
+//! `quorate-check` on transactions, and on options that do not match the file.
 
 use std::fs;
 
 use super::{ours, run, scratch};
 
-/// Transactions one after the other: what was asked and what was answered.
+/// A history of sequential transactions, given as (request, response).
 fn transactions(name: &str, all: &[(&str, &str)]) -> String {
     let file = scratch(name);
     let lines = all.iter().map(|(asked, told)| {
@@ -30,7 +30,7 @@ fn a_value_may_be_written_twice() {
         }
         assert_eq!(code(&[&bad, "--model", model]), Some(1), "{model}");
     }
-    // Nothing but an order of all shows that a weaker level holds, and there is none.
+    // Only a serial order could prove the weaker level, and there is none.
     assert_eq!(code(&[&bad, "--model", "rw-register", "--consistency", "read-committed"]), Some(2));
     let append = ("[[:append :x 1] [:r :z nil]]", "[[:append :x 1] [:r :z nil]]");
     for (told, expected) in [("[1 1]", 0), ("[1]", 1)] {
@@ -43,7 +43,7 @@ fn a_value_may_be_written_twice() {
 }
 
 #[test]
-fn of_many_transactions_what_the_last_ones_start_from_is_told() {
+fn a_counterexample_of_transactions_shows_its_starting_state() {
     let writes: Vec<String> = (0..40).map(|number| format!("[[:w :x {}] [:w :y 7]]", number % 3)).collect();
     let mut all: Vec<_> = writes.iter().map(|write| (write.as_str(), write.as_str())).collect();
     all.push(("[[:r :x nil]]", "[[:r :x 1]]"));
@@ -53,7 +53,7 @@ fn of_many_transactions_what_the_last_ones_start_from_is_told() {
     let output = run(&[&file, "--model", "rw-register", "--picture", path]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1));
-    // Nobody asks for y.
+    // No remaining transaction reads y.
     let told = "T39 (after this, the state was {:x 0}); T40";
     assert!(text.contains(told), "{text}");
     let svg = fs::read_to_string(&picture).expect("the picture");
@@ -66,7 +66,7 @@ fn of_many_transactions_what_the_last_ones_start_from_is_told() {
 }
 
 #[test]
-fn what_no_order_explains_is_never_said_to_hold() {
+fn a_history_without_a_valid_order_never_passes() {
     let write = |value: u32| format!("[[:w :x {value}] [:w :y {value}]]");
     let (first, second) = (write(1), write(2));
     let mut all = vec![
@@ -113,7 +113,7 @@ fn a_model_that_does_not_fit_the_file_is_no_violation() {
 }
 
 #[test]
-fn what_is_held_at_first_is_written_as_in_the_file() {
+fn the_initial_value_uses_the_files_syntax() {
     let file = scratch("initial");
     let path = file.to_str().expect("a path in UTF-8");
     for (format, told, initial) in [
@@ -152,7 +152,7 @@ fn what_is_held_at_first_is_written_as_in_the_file() {
 }
 
 #[test]
-fn a_picture_that_can_not_be_written_hides_no_violation() {
+fn an_unwritable_picture_hides_no_violation() {
     let folder = scratch("no-such-folder").join("out.svg");
     let folder = folder.to_str().expect("a path in UTF-8");
     let skewed = transactions("skewed.edn", &[("[[:w :x 1] [:r :y nil]]", "[[:w :x 1] [:r :y 2]]")]);
@@ -174,7 +174,7 @@ fn a_picture_that_can_not_be_written_hides_no_violation() {
 }
 
 #[test]
-fn a_read_of_nil_may_tell_nothing_in_a_transaction_too() {
+fn a_nil_read_may_match_any_state_in_a_transaction() {
     let (write, read) = ("[[:w :x 1] [:w :y 1]]", "[[:r :x nil] [:r :y nil]]");
     let file = transactions("untold.edn", &[(write, write), (read, "[[:r :x 1] [:r :y nil]]"), (read, read)]);
     for model in ["register", "rw-register"] {
@@ -195,7 +195,7 @@ fn an_absent_entry_may_read_as_empty_text_in_a_transaction_too() {
 }
 
 #[test]
-fn of_many_transactions_the_impossible_one_is_told_and_drawn() {
+fn the_blamed_transaction_is_printed_and_drawn() {
     let transaction = |access: &str| {
         ["invoke", "ok"]
             .map(|kind| format!("{{:process 0 :type :{kind} :f :txn :value [{access}]}}\n"))

@@ -1,11 +1,11 @@
-//! What `quorate-check` says to a person, and what its pictures say.
+//! The text and the diagrams that `quorate-check` produces.
 
 use std::fs;
 
 use super::{run, scratch};
 
-/// What the program says of `steps`, its exit status, and its picture. A step is a process with `i` for the invocation, `o`
-/// for its answer or `n` for none, a call and a value: `0i write 1`.
+/// The program's output, exit status and diagram for `steps`. A step such as `0i write 1` has a process, a kind (`i`
+/// invocation, `o` response, `n` no response), a call and a value.
 fn said(name: &str, steps: &str, arguments: &[&str]) -> (String, Option<i32>, String) {
     let line = |step: &str| {
         let mut words = step.trim().splitn(3, ' ');
@@ -28,7 +28,7 @@ fn said(name: &str, steps: &str, arguments: &[&str]) -> (String, Option<i32>, St
 }
 
 #[test]
-fn entries_of_a_map_are_told_with_their_keys() {
+fn map_entries_are_printed_with_their_keys() {
     let steps = "0i write [x 1]; 0o write [x 1]; 0i write [y 2]; 0o write [y 2]; 1i read [y nil]; 1o read [y 2]; \
                  1i read [x nil]; 1o read [x nil]";
     for level in ["linearizable", "sequential", "causal", "session"] {
@@ -41,7 +41,7 @@ fn entries_of_a_map_are_told_with_their_keys() {
 }
 
 #[test]
-fn one_operation_is_not_several() {
+fn a_single_operation_is_described_in_the_singular() {
     let (text, code, svg) = said("one", "0i write 1; 0o write 1", &["--model", "register"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("(1 operation)"), "{text}");
@@ -58,7 +58,7 @@ fn a_read_from_the_future_is_to_blame_and_not_the_write() {
 }
 
 #[test]
-fn what_is_not_sequential_is_shrunk() {
+fn a_sequential_consistency_violation_is_minimized() {
     let thin_air =
         "0i write 1; 0o write 1; 0i write 2; 0o write 2; 1i write 3; 1o write 3; 1i read; 1o read 9";
     let stale = "0i write 1; 0o write 1; 0i write 2; 0o write 2; 1i write 3; 1o write 3; 1i read; 1o read 2; \
@@ -77,7 +77,7 @@ fn what_is_not_sequential_is_shrunk() {
 }
 
 #[test]
-fn what_a_lock_was_is_said_after_the_call_that_left_it_so() {
+fn a_locks_state_is_printed_after_the_call_that_set_it() {
     let turn = "0i acquire; 0o acquire; 0i release; 0o release; ".repeat(20);
     let steps = turn + "0i acquire; 0o acquire; 1i acquire; 1o acquire";
     let (text, _, _) = said("lock", &steps, &["--model", "lock"]);
@@ -85,7 +85,7 @@ fn what_a_lock_was_is_said_after_the_call_that_left_it_so() {
 }
 
 #[test]
-fn what_a_long_read_lacks_is_named() {
+fn items_missing_from_a_long_read_are_listed() {
     let adds: String = (0..60).map(|item| format!("0i add {item}; 0o add {item}; ")).collect();
     let items: Vec<String> = (0..60).filter(|item| *item != 33).map(|item| item.to_string()).collect();
     let steps = format!("{adds}1i read; 1o read [{}]", items.join(" "));
@@ -94,7 +94,7 @@ fn what_a_long_read_lacks_is_named() {
 }
 
 #[test]
-fn what_can_not_be_checked_is_told_by_its_lines() {
+fn uncheckable_operations_are_reported_by_line() {
     let steps = "0i write 1; 0o write 1; 1i write 1; 1o write 1";
     for level in ["causal", "session"] {
         let (text, code, _) = said("alike", steps, &["--model", "register", "--consistency", level]);
@@ -104,14 +104,14 @@ fn what_can_not_be_checked_is_told_by_its_lines() {
 }
 
 #[test]
-fn a_bad_pattern_is_said_in_plain_words() {
+fn a_bad_pattern_is_described_in_plain_words() {
     let steps = "0i write 1; 0o write 1; 0i read; 0o read nil";
     let (text, _, _) = said("plain", steps, &["--model", "register", "--consistency", "causal"]);
     assert!(text.contains("WriteCOInitRead (a read of the initial value by a process that"), "{text}");
 }
 
 #[test]
-fn a_picture_that_can_not_be_written_is_no_success() {
+fn an_unwritable_picture_is_an_error() {
     let file = scratch("undrawn.edn");
     fs::write(&file, "0 :invoke :read nil\n0 :ok :read nil\n").expect("a scratch file");
     let nowhere = scratch("no-such-folder").join("x.svg");
@@ -120,7 +120,7 @@ fn a_picture_that_can_not_be_written_is_no_success() {
 }
 
 #[test]
-fn sessions_are_not_said_to_hold_of_what_was_not_looked_at() {
+fn session_guarantees_do_not_pass_for_unchecked_operations() {
     let (text, code, _) =
         said("unseen", "0i dequeue; 0o dequeue 7", &["--model", "queue", "--consistency", "session"]);
     assert!(code == Some(2) && text.contains("neither a read nor a write"), "{text}");
@@ -138,7 +138,7 @@ fn dirty_writes_are_shown_with_the_read_that_proves_them() {
 }
 
 #[test]
-fn what_is_wrong_in_the_middle_of_a_long_text_is_shown() {
+fn a_difference_in_the_middle_of_a_long_text_is_shown() {
     let appends: String =
         (0..90).map(|n| format!("0i append [k \"<{n}>\"]; 0o append [k \"<{n}>\"]; ")).collect();
     let whole: String = (0..90).map(|n| format!("<{n}>")).collect();
@@ -151,7 +151,7 @@ fn what_is_wrong_in_the_middle_of_a_long_text_is_shown() {
 }
 
 #[test]
-fn a_register_that_held_something_at_first_does_not_read_as_nil() {
+fn a_register_with_an_initial_value_does_not_read_as_nil() {
     for level in ["linearizable", "sequential", "causal", "session"] {
         let arguments = ["--model", "register", "--consistency", level, "--initial", "0"];
         assert_eq!(said("nil", "0i read; 0o read nil", &arguments).1, Some(1), "{level}");
@@ -159,7 +159,7 @@ fn a_register_that_held_something_at_first_does_not_read_as_nil() {
 }
 
 #[test]
-fn bars_have_room_for_what_is_appended_to_an_entry() {
+fn bars_are_wide_enough_for_appended_values() {
     let (_, _, svg) =
         said("room", "0i append [k \"some words\"]; 0o append [k \"some words\"]", &["--model", "kv"]);
     assert!(svg.contains("some words&quot; → ok</text>"), "{svg}");

@@ -1,4 +1,4 @@
-//! A node so small that every step can be foretold.
+//! A node so small that every step is predictable.
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
 use std::cell::RefCell;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_core::{NodeId, Rng, Time};
 use quorate_sim::{Action, DiskPromise, Event, Node, Start, Swarm, Trace, WallClock, World};
 
-/// Writes down what it is told, and does what its tasks say.
+/// Records its inputs and executes its tasks.
 pub(crate) struct Scribe {
     pub(crate) id: NodeId,
     pub(crate) heard: Rc<RefCell<Vec<(Time, NodeId, String)>>>,

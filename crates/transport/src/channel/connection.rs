@@ -244,7 +244,7 @@ impl Drop for Task {
 
 fn end_call(calls: &mut BTreeMap<u64, Call>, id: u64, result: Result<Bytes, CallError>) {
     if let Some(call) = calls.remove(&id) {
-        // An error only says that the caller has given up.
+        // An error only means that the caller has cancelled.
         let _ = call.reply.send(result);
     }
 }

@@ -29,7 +29,7 @@ pub(super) enum Mode {
     Varint,
     #[cfg_attr(not(feature = "postcard"), expect(dead_code, reason = "only postcard looks at single bytes"))]
     /// A continuation byte of a varint.
-    VarintGoesOn,
+    VarintContinuation,
 }
 
 impl Watch {
@@ -48,7 +48,7 @@ impl Watch {
         self.mode.set(mode);
     }
 
-    /// Goes a level deeper for as long as the returned guard lives.
+    /// Increases the nesting depth until the returned guard is dropped.
     fn deeper<E: Error>(&self) -> Result<Level<'_>, E> {
         if self.depth.get() >= self.depth_max {
             return Err(E::custom(format_args!("more than {} levels of nesting", self.depth_max)));

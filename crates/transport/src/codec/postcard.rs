@@ -73,9 +73,9 @@ impl<'de, 'w: 'de> Flavor<'de> for Input<'de, 'w> {
         match mode.get() {
             Mode::Byte => {}
             // A final zero byte means that a shorter encoding exists.
-            Mode::VarintGoesOn if *first == 0 => return Err(::postcard::Error::DeserializeBadVarint),
-            Mode::Varint | Mode::VarintGoesOn => {
-                mode.set(if *first & 0x80 == 0 { Mode::Varint } else { Mode::VarintGoesOn });
+            Mode::VarintContinuation if *first == 0 => return Err(::postcard::Error::DeserializeBadVarint),
+            Mode::Varint | Mode::VarintContinuation => {
+                mode.set(if *first & 0x80 == 0 { Mode::Varint } else { Mode::VarintContinuation });
             }
         }
         Ok(*first)

@@ -87,7 +87,7 @@ async fn answers_of_every_length_arrive_whole(cluster: &mut dyn Cluster) -> Verd
     Ok(())
 }
 
-/// Every channel is carried, also those that the kit itself doesn't use.
+/// Every channel number must be preserved, including those that the kit does not use.
 const CHANNELS: [u64; 6] = [0, 1, 0x1234, 0xffff_ffff, 0x1_0000_0000, u64::MAX];
 
 async fn channels_and_lanes_of_messages_arrive(cluster: &mut dyn Cluster) -> Verdict {
@@ -96,9 +96,9 @@ async fn channels_and_lanes_of_messages_arrive(cluster: &mut dyn Cluster) -> Ver
     let _registered = register(&*two, recorder)?;
     for (index, channel) in CHANNELS.into_iter().enumerate() {
         for lane in Lane::ALL {
-            // The length tells which message it is.
+            // The length identifies the message.
             let len = index * 4 + lane.index();
-            // The kit's recorder panics on request: such a channel isn't tried.
+            // Skip the channel that asks the kit's recorder to panic.
             let message = Message::new(PROTOCOL, pattern(len)).on_channel(channel).on_lane(lane);
             let (_, incoming) =
                 arrive(&*one, to, message, &mut recording, |incoming| incoming.body.len() == len).await?;
@@ -244,7 +244,7 @@ async fn an_oversized_message_harms_no_other(cluster: &mut dyn Cluster) -> Verdi
     let _registered = register(&*two, recorder)?;
     reach(&*one, to).await;
     let (body, _) = oversized(&*one)?;
-    // Three times, so that a message that is merely lost doesn't look like harm.
+    // Send three times, so that a single loss is not mistaken for a failure.
     let mut arrived = 0;
     for round in 0..3u64 {
         let send = |mark: u64, body: Body| one.try_send(to, Ask::Echo.message(round * 2 + mark, body));
@@ -280,7 +280,7 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     Ok(())
 }
 
-/// Longer bodies aren't carried, to keep the kit quick.
+/// The longest body to send, which keeps the kit fast.
 const LONGEST: usize = 4 << 20;
-/// Above this limit, no oversized body is made.
+/// No oversized body is built for a limit above this.
 const OVERSIZED_MAX: usize = 64 << 20;

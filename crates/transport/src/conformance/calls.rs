@@ -89,7 +89,7 @@ async fn answers_come_in_the_order_of_being_ready(cluster: &mut dyn Cluster) -> 
         };
         ensure(seal(&second).is_none_or(|whose| whose == mark), || "answers were mixed up".to_owned())?;
     }
-    // More than one permit, as a call that was made twice takes two.
+    // Add several permits, because a duplicated call takes two.
     answering.gate.add_permits(10);
     match tokio::time::timeout(HANG, first).await {
         Ok(Ok(answer)) => {
@@ -134,7 +134,7 @@ async fn a_deadline_ends_a_call(cluster: &mut dyn Cluster) -> Verdict {
             format!("the call returned {ended:?}")
         })?;
         ensure(took >= SHORT, || format!("the call ended after {took:?}"))?;
-        ensure(took < SHORT + LENIENCE, || format!("the call ended only after {took:?}"))?;
+        ensure(took < SHORT + TOLERANCE, || format!("the call ended only after {took:?}"))?;
     }
     Ok(())
 }
@@ -148,7 +148,7 @@ async fn a_deadline_ends_a_call_to_an_absent_peer(cluster: &mut dyn Cluster) -> 
         let began = Instant::now();
         let ended = call(&*one, to, Ask::Echo.message(1, "").within(SHORT)).await;
         let took = began.elapsed();
-        ensure(ended.is_some() && took < SHORT + LENIENCE, || {
+        ensure(ended.is_some() && took < SHORT + TOLERANCE, || {
             format!("the call was still pending after {took:?}")
         })?;
     }
@@ -201,13 +201,13 @@ async fn a_deadline_of_zero_sends_nothing(cluster: &mut dyn Cluster) -> Verdict 
 }
 
 /// Checks that the handler's deadline is close to the caller's and, rounded to milliseconds, not longer.
-fn told_truly(set: Duration, told: Option<Duration>) -> Verdict {
+fn check_deadline_passed_on(set: Duration, told: Option<Duration>) -> Verdict {
     let most = Duration::from_millis(u64::try_from(set.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
     let Some(told) = told else {
         return Err(format!("{set:?} was set, but the handler saw no deadline").into());
     };
     ensure(told <= most, || format!("{set:?} was set, but the handler saw {told:?}"))?;
-    ensure(told + LENIENCE > set, || format!("{set:?} was set, but the handler saw only {told:?}"))
+    ensure(told + TOLERANCE > set, || format!("{set:?} was set, but the handler saw only {told:?}"))
 }
 
 /// A deadline that is no whole number of milliseconds, and longer ones.
@@ -222,7 +222,7 @@ async fn the_handler_of_a_call_is_told_what_remains(cluster: &mut dyn Cluster) -
         answered(&*one, to, Ask::Echo.message(mark as u64, "").within(set)).await?;
         while let Ok((_, call)) = answering.begun.try_recv() {
             if number(&call) == mark as u64 {
-                told_truly(set, call.deadline)?;
+                check_deadline_passed_on(set, call.deadline)?;
             }
         }
     }
@@ -236,7 +236,7 @@ async fn the_handler_of_a_message_is_told_what_remains(cluster: &mut dyn Cluster
     for (mark, set) in DEADLINES.into_iter().enumerate() {
         let message = Ask::Echo.message(mark as u64, "").within(set);
         let found = arrive(&*one, to, message, &mut recording, |incoming| number(incoming) == mark as u64);
-        told_truly(set, found.await?.1.deadline)?;
+        check_deadline_passed_on(set, found.await?.1.deadline)?;
     }
     Ok(())
 }
@@ -256,4 +256,4 @@ async fn no_deadline_is_told_as_none(cluster: &mut dyn Cluster) -> Verdict {
 
 const SHORT: Duration = Duration::from_millis(40);
 /// How late a loaded machine may be.
-const LENIENCE: Duration = Duration::from_secs(4);
+const TOLERANCE: Duration = Duration::from_secs(4);

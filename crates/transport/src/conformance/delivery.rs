@@ -28,7 +28,7 @@ pub(super) fn cases() -> Vec<Case> {
 
 type Came = Vec<(NodeIdentity, Incoming)>;
 
-/// Sends in bursts that fit into any queue, and returns what came of all of them.
+/// Sends in bursts that fit any queue, and returns everything that arrived.
 async fn bursts(cluster: &dyn Cluster, recording: &mut Recording) -> Result<Came, String> {
     let (one, _two, to) = pair(cluster);
     reach(&*one, to).await;
@@ -76,7 +76,7 @@ async fn a_call_is_begun_once(cluster: &mut dyn Cluster) -> Verdict {
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
     for mark in 1..=30 {
-        // Whether it is answered is not the question here.
+        // This case does not check the response.
         let _ = call_once(&*one, to, Ask::Echo.message(mark, "").on_lane(Lane::ALL[mark as usize % 3])).await;
     }
     let mut counts = BTreeMap::new();
@@ -154,7 +154,7 @@ async fn each_sender_has_its_own_order(cluster: &mut dyn Cluster) -> Verdict {
         }
     }
     let mut came = collect(&mut recording.messages, 100).await;
-    // Whom a message claims to be from is tested by another clause.
+    // Another clause tests the sender's identity.
     came.retain(|(from, _)| [&one, &three].iter().any(|node| *from == *node.local()));
     in_order(&came)
 }
@@ -181,7 +181,7 @@ async fn a_later_boot_gets_no_message_of_an_earlier_one(cluster: &mut dyn Cluste
     push(&*one, to, numbered(0, Lane::Normal)).await?;
     let _ = collect(&mut recording.messages, 1).await;
     for number in 1..200 {
-        // Refusals are fine; what matters is what the next boot gets.
+        // Refusals are allowed. Only what the next incarnation receives matters.
         let _ = one.try_send(to, numbered(number, Lane::ALL[number as usize % 3]));
     }
     cluster.crash(1).await;
@@ -189,7 +189,7 @@ async fn a_later_boot_gets_no_message_of_an_earlier_one(cluster: &mut dyn Cluste
     let (recorder, mut recording) = Recorder::new();
     let _registered = register(&*cluster.node(1), recorder)?;
     let mut reached = [false; 3];
-    // Whether the new boot is reached at all is tested by another clause.
+    // Another clause tests whether the new incarnation is reached.
     for _ in 0..ATTEMPTS {
         for lane in Lane::ALL {
             let _ = one.try_send(to, numbered(NEW, lane));
@@ -217,7 +217,7 @@ async fn a_later_boot_gets_no_call_of_an_earlier_one(cluster: &mut dyn Cluster) 
     reach(&*one, to).await;
     let mut calls = Vec::new();
     for mark in 1..=20 {
-        // Polled, so that it was made before the crash.
+        // Poll the call, so that it starts before the crash.
         let mut call = one.call(to, Ask::Stick.message(mark, ""));
         let _ = poll_once(&mut call).await;
         calls.push(call);
@@ -236,9 +236,9 @@ async fn a_later_boot_gets_no_call_of_an_earlier_one(cluster: &mut dyn Cluster) 
     Ok(())
 }
 
-/// Messages a lane that are sent before the receiver is waited for.
+/// The messages per lane to send before waiting for the receiver.
 const BURST: u64 = 25;
 const BURSTS: u64 = 4;
-/// Marks messages that are meant for a new boot.
+/// Marks the messages for a new incarnation.
 const NEW: u64 = 1 << 20;
 const ATTEMPTS: usize = 1000;

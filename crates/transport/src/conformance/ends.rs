@@ -26,7 +26,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Waits until the handler of a call has begun; not for ever.
+/// Waits, with a timeout, until a call's handler has started.
 async fn has_begun(answering: &mut Answering, mark: u64) -> bool {
     let begun = async {
         while let Some((_, call)) = answering.begun.recv().await {

@@ -17,30 +17,30 @@ use crate::{
 
 /// The protocol that most cases use.
 pub(super) const PROTOCOL: ProtocolId = ProtocolId::USER;
-/// Another one.
+/// A second protocol.
 pub(super) const OTHER: ProtocolId = ProtocolId::new(ProtocolId::USER.get() + 1);
 /// A protocol that no case registers.
-pub(super) const NOBODYS: ProtocolId = ProtocolId::new(0xfffe);
+pub(super) const UNREGISTERED: ProtocolId = ProtocolId::new(0xfffe);
 
 /// What a message asks of its handler: the lowest eight bits of the channel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Ask {
-    /// To be answered with the same body. One-way messages ask for nothing else.
+    /// Respond with the same body. One-way messages always use this.
     Echo = 0,
-    /// To be answered never.
+    /// Never respond.
     Stick = 1,
-    /// To be answered with a panic.
+    /// Panic.
     Panic = 2,
-    /// To be answered once the case opens the gate.
+    /// Respond once the case opens the gate.
     Wait = 3,
-    /// To be answered with as many bytes as the number says.
+    /// Respond with as many bytes as the message's number.
     Sized = 4,
-    /// To be answered with a status of this code, from here on.
+    /// Respond with a status. This value and the next ones select its code.
     Failed = 5,
     Rejected = 6,
     Overloaded = 7,
     Unsupported = 8,
-    /// To be answered with the longest text that a status may have.
+    /// Respond with a status that has the longest allowed text.
     LongText = 9,
 }
 
@@ -53,7 +53,7 @@ impl Ask {
         (Self::Unsupported, StatusCode::Unsupported),
     ];
 
-    /// A message that asks this. Its number, below 2²⁴, tells it from the case's others.
+    /// A message with this instruction. Its number, below 2²⁴, identifies it within the case.
     pub(super) fn message(self, number: u64, body: impl Into<Body>) -> Message {
         debug_assert!(number < 1 << 24, "a channel keeps to 32 bits, as not every transport may carry more");
         Message::new(PROTOCOL, body).on_channel(number << 8 | self as u64)
@@ -74,7 +74,7 @@ pub(super) fn numbered(number: u64, lane: Lane) -> Message {
     Ask::Echo.message(number * 4 + lane.index() as u64, number.to_le_bytes().to_vec()).on_lane(lane)
 }
 
-/// The number and the lane that [`numbered`] gave a message, whatever lane it came by.
+/// The number and the lane that [`numbered`] encoded, regardless of the lane that the message arrived on.
 pub(super) fn numbered_parts(incoming: &Incoming) -> (u64, Lane) {
     let number = number(incoming);
     (number / 4, Lane::from_index(number as usize % 4).unwrap_or(Lane::Bulk))
@@ -85,7 +85,7 @@ pub(super) fn register(node: &dyn Transport, handler: impl Handler) -> Result<Re
     node.register(PROTOCOL, Arc::new(handler)).during("registering a handler")
 }
 
-/// Passes every one-way message on, and notes if two came at the same time on one lane from one sender.
+/// Forwards one-way messages, and detects concurrent deliveries on one lane from one sender.
 pub(super) struct Recorder {
     messages: mpsc::UnboundedSender<(NodeIdentity, Incoming)>,
     inside: [AtomicUsize; 3],
@@ -97,7 +97,7 @@ pub(super) struct Recorder {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Pace {
     Quick,
-    /// Long enough for another thread to come in, if one is let in.
+    /// Long enough for another thread to enter, if the transport allows that.
     Lingering,
 }
 
@@ -126,7 +126,7 @@ impl Recorder {
 }
 
 impl Recording {
-    /// How many messages came while another one of the lane was being taken in.
+    /// How many messages arrived while another of the same lane was being handled.
     pub(super) fn overlaps(&self) -> usize {
         self.overlaps.load(Ordering::SeqCst)
     }
@@ -147,7 +147,7 @@ impl Handler for Recorder {
                 std::thread::yield_now();
             }
         }
-        // An error only says that the case is over; here as below.
+        // An error, here and below, only means that the case has ended.
         let _ = self.messages.send((from, message));
         inside.fetch_sub(1, Ordering::SeqCst);
     }
@@ -178,7 +178,7 @@ impl Handler for Holder {
         let Gate { is_open, opened } = &*self.0;
         let is_open = is_open.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = opened.wait_timeout_while(is_open, HOLD_MAX, |is_open| !*is_open);
-        // A transport that calls its handlers from within `try_send` is held up once, not by every message.
+        // A transport that calls its handlers inside `try_send` is blocked once, not for each message.
         *waited.unwrap_or_else(PoisonError::into_inner).0 = true;
     }
 }
@@ -197,7 +197,7 @@ pub(super) struct Answerer {
     gate: Arc<Semaphore>,
 }
 
-/// What an [`Answerer`] tells, and what it waits for.
+/// The events and controls of an [`Answerer`].
 pub(super) struct Answering {
     /// Each call, when it begins.
     pub(super) begun: mpsc::UnboundedReceiver<(NodeIdentity, Incoming)>,
@@ -230,7 +230,7 @@ impl Handler for Answerer {
             planned_panic();
         }
         if asked(Ask::Wait) {
-            // The gate is never closed: an error can't come.
+            // The gate is never closed, so this cannot fail.
             let permit = self.gate.acquire().await;
             permit.map_err(|_| Status::new(StatusCode::Failed, "the gate is gone"))?.forget();
         }
@@ -247,7 +247,7 @@ impl Handler for Answerer {
     }
 }
 
-/// By `resume_unwind`, so that the panic hook doesn't fill the test's output.
+/// Uses `resume_unwind`, so that the panic hook does not fill the test's output.
 fn planned_panic() -> ! {
     std::panic::resume_unwind(Box::new("a panic that belongs to the kit"))
 }
@@ -266,7 +266,7 @@ pub(super) fn pattern(len: usize) -> Vec<u8> {
 /// The text of a status; not only ASCII.
 pub(super) const REASON: &str = "kein Anschluß: ∅";
 
-/// As long as a text may be, and different at every place.
+/// A status text of the maximum length that does not repeat.
 pub(super) fn long_text() -> String {
     (0..Status::TEXT_MAX / 4).map(|at| format!("{at:03} ")).collect()
 }
@@ -281,5 +281,5 @@ impl Drop for TellOnDrop {
 
 /// Some hundred microseconds.
 const LINGER_TURNS: usize = 1000;
-/// By the wall clock.
+/// In real time.
 const HOLD_MAX: Duration = Duration::from_secs(1);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::handlers::{
-    Answerer, Ask, NOBODYS, OTHER, PROTOCOL, REASON, Recorder, long_text, number, register,
+    Answerer, Ask, OTHER, PROTOCOL, REASON, Recorder, UNREGISTERED, long_text, number, register,
 };
 use super::steps::{answer, answered, arrive, begin, call, collect, pair, poll_once, push, reach, rest};
 use super::{Case, Cluster, During, Stop, Verdict, cases, ensure};
@@ -100,11 +100,11 @@ async fn a_panic_over_a_message_harms_no_other(cluster: &mut dyn Cluster) -> Ver
 
 async fn a_call_without_a_handler_is_unsupported(cluster: &mut dyn Cluster) -> Verdict {
     let (one, two, to) = pair(cluster);
-    // A handler that takes messages alone answers in the same way.
+    // A handler that only accepts one-way messages gives the same status.
     let (recorder, _recording) = Recorder::new();
     let _registered = register(&*two, recorder)?;
     reach(&*one, to).await;
-    for protocol in [NOBODYS, PROTOCOL] {
+    for protocol in [UNREGISTERED, PROTOCOL] {
         match call(&*one, to, Message::new(protocol, "")).await {
             Some(Err(CallError::Remote(status))) if status.code() == StatusCode::Unsupported => {}
             other => return Err(format!("unexpected result: {other:?}").into()),
@@ -119,7 +119,7 @@ async fn a_message_without_a_handler_is_dropped(cluster: &mut dyn Cluster) -> Ve
     let _registered = register(&*two, recorder)?;
     reach(&*one, to).await;
     for _ in 0..5 {
-        push(&*one, to, Message { protocol: NOBODYS, ..Ask::Echo.message(1, "") }).await?;
+        push(&*one, to, Message { protocol: UNREGISTERED, ..Ask::Echo.message(1, "") }).await?;
     }
     let astray = AtomicBool::new(false);
     let is_second = |incoming: &Incoming| {
@@ -138,7 +138,7 @@ async fn a_call_without_a_handler_harms_no_other(cluster: &mut dyn Cluster) -> V
     let _registered = register(&*two, answerer)?;
     reach(&*one, to).await;
     let mut under_way = begin(&*one, to, Ask::Stick.message(1, ""), &mut answering.begun).await?;
-    let _ = tokio::time::timeout(SHORT, one.call(to, Message::new(NOBODYS, ""))).await;
+    let _ = tokio::time::timeout(SHORT, one.call(to, Message::new(UNREGISTERED, ""))).await;
     let ended = poll_once(&mut under_way).await;
     ensure(ended.is_none(), || format!("an unrelated call ended with {ended:?}"))?;
     drop(under_way);
@@ -271,7 +271,7 @@ async fn an_overload_ends_with_the_calls_under_way(cluster: &mut dyn Cluster) ->
     if ended < max {
         return Err(Stop::NotApplicable(format!("only {ended} of {max} dropped calls were cancelled")));
     }
-    // A place is given back when its handler has gone, which may be a moment later.
+    // A slot is released when its handler is dropped, which may be a moment later.
     for _ in 0..50 {
         match call(&*one, to, Ask::Echo.message(0, "")).await {
             Some(Err(CallError::Remote(status))) if status.code() == StatusCode::Overloaded => {

@@ -24,7 +24,7 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
-/// Has the second node crash and come back, with a handler that answers.
+/// Crashes and restarts the second node, with a handler that responds.
 async fn reborn(cluster: &mut dyn Cluster) -> Verdict {
     cluster.crash(1).await;
     cluster.restart(1).await;
@@ -34,7 +34,7 @@ async fn reborn(cluster: &mut dyn Cluster) -> Verdict {
 
 /// Restarts the second node and calls it until the new incarnation handles a call. A response alone could still come
 /// from the old one.
-async fn reborn_and_met(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
+async fn restart_and_reach(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
     cluster.crash(1).await;
     cluster.restart(1).await;
     let (one, two, to) = pair(cluster);
@@ -57,7 +57,7 @@ async fn a_peer_that_comes_back_is_called_again(cluster: &mut dyn Cluster) -> Ve
     let to = cluster.node(1).local().node;
     reach(&*one, to).await;
     for round in 0..3 {
-        ensure(reborn_and_met(cluster).await?, || {
+        ensure(restart_and_reach(cluster).await?, || {
             format!("after crash {round}, the restarted peer was unreachable")
         })?;
     }
@@ -130,7 +130,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Not applicable where events aren't told at all.
+    /// The case does not apply to a transport without events.
     pub(super) async fn start(cluster: &dyn Cluster) -> Result<Self, Stop> {
         let (one, two, _) = pair(cluster);
         if let Ok(None) = timeout(Duration::ZERO, one.events().next()).await {
@@ -179,7 +179,7 @@ async fn a_return_is_told_with_the_new_boot(cluster: &mut dyn Cluster) -> Verdic
     let mut watch = Watch::start(cluster).await?;
     let (one, before) = (cluster.node(0), watch.of);
     reach(&*one, before.node).await;
-    reborn_and_met(cluster).await?;
+    restart_and_reach(cluster).await?;
     let after = *cluster.node(1).local();
     loop {
         match watch.next().await? {
@@ -194,9 +194,9 @@ async fn up_is_told_before_down(cluster: &mut dyn Cluster) -> Verdict {
     let mut watch = Watch::start(cluster).await?;
     let (one, before) = (cluster.node(0), watch.of);
     reach(&*one, before.node).await;
-    // The first boot may have been up before anyone listened; the later ones can't have been.
+    // The first incarnation may have connected before the subscription, but later ones cannot have.
     for _ in 0..2 {
-        reborn_and_met(cluster).await?;
+        restart_and_reach(cluster).await?;
     }
     cluster.crash(1).await;
     let mut up = None;
@@ -240,5 +240,5 @@ async fn a_late_listener_is_told_who_is_up(cluster: &mut dyn Cluster) -> Verdict
     })
 }
 
-/// How often a boot that has crashed may answer in place of the new one.
+/// How often a crashed incarnation may respond in place of the new one.
 const MEET_TRIES: usize = 600;

@@ -40,7 +40,7 @@ fn filled(
     fill(one, to, make, most)
 }
 
-/// Bytes enough to fill a queue with a few dozen messages.
+/// A body large enough for a few dozen messages to fill a queue.
 fn long(one: &Arc<dyn Transport>) -> Bytes {
     Bytes::from(vec![5; one.body_max().min(256 << 10)])
 }
@@ -85,7 +85,7 @@ async fn every_queue_is_bounded_in_messages(cluster: &mut dyn Cluster) -> Verdic
     let (one, two, to) = pair(cluster);
     let (holder, _hold) = Holder::new();
     let _registered = register(&*two, holder)?;
-    // Messages of a byte cost memory all the same.
+    // One-byte messages take memory too.
     let (_, _, error) = filled(&one, to, Lane::Normal, Bytes::from_static(b"x"), 10 * MOST)?;
     ensure(matches!(error, SendError::Full(_)), || format!("expected Full, got: {error}"))
 }
@@ -150,7 +150,7 @@ async fn a_call_into_a_full_queue_is_refused(cluster: &mut dyn Cluster) -> Verdi
     drop(hold);
     let message = Message { body: long(&one).into(), ..Ask::Echo.message(0, "") };
     let mut call = one.call(to, message);
-    // If the queue has some room by now the call waits in it, or has been answered already, which is as well.
+    // If the queue has room by now, the call is queued or already answered. Both are allowed.
     match poll_once(&mut call).await {
         None | Some(Ok(_) | Err(CallError::NotSent(Reason::Full) | CallError::Remote(_))) => Ok(()),
         Some(other) => Err(format!("the call ended with {other:?}").into()),
@@ -190,7 +190,7 @@ async fn overtakes(
             }
         }
         let mark = count + round;
-        // As long as the others: a link that carries many short messages at a time isn't seen to reorder them.
+        // Use the same length as the others, or a link that batches short messages would hide the reordering.
         let message = Message { body: body.clone().into(), ..numbered(mark, urgent) };
         if one.try_send(to, message).is_err() {
             // Queue capacity is tested by clause 7.
@@ -228,5 +228,5 @@ const MOST: usize = 40_000;
 const QUEUE_BYTES_MAX: usize = 1 << 30;
 /// A queue that stops below this needs no separate byte limit.
 const QUEUE_BYTES_HARMLESS: usize = 16 << 20;
-/// How often, at least, a control message may be sent behind others.
+/// The minimum number of times that a control message is sent behind others.
 const ROUNDS: u64 = 6;

@@ -31,7 +31,7 @@ pub(super) fn load(cluster: &dyn Cluster, most: usize) -> u64 {
     cluster.calls_max().map_or(most, |max| most.min(max)) as u64
 }
 
-/// A call that is given up when it hasn't ended after [`HANG`]. `None` then.
+/// Makes a call. Returns `None` if it has not ended after [`HANG`].
 pub(super) async fn call_once(
     node: &dyn Transport,
     to: NodeId,
@@ -40,7 +40,7 @@ pub(super) async fn call_once(
     timeout(HANG, node.call(to, message)).await.ok()
 }
 
-/// As [`call_once`], for cases that are about something else than lost calls: one that hangs is made again.
+/// Like [`call_once`], but retries a call that hangs. For cases that do not test lost calls.
 pub(super) async fn call(
     node: &dyn Transport,
     to: NodeId,
@@ -54,7 +54,7 @@ pub(super) async fn call(
     None
 }
 
-/// Calls until there is an answer or a status: what is lost is sent again.
+/// Retries a call until it returns a response or a status.
 pub(super) async fn answer(
     node: &dyn Transport,
     to: NodeId,
@@ -74,7 +74,7 @@ pub(super) async fn answer(
     Err(format!("no answer came to {TRIES} calls; the last error was {last:?}"))
 }
 
-/// Calls until there is an answer that is no status.
+/// Retries a call until it returns a successful response.
 pub(super) async fn answered(node: &dyn Transport, to: NodeId, message: Message) -> Result<Bytes, String> {
     answer(node, to, message).await?.map_err(|error| format!("a call was answered with {error}"))
 }
@@ -141,7 +141,7 @@ pub(super) fn after_loss(cluster: &dyn Cluster) -> Duration {
     cluster.loss_detection().max(HANG)
 }
 
-/// Sends a message, again and again while its queue is full.
+/// Sends a message, retrying while its queue is full.
 pub(super) async fn push(node: &dyn Transport, to: NodeId, message: Message) -> Result<(), String> {
     for _ in 0..PUSH_TRIES {
         match node.try_send(to, message.clone()) {
@@ -153,7 +153,7 @@ pub(super) async fn push(node: &dyn Transport, to: NodeId, message: Message) -> 
     Err("the queue stayed full".to_owned())
 }
 
-/// Takes up to `count` of what a handler tells, until nothing has come for [`SILENCE`].
+/// Collects up to `count` handler events, until none arrives for [`SILENCE`].
 pub(super) async fn collect<T>(told: &mut UnboundedReceiver<T>, count: usize) -> Vec<T> {
     let mut all = Vec::new();
     while all.len() < count {
@@ -165,7 +165,7 @@ pub(super) async fn collect<T>(told: &mut UnboundedReceiver<T>, count: usize) ->
     all
 }
 
-/// Takes what a handler tells until nothing has come for [`QUIET`].
+/// Collects handler events until none arrives for [`QUIET`].
 pub(super) async fn rest<T>(told: &mut UnboundedReceiver<T>) -> Vec<T> {
     let mut all = Vec::new();
     while let Ok(Some(item)) = timeout(QUIET, told.recv()).await {
@@ -177,7 +177,7 @@ pub(super) async fn rest<T>(told: &mut UnboundedReceiver<T>) -> Vec<T> {
 /// An in-flight call.
 pub(super) type Calling<'a> = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send + 'a>>;
 
-/// Begins a call and waits until its handler has begun. The call goes on. One that was lost is made again.
+/// Starts a call and waits until its handler has started. Retries a lost call.
 pub(super) async fn begin<'a>(
     node: &'a dyn Transport,
     to: NodeId,
@@ -206,7 +206,7 @@ pub(super) async fn begin<'a>(
     Err(format!("the handler did not start; the last call ended with {last:?}").into())
 }
 
-/// Polls a future once: a call is in its queue then, if it isn't refused.
+/// Polls a future once, which queues a call unless it is refused.
 pub(super) async fn poll_once<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
     poll_fn(|cx| match std::pin::Pin::new(&mut *future).poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
@@ -230,10 +230,10 @@ pub(super) fn fill(
     let node = node.clone();
     let runtime = tokio::runtime::Handle::current();
     let sending = move || {
-        // Transports start tasks in here.
+        // Transports may spawn tasks in `try_send`.
         let _inside = runtime.enter();
         for taken in 0..most {
-            // A message that has been taken is a sign of life, and needs no reader.
+            // Signal progress after each accepted message. The signal may be dropped.
             let _ = tell.try_send(None);
             let message = make(taken);
             if let Err(error) = node.try_send(to, message.clone()) {
@@ -264,19 +264,19 @@ fn patience(attempt: u32) -> Duration {
     PATIENCE * 2u32.pow(attempt.min(3))
 }
 
-/// How long a step waits at first.
+/// The initial timeout of a step.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
-/// When nothing has come for so long, what is missing was lost.
+/// After this much silence, missing messages count as lost.
 const SILENCE: Duration = Duration::from_secs(4);
-/// After this long a call hangs.
+/// A call that takes this long counts as hung.
 pub(super) const HANG: Duration = Duration::from_secs(5);
 const HANG_TRIES: usize = 3;
-/// Between two attempts to reach a peer that has just come back.
+/// The pause between attempts to reach a restarted peer.
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
-/// When nothing has come for so long, no more will.
+/// After this much silence, no more messages are expected.
 pub(super) const QUIET: Duration = Duration::from_millis(30);
 const TRIES: u32 = 5;
 const PUSH_TRIES: usize = 4000;
 const REACH_TRIES: usize = 600;
-/// By the wall clock: sending one message takes less than this on any machine, unless it waits.
+/// In real time. A send that takes longer than this is blocking.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -88,7 +88,7 @@ impl Faulty {
         }
     }
 
-    /// Waits as a caller does whose request or answer is lost.
+    /// Waits like a caller whose request or response was lost.
     async fn lost(&self, deadline: Option<Instant>) -> CallError {
         match deadline {
             Some(deadline) => {
@@ -102,7 +102,7 @@ impl Faulty {
         }
     }
 
-    /// Puts a call on the link, if there is anything to wait for.
+    /// Puts a call on the link, if it has to be delayed.
     fn enter(
         &self,
         to: NodeId,

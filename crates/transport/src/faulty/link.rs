@@ -21,11 +21,11 @@ pub(super) struct Item {
     pub(super) load: Load,
     pub(super) lane: Lane,
     pub(super) len: usize,
-    /// Which connection it was meant for; one of an earlier connection is lost.
+    /// The connection that it was sent on. Items of an earlier connection are dropped.
     pub(super) epoch: u64,
-    /// How long it takes beside its transmission.
+    /// The propagation delay.
     pub(super) delay: Duration,
-    /// How much longer, while others pass.
+    /// An extra delay, during which later items overtake it.
     pub(super) held_back: Duration,
     pub(super) entered: Instant,
 }
@@ -37,11 +37,11 @@ pub(super) struct Link {
     transmitting: Option<(Instant, Item)>,
     busy_until: Option<Instant>,
     flying: BTreeMap<(Instant, u64), Item>,
-    /// When the last item of each lane that wasn't held back lands.
+    /// The arrival time of each lane's last in-order item.
     last_due: [Option<Instant>; 3],
-    /// What can be handed over, with its place in the order of landing.
+    /// The items that have arrived, each with its arrival sequence number.
     landed: [VecDeque<(u64, Item)>; 3],
-    /// Items and bytes of each lane, from entering to leaving.
+    /// The items and bytes that each lane holds.
     held: [(usize, usize); 3],
     sequence: u64,
     /// Until when the other direction is busy with answers.
@@ -64,7 +64,7 @@ impl Link {
         }
     }
 
-    /// Whether nothing is on its way.
+    /// Whether nothing is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.held.iter().all(|(items, _)| *items == 0)
     }
@@ -82,7 +82,7 @@ impl Link {
         self.waiting[item.lane.index()].push_back((self.sequence, item));
     }
 
-    /// Moves everything to where it is at this time.
+    /// Advances the link to this time.
     pub(super) fn advance(&mut self, now: Instant, faults: &Faults) {
         loop {
             match self.transmitting.take() {
@@ -93,7 +93,7 @@ impl Link {
                 }
                 None => {
                     let Some(item) = self.next_waiting(faults.queue) else { break };
-                    // From the end of the one before rather than from now: timers are coarse.
+                    // Start from the end of the previous transmission and not from now, because timers are coarse.
                     let start = self.busy_until.map_or(item.entered, |busy| busy.max(item.entered));
                     let end = start.checked_add(faults.transmission(item.len)).unwrap_or(start + FOREVER);
                     self.busy_until = Some(end);
@@ -139,19 +139,19 @@ impl Link {
         transmitted.into_iter().chain(landing).min()
     }
 
-    /// The next item of a lane that has landed, which stays there until it is [taken](Self::leave).
+    /// A lane's next arrived item. It stays there until it is [taken](Self::leave).
     pub(super) fn landed(&self, lane: Lane) -> Option<&Item> {
         self.landed[lane.index()].front().map(|(_, item)| item)
     }
 
-    /// The lane, of those that aren't stalled, whose next item landed first.
+    /// The non-stalled lane whose next item arrived first.
     pub(super) fn first_landed(&self, stalled: &[bool; 3]) -> Option<Lane> {
         let first = |lane: &Lane| self.landed[lane.index()].front().map(|(sequence, _)| *sequence);
         let lanes = Lane::ALL.into_iter().filter(|lane| !stalled[lane.index()] && first(lane).is_some());
         lanes.min_by_key(first)
     }
 
-    /// Takes the next item of a lane that has landed.
+    /// Takes a lane's next arrived item.
     pub(super) fn leave(&mut self, lane: Lane) -> Option<Item> {
         let (_, item) = self.landed[lane.index()].pop_front()?;
         let (items, bytes) = &mut self.held[lane.index()];
@@ -169,5 +169,5 @@ impl Link {
     }
 }
 
-/// As long as any delay can be: a year.
+/// The maximum delay: a year.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -33,7 +33,7 @@ impl Faulty {
                 return Err(handed_back(error, message));
             }
             if copies > 1 {
-                // The second one may find no room.
+                // The duplicate may be refused.
                 let _ = self.shared.inner.try_send(to, struck);
             }
             return Ok(());

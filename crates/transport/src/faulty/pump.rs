@@ -36,7 +36,7 @@ pub(super) struct State {
 #[derive(Default)]
 pub(super) struct Epochs {
     peers: BTreeMap<NodeId, (Option<BootId>, u64)>,
-    /// Counts the times when events were missed, and so anything may have happened.
+    /// How often peer events were missed. Any connection may have been replaced then.
     missed: u64,
 }
 
@@ -106,7 +106,7 @@ impl Shared {
         Link::new(Rng::from_seed(rng.next_u64() ^ to.get().wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
-    /// Passes on whatever is due, and says when there will be more.
+    /// Delivers the due items, and returns when the next is due.
     fn pass_on(&self, now: Instant) -> Option<Instant> {
         let peers: Vec<NodeId> = {
             let mut state = self.lock();
@@ -131,7 +131,7 @@ impl Shared {
             let next = self.lock().next(peer, &stalled);
             let Some(message) = next else { return stalled == [false; 3] };
             let lane = message.lane;
-            // Whatever else it is refused for, it is lost, as with a connection.
+            // Any other refusal counts as message loss, as on a connection.
             if let Err(SendError::Full(_)) = self.inner.try_send(peer, message) {
                 stalled[lane.index()] = true;
             } else {
@@ -142,8 +142,7 @@ impl Shared {
 }
 
 impl State {
-    /// The next message that has landed. Calls before it go on, and what was meant for another connection is
-    /// dropped.
+    /// The next arrived message. Releases the calls before it, and drops the items of earlier connections.
     fn next(&mut self, peer: NodeId, stalled: &[bool; 3]) -> Option<Message> {
         let epoch = self.epochs.of(peer);
         let link = self.links.get_mut(&peer)?;
@@ -155,13 +154,13 @@ impl State {
                 return Some(message.clone());
             }
             if let (Load::Call(leave), true) = (link.leave(lane)?.load, current) {
-                // An error only says that the caller has given up.
+                // An error only means that the caller has cancelled.
                 let _ = leave.send(());
             }
         }
     }
 
-    /// The message that [`next`](Self::next) gave has been passed on.
+    /// Removes the message that [`next`](Self::next) returned, once it is delivered.
     fn taken(&mut self, peer: NodeId, lane: Lane) {
         if let Some(link) = self.links.get_mut(&peer) {
             drop(link.leave(lane));
@@ -169,7 +168,7 @@ impl State {
     }
 }
 
-/// Passes on what is due, until the transport is dropped.
+/// Delivers due items until the transport is dropped.
 async fn pump(shared: Weak<Shared>, changed: Arc<Notify>) {
     loop {
         let Some(next) = shared.upgrade().map(|shared| shared.pass_on(Instant::now())) else { return };

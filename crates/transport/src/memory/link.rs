@@ -65,7 +65,7 @@ impl Link {
         Ok(())
     }
 
-    /// Ends the link: what is queued is lost, calls end.
+    /// Closes the link, which drops queued messages and fails calls.
     pub(super) fn cut(&self) {
         let (lanes, task) = {
             let mut queues = self.lock();
@@ -78,7 +78,7 @@ impl Link {
         drop(lanes);
     }
 
-    /// Takes the next letters, all of the most urgent lane that has any.
+    /// Takes the next batch from the most urgent non-empty lane.
     fn take(&self, letters: &mut Vec<Letter>) {
         let mut queues = self.lock();
         let Some(queue) = queues.lanes.iter_mut().find(|queue| !queue.letters.is_empty()) else { return };
@@ -151,5 +151,5 @@ fn deliver(link: &Arc<Link>, network: &std::sync::Weak<Shared>, letter: Letter, 
 const _: () =
     assert!(Lane::Control.index() < Lane::Normal.index() && Lane::Normal.index() < Lane::Bulk.index());
 
-/// How many letters are delivered before others get their turn.
+/// The number of messages to deliver before yielding.
 const TURN: usize = 64;

@@ -199,7 +199,7 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct Net {
     boots: u64,
-    /// Every node that ever joined: the others are unknown peers.
+    /// Every node that has ever joined. Any other is an unknown peer.
     known: BTreeSet<NodeId>,
     members: BTreeMap<NodeId, Arc<Member>>,
     links: BTreeMap<(NodeId, NodeId), Arc<Link>>,
@@ -231,7 +231,7 @@ impl Net {
 }
 
 impl Shared {
-    /// The link between the two nodes' present boots.
+    /// The link between the two nodes' current incarnations.
     pub(super) fn link(self: &Arc<Self>, from: &Arc<Member>, to: NodeId) -> Result<Arc<Link>, Reason> {
         let node = from.identity.node;
         let mut net = self.lock();
@@ -296,7 +296,7 @@ impl Shared {
         !self.lock().is_cut(from, to)
     }
 
-    /// Takes a boot off the network, unless it has been already.
+    /// Removes an incarnation from the network, if it is still there.
     pub(super) fn leave(&self, member: &Arc<Member>) {
         let node = member.identity.node;
         let links: Vec<Arc<Link>> = {
@@ -333,5 +333,5 @@ impl fmt::Debug for Shared {
     }
 }
 
-/// How many events a slow listener may be behind.
+/// How many events a slow subscriber may be behind.
 const EVENTS_KEPT: usize = 256;

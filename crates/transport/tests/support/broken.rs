@@ -1,4 +1,4 @@
-//! An end of the in-memory network whose every part can be broken.
+//! An in-memory transport with hooks for injecting bugs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,7 +13,7 @@ use quorate_transport::{
 };
 use tokio::sync::Notify;
 
-/// What a broken transport does in its own way. By default everything is as it should be.
+/// The overrides of a broken transport. The defaults are correct.
 #[async_trait]
 pub(crate) trait Hooks: Send + Sync + 'static {
     fn local<'a>(&'a self, end: &'a End) -> &'a NodeIdentity {
@@ -37,12 +37,12 @@ pub(crate) trait Hooks: Send + Sync + 'static {
         end.inner.register(protocol, handler)
     }
 
-    /// A one-way message has come for a handler.
+    /// Called when a one-way message arrives for a handler.
     fn receive(&self, _end: &End, handler: &Arc<dyn Handler>, from: NodeIdentity, message: Incoming) {
         handler.on_message(from, message);
     }
 
-    /// A call has come for a handler.
+    /// Called when a call arrives for a handler.
     async fn answer(
         &self,
         _end: &End,
@@ -66,24 +66,24 @@ pub(crate) trait Hooks: Send + Sync + 'static {
 pub(crate) struct Sound;
 impl Hooks for Sound {}
 
-/// What the hooks of a node get to see: the sound transport under it, and the cluster around it.
+/// The context of a node's hooks: the correct inner transport and the cluster.
 #[derive(Clone)]
 pub(crate) struct End {
     pub(crate) inner: Arc<MemoryTransport>,
     pub(crate) across: Arc<Across>,
 }
 
-/// Something that came to a boot of a node, and from whom.
+/// A received message, with the receiving incarnation and the sender.
 pub(crate) type Got = (BootId, NodeIdentity, Incoming);
 
-/// What all nodes and boots of a cluster share.
+/// The state shared by all nodes and incarnations of a cluster.
 pub(crate) struct Across {
     pub(crate) network: MemoryNetwork,
-    /// The present boot of each node.
+    /// Each node's current incarnation.
     pub(crate) boots: Mutex<BTreeMap<NodeId, BootId>>,
-    /// The last message and the last call that each node got, with its boot.
+    /// The last message and the last call that each node received, with its incarnation.
     pub(crate) last: Mutex<BTreeMap<(NodeId, bool), Got>>,
-    /// Told at every crash.
+    /// Notified at every crash.
     pub(crate) crash: Notify,
 }
 
@@ -106,7 +106,7 @@ impl End {
     }
 }
 
-/// A lock that a panic elsewhere doesn't take away.
+/// Locks a mutex, ignoring poisoning.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -136,7 +136,7 @@ impl Transport for Broken {
         protocol: ProtocolId,
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
-        // Weakly, as the end holds the handler.
+        // Use a weak reference, because the inner transport holds the handler.
         let inner = Arc::downgrade(&self.end.inner);
         let hooked = Hooked { hooks: self.hooks.clone(), inner, across: self.end.across.clone(), handler };
         self.hooks.register(&self.end, protocol, Arc::new(hooked))
@@ -178,7 +178,7 @@ impl Handler for Hooked {
     }
 }
 
-/// Events as `translate` makes them of the true ones.
+/// The real events, mapped through `translate`.
 pub(crate) fn translated(
     end: &End,
     translate: impl Fn(PeerEvent) -> Vec<PeerEvent> + Send + 'static,
@@ -196,7 +196,7 @@ pub(crate) fn translated(
     listener
 }
 
-/// Makes the hooks of one boot of a node.
+/// Creates the hooks for one incarnation of a node.
 pub(crate) type Make = fn(&End) -> Arc<dyn Hooks>;
 
 /// A cluster over the in-memory network, every node broken in the same way.
@@ -207,7 +207,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// `calls_limit` is what the network really does, whatever the kit is told.
+    /// `calls_limit` is the network's real limit, which may differ from the one declared to the kit.
     pub(crate) fn start(count: usize, make: Make, calls_limit: usize) -> Self {
         let mut config = MemoryConfig::default();
         config.body_max = 1 << 20;
@@ -233,7 +233,7 @@ impl Cluster {
     }
 }
 
-/// What the kit is told of the number of calls that a protocol answers at a time.
+/// The per-protocol call limit that is declared to the kit.
 pub(crate) const CALLS_MAX: usize = 110;
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! One breach of the contract each.
+//! Injected bugs, each of which violates one clause of the contract.
 
 #[macro_use]
 mod hooks;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::broken::{CALLS_MAX, Hooks, Make};
 
-/// A breach, and the clause that it breaks.
+/// An injected bug, and the clause that it violates.
 pub(crate) struct Plant {
     pub(crate) clause: u8,
     pub(crate) name: &'static str,
@@ -22,7 +22,7 @@ pub(crate) struct Plant {
     pub(crate) calls_limit: usize,
 }
 
-/// Every breach.
+/// All injected bugs.
 pub(crate) fn all() -> Vec<Plant> {
     [
         messages::plants(),

@@ -13,14 +13,14 @@ use crate::store::{
     Answer, Condition, Found, Obstacle, Op, Previous, Query, Refused, VALUE_BYTES_MAX, integer,
 };
 
-/// The three ways in which keys are kept. A key's name says which is its own, so that no key is ever kept in two.
+/// The three keyspaces. A key's prefix selects exactly one.
 #[derive(Clone)]
 pub(super) struct Keyspaces {
     /// The latest write wins.
     pub(super) latest: LastWriter,
-    /// Concurrent writes are kept side by side: `causal:…`.
+    /// Concurrent writes are kept as siblings: `causal:…`.
     pub(super) causal: Causal,
-    /// One write after another, as if there were a single copy: `strong:…`.
+    /// Linearizable: `strong:…`.
     pub(super) strong: Consensus,
 }
 
@@ -67,7 +67,7 @@ impl Keyspaces {
                     let this = self.clone();
                     async move { this.set(key, value).await }
                 };
-                // All are set at the same time, so of a key that is named twice only the last value is.
+                // The writes run concurrently, so keep only the last value of a repeated key.
                 let pairs: BTreeMap<Bytes, Bytes> = pairs.into_iter().collect();
                 whole(together(pairs.into_iter().map(set).collect()).await)?;
                 Ok(Answer::Done)
@@ -94,7 +94,7 @@ impl Keyspaces {
         match Kept::of(&key) {
             Kept::Latest => self.latest.put(key, value).await?,
             Kept::Causal => {
-                // As with any Redis, the new value takes the place of what is there: of all that is found now, that is.
+                // As in Redis, the new value replaces the old: here, all siblings that this read finds.
                 let read = self.causal.get(key.clone()).await?;
                 self.causal.put(key, value, &read.context).await?;
             }
@@ -103,8 +103,8 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Whether a value was found. Between looking and deleting there may be another, and at level ONE the look may miss
-    /// the one that is there: what is deleted is the key, not what was found.
+    /// Deletes a key and returns whether a value was found. The delete is unconditional: a write may follow the read,
+    /// and at level ONE the read may miss the value.
     async fn delete(&self, key: Bytes) -> Result<bool, Refused> {
         match Kept::of(&key) {
             Kept::Latest => {
@@ -130,7 +130,7 @@ impl Keyspaces {
         }
     }
 
-    /// Changes a strong key by a function of its value, which is asked again if somebody else was quicker.
+    /// Updates a strong key with a function of its value, retrying on a conflict.
     async fn change(&self, key: Bytes, step: impl Fn(Option<&Bytes>) -> Step) -> Result<Answer, Refused> {
         if Kept::of(&key) != Kept::Strong {
             return Err(Refused::unsuited(
@@ -153,7 +153,7 @@ impl Keyspaces {
         Err(Refused { outcome: Outcome::NotDone, obstacle: Obstacle::Busy, text })
     }
 
-    /// Answers one question.
+    /// Runs one query.
     pub(super) async fn find(self, query: Query) -> Result<Found, Refused> {
         Ok(match query {
             Query::Value(key) => Found::Value(self.value(key).await?),
@@ -202,8 +202,8 @@ impl Keyspaces {
         })
     }
 
-    /// A key with several values takes nothing from the others: it has an error in its place. `None` there would say that it
-    /// is absent, and have it overwritten. Without an answer to one of them there is none at all.
+    /// A key with siblings gets an error in its position and does not affect the others. `None` would claim that it is
+    /// absent and invite an overwrite. If any key gets no response, the whole query fails.
     async fn values(&self, keys: Vec<Bytes>) -> Result<Vec<Result<Option<Bytes>, Refused>>, Refused> {
         let read = |key| {
             let this = self.clone();
@@ -217,7 +217,7 @@ impl Keyspaces {
     }
 }
 
-/// What a strong key becomes, and the answer; or the answer alone if it stays as it is.
+/// A strong key's new value and the reply, or only the reply if the key is unchanged.
 type Step = Result<(Option<Bytes>, Answer), Answer>;
 
 fn set(old: Option<&Bytes>, value: &Bytes, condition: Condition, previous: Previous) -> Step {
@@ -249,7 +249,7 @@ fn append(old: Option<&Bytes>, suffix: &Bytes) -> Step {
     Ok((Some(value.freeze()), Answer::Integer(len as i64)))
 }
 
-/// Waits for all of them, which run at the same time. One alone takes no task.
+/// Runs the futures concurrently and waits for all. A single one needs no task.
 pub(super) async fn together<F>(all: Vec<F>) -> Vec<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
@@ -268,7 +268,7 @@ where
     done
 }
 
-/// A command on several keys is as many operations. It has failed without effect only if each of them has.
+/// Combines the results of a multi-key command. It has failed without effect only if each operation has.
 fn whole<T>(parts: Vec<Result<T, Refused>>) -> Result<Vec<T>, Refused> {
     let (count, mut done, mut refusals) = (parts.len(), Vec::new(), Vec::new());
     for part in parts {
@@ -305,5 +305,5 @@ pub(super) const LATEST: KeyspaceId = KeyspaceId::new(1);
 pub(super) const CAUSAL: KeyspaceId = KeyspaceId::new(2);
 pub(super) const STRONG: KeyspaceId = KeyspaceId::new(3);
 const NO_EXPIRY: &str = "expiry requires --store raft: quorum replicas share no clock";
-/// How often a change is tried while others are quicker.
+/// The maximum attempts for an update under contention.
 const TRIES_MAX: u32 = 64;

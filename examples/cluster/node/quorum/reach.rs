@@ -8,14 +8,14 @@ use quorate_failure_detector::{Config, Error, FailureDetector};
 use quorate_transport::{PeerEvent, PeerEvents, Transport};
 use tokio::task::JoinHandle;
 
-/// Suspects who is silent for longer than usual, and who was connected and is not any more.
+/// Suspects peers whose heartbeats are overdue or whose connection has broken.
 pub(super) struct Reach {
     detector: FailureDetector,
     lost: Lost,
     following: JoinHandle<()>,
 }
 
-/// Those whose last connection broke.
+/// The peers whose last connection broke.
 type Lost = Arc<Mutex<BTreeSet<NodeId>>>;
 
 impl Reach {
@@ -50,7 +50,7 @@ async fn follow(mut events: PeerEvents, lost: Lost) {
         match event {
             PeerEvent::Up { peer } => drop(lock(&lost).remove(&peer.node)),
             PeerEvent::Down { peer, .. } => drop(lock(&lost).insert(peer.node)),
-            // Who is up is told anew, and of the others the heartbeats tell.
+            // Connected peers are reported again, and heartbeats cover the others.
             PeerEvent::Missed { .. } => lock(&lost).clear(),
             _ => {}
         }
@@ -70,9 +70,9 @@ mod tests {
 
     use super::*;
 
-    /// Long before a heartbeat is missed, by a clock that stands still while anything is left to do.
+    /// The clock is paused, so this happens before any heartbeat is missed.
     #[tokio::test(start_paused = true)]
-    async fn who_has_gone_is_suspected_at_once_and_until_it_is_back() {
+    async fn a_disconnected_peer_is_suspected_until_it_reconnects() {
         let network = MemoryNetwork::new(ClusterId::new(1));
         let other = NodeId::new(2);
         let reach = Reach::watch(Arc::new(network.join(NodeId::new(1))), [other].into_iter()).unwrap();

@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn the_newer_operations_survive_their_layout_and_damage_is_a_typed_error(
+    fn the_newer_operations_round_trip_and_corruption_is_a_typed_error(
         ops in proptest::collection::vec(prop_oneof![
             4 => any_timed_op(),
             4 => any_query().prop_map(Op::Read),
@@ -205,7 +205,7 @@ fn the_reads_of_a_transaction_are_bounded() {
 }
 
 #[test]
-fn a_view_keeps_its_moment_and_frees_old_values_as_it_is_written() {
+fn a_view_is_a_snapshot_and_frees_old_values_as_it_is_written() {
     /// Records how many of the old shards are still in memory at each write.
     struct Sink(Vec<u8>, Vec<std::sync::Weak<Vec<Entry>>>, Vec<usize>);
     impl std::io::Write for Sink {

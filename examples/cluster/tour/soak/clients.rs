@@ -45,7 +45,7 @@ impl Clients {
         Self { recorder, tasks }
     }
 
-    /// Ends the load at once. What is under way stays unknown.
+    /// Stops the load immediately. Operations in flight keep an unknown outcome.
     pub(super) async fn stop(&mut self) {
         self.tasks.shutdown().await;
     }
@@ -77,14 +77,14 @@ struct Client {
     rng: Rng,
     recorder: Recorder,
     begun: Instant,
-    /// The numbers of the keys that it uses now, and nobody else.
+    /// The keys that only this client currently uses.
     own: Vec<u64>,
     written: u64,
 }
 
 impl Client {
     async fn work(mut self, view: watch::Receiver<View>) {
-        // Who asks another node each time soon waits for one that is halted; the others keep up the load meanwhile.
+        // A client that rotates through the nodes soon blocks on a paused one. The other clients keep up the load.
         let moves = if self.process % 2 == 0 { 1_000_000 } else { 10_000 };
         let (mut connections, mut last) = (BTreeMap::new(), None);
         loop {
@@ -109,7 +109,7 @@ impl Client {
         }
     }
 
-    /// Reads or writes some key. Keys are left behind all the time, so that later writes don't cover up every loss.
+    /// Reads or writes a random key. Keys are retired continually, so that later writes do not mask every loss.
     async fn operate(&mut self, connection: &mut MultiplexedConnection) -> RedisResult<()> {
         self.written += 1;
         let value = Value::Int((self.written * CLIENTS + self.process) as i64);
@@ -154,10 +154,10 @@ impl Client {
 const CLIENTS: u64 = 32;
 /// The process in the history that reads every key in the end.
 pub(super) const LAST_READER: u64 = CLIENTS;
-/// How the names of keys begin.
+/// The key prefixes.
 pub(super) const KINDS: [&str; 3] = ["plain", "causal", "strong"];
 /// How many keys of its own a client uses at a time, and how many all share.
 const KEYS: u64 = 4;
 const SHARED_KEYS: u64 = 16;
-/// How long a client waits between two requests: all together ask at most some 3,000 a second.
+/// The maximum pause between a client's requests. Together, the clients make at most about 3,000 per second.
 const PAUSE_MAX: Duration = Duration::from_millis(20);

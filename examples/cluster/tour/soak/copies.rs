@@ -19,11 +19,11 @@ pub struct Copies {
 /// Which version of each key a replica has.
 type Versions = BTreeMap<Key, u128>;
 
-/// What a look at all files has shown.
+/// The result of comparing all replica files.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Compared {
     pub(super) keys: usize,
-    /// How many of them are not the same on as many nodes as should have them.
+    /// The number of keys that lack the required number of identical copies.
     pub(super) apart: usize,
 }
 
@@ -69,7 +69,7 @@ fn versions(file: &Path) -> io::Result<Versions> {
     Ok(versions)
 }
 
-/// What two readings in a row agree on was all there between them.
+/// If two consecutive reads agree, the file had that content at one instant.
 fn at_one_moment(file: &Path) -> io::Result<Vec<u8>> {
     let mut before = fs::read(file)?;
     for _ in 0..READINGS_MAX {
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_is_missing_different_or_too_many_is_apart() {
+    fn a_missing_different_or_extra_copy_counts_as_divergence() {
         let apart = |copies: [Option<u128>; 4]| {
             let record = |version| (Key::new(KEYSPACES[0], "key"), version);
             compare(&copies.map(|copy| copy.map(record).into_iter().collect()), 3).apart

@@ -183,7 +183,7 @@ impl Host {
         let interrupts =
             self.options.features.is_on_disk(self.id) && self.may_stop() && self.rng.chance(200_000);
         self.application.registers().shared.lock().interrupts_restore = interrupts;
-        let chances = self.tempt_disk();
+        let chances = self.arm_disk_faults();
         let restored = match (self.disk.opened.pop_front(), &mut self.application) {
             (Some(Opened::Whole(Some(snapshot))), Application::Plain(registers)) => registers
                 .restore(snapshot.data)
@@ -221,7 +221,7 @@ impl Host {
 
     /// Serializes a view, beside the storage's and the state machine's tasks.
     pub(super) fn write_snapshot(&mut self, now: Time, view: SnapshotView) -> Result<(), Violation> {
-        let chances = self.tempt_disk();
+        let chances = self.arm_disk_faults();
         let written: Option<Result<EngineInput, _>> =
             self.disk.snapshots.as_ref().map(|files| files.write(view));
         match written.ok_or_else(|| self.misdriven("is not attached"))? {

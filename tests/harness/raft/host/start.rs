@@ -16,7 +16,7 @@ use crate::raft::machine::Registers;
 use crate::raft::programs::Program;
 
 impl Host {
-    /// Starts a node, or starts it again from what its crash left.
+    /// Starts a node, or restarts it from the state that its crash left.
     pub(crate) fn start(start: Start<Self>, options: &Rc<Options>, trace: &Trace) -> Result<Self, Violation> {
         let Start { node: id, life, now, previous, mut rng, allowance, wall, .. } = start;
         let damaged = |error| Violation::new("storage recovers", format!("n{id}: {error}"));
@@ -44,7 +44,7 @@ impl Host {
             _ => (Medium::create(options, &mut rng), None),
         };
         if opened.is_err() && options.has_rotted(id) {
-            // The log has found the damage, and refuses to work with it: somebody brings an empty disk.
+            // The log has detected the corruption and refuses to open, so the operator supplies an empty disk.
             trace.line(|| format!("n{id}        rotten    its disk is replaced"));
             (opened, ledger, database, wiped) = (Medium::create(options, &mut rng), None, None, true);
         }

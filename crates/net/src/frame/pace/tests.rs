@@ -1,4 +1,4 @@
-//! Paces over a link in virtual time: one queue before it, which all share, and the way behind that.
+//! Simulates paced connections in virtual time, on a link with one shared bottleneck queue.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use super::*;
 #[derive(Clone, Copy)]
 struct Link {
     bytes_per_second: f64,
-    /// The round trip without a queue, and the most that chance adds to one.
+    /// The base round-trip time, and the maximum jitter.
     way: Duration,
     jitter: Duration,
 }
 
 struct Outcome {
-    /// Which part of the link each pace got.
+    /// Each connection's share of the link.
     shares: Vec<f64>,
-    /// What heartbeats on other connections take, sorted.
+    /// The round-trip times of heartbeats on other connections, sorted.
     beats: Vec<Duration>,
 }
 
@@ -31,13 +31,13 @@ impl Outcome {
     }
 }
 
-/// As many paces as are wanted, each beginning a while after the one before, with all the bytes that they may send.
+/// Simulates connections that start one after another and send as much as they may.
 fn shared(link: Link, count: usize, seconds: f64) -> Outcome {
     let (began, mut rng) = (Instant::now(), Rng::from_seed(7));
     let mut paces: Vec<_> = (0..count).map(|_| Pace::new(began)).collect();
     let (mut taken, mut last) = (vec![0; count], vec![Duration::ZERO; count]);
     let (mut free, mut beats, mut number) = (Duration::ZERO, Vec::new(), 0);
-    // What happens next: a pong comes to a pace, or its beginning; a heartbeat is sent for `None`.
+    // The pending events: a connection's start or pong, or a heartbeat for `None`.
     let mut events = BTreeMap::from([((Duration::ZERO, u64::MAX), None)]);
     events
         .extend((0..count).map(|pace| ((Duration::from_millis(300 * pace as u64), pace as u64), Some(pace))));
@@ -52,14 +52,14 @@ fn shared(link: Link, count: usize, seconds: f64) -> Outcome {
         };
         let pace = &mut paces[index];
         pace.pong(began + now);
-        while pace.room() >= CRUMB || pace.needs_ping() {
-            let len = if pace.room() >= CRUMB { pace.room().min(pace.piece()) } else { 0 };
+        while pace.room() >= FRAGMENT_MIN || pace.needs_ping() {
+            let len = if pace.room() >= FRAGMENT_MIN { pace.room().min(pace.piece()) } else { 0 };
             taken[index] += len;
             free = free.max(now) + Duration::from_secs_f64(len as f64 / link.bytes_per_second);
             if pace.sent(len) || len == 0 {
                 pace.ping(began + now);
                 number += 1;
-                // In order, as on any connection.
+                // A connection delivers in order.
                 last[index] = trip(free).max(last[index]);
                 events.insert((last[index], number + count as u64), Some(index));
             }
@@ -77,7 +77,7 @@ const fn link(bytes_per_second: f64, way_us: u64, jitter_us: u64) -> Link {
 }
 
 #[test]
-fn links_of_all_kinds_are_filled_and_their_queues_are_not() {
+fn pacing_saturates_any_link_without_filling_its_queue() {
     for (link, queue_ms) in [
         (link(50e6, 10_000, 100), 8),
         (link(50e6, 150, 50), 1),
@@ -94,7 +94,7 @@ fn links_of_all_kinds_are_filled_and_their_queues_are_not() {
 }
 
 #[test]
-fn several_come_to_equal_shares_and_a_short_queue() {
+fn competing_connections_converge_to_equal_shares_and_a_short_queue() {
     let outcome = shared(link(50e6, 10_000, 100), 4, 15.0);
     println!("{:?}, {:?}", outcome.shares, outcome.p99());
     assert!(outcome.used() > 0.9);

@@ -10,7 +10,7 @@ use crate::storage::SnapshotMeta;
 /// A snapshot in flight to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(super) struct Transfer {
-    /// What it covers; unknown until the first chunk has been read.
+    /// The snapshot's metadata, unknown until the first chunk has been read.
     pub(super) meta: Option<SnapshotMeta>,
     /// Its size in bytes, once known.
     pub(super) total: u64,

@@ -1,4 +1,4 @@
-//! Operator tasks that promise something only in a quiet cluster with at least three replicas.
+//! Operator tasks whose guarantees hold only in a quiet cluster with at least three replicas.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -42,7 +42,7 @@ impl Cluster {
         self.clients.carts.converged = None;
         let (isolated, joint) = (view.members[0].node, view.joint(next));
         let cut = self.world.cut(apart(&BTreeSet::from([isolated]), self.options.nodes));
-        self.clients.hurry_to(self.world.now(), isolated);
+        self.clients.burst_to(self.world.now(), isolated);
         self.serve(Duration::from_secs(1))?;
         self.world.task(view.members[1].node, Duration::ZERO, Task::View(joint));
         self.serve(Duration::from_secs(8))?;

@@ -22,7 +22,7 @@ impl Cluster {
             let node = self.any_node();
             self.split = Some(self.world.cut(apart(&BTreeSet::from([node]), self.options.nodes)));
             match self.rng.chance(500_000) {
-                true => self.clients.hurry_to(self.world.now(), node),
+                true => self.clients.burst_to(self.world.now(), node),
                 false => self.clients.hurry(self.world.now()),
             }
         }

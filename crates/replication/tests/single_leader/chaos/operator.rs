@@ -34,7 +34,7 @@ struct Operator {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn mistakes_and_bit_flips_neither_lose_nor_invent_data() {
+fn operator_errors_and_bit_flips_neither_lose_nor_invent_data() {
     seeds(0..400).check(scenario);
 }
 

@@ -18,7 +18,7 @@ impl Lines {
         let blocks = grid.lines.div_ceil(BLOCK);
         let (mut dealt, mut counts) = (vec![[0; ROOM]; blocks], vec![0; blocks]);
         let (dealt, counts) = (&mut dealt[..blocks], &mut counts[..blocks]);
-        // Points for which there was no room: some in a large ring, and many only where ids were chosen to crowd a block.
+        // Points that overflowed their block. A large ring has a few, and many only if IDs were chosen to cluster.
         let mut loose = Vec::new();
         for run in runs {
             for point in run {
@@ -35,7 +35,7 @@ impl Lines {
         }
         loose.sort_unstable();
         let mut loose = loose.into_iter().peekable();
-        let mut dealer = Dealer::new(grid, count, slots);
+        let mut dealer = LineBuilder::new(grid, count, slots);
         for (block, (dealt, count)) in dealt.iter().zip(counts).enumerate() {
             dealt[..*count].iter().for_each(|point| dealer.put(*point));
             while let Some(point) = loose.next_if(|point| grid.place(*point).0 / BLOCK == block) {
@@ -46,7 +46,7 @@ impl Lines {
         dealer.finish()
     }
 
-    /// Fills a line, which is counted already, with entries that are in order. Lines are filled in order.
+    /// Fills a line, whose count is already set, with sorted entries. Lines must be filled in order.
     pub(super) fn fill(&mut self, line: usize, entries: &[Entry]) {
         let (first, second) = (Grid::first_half(line), self.grid.second_half(line));
         let (before, from) = self.halves.split_at_mut(second);
@@ -60,22 +60,22 @@ impl Lines {
     }
 }
 
-/// Makes lines, a block at a time.
-struct Dealer {
+/// Builds the lines, one block at a time.
+struct LineBuilder {
     lines: Lines,
-    /// The points of the present block by line, not yet in order.
+    /// The current block's points by line, unsorted.
     entries: [[Entry; LANES]; BLOCK],
-    /// What the network sorts, by lane and then by line: the upper twelve bits of the entries, and below them the lane.
+    /// The sorting network's input, by lane and then by line: each entry's upper twelve bits, followed by its lane.
     keys: [[i16; BLOCK]; LANES],
     /// How many lanes of each line are taken.
     counts: [i16; BLOCK],
     /// Points whose line was full: the line within the block, and the entry.
     more: Vec<(usize, Entry)>,
-    /// The last line that has points, or the first line. Those after it wait for the next point with it.
+    /// The last non-empty line, or the first line. It and the empty lines after it still need the next point's slot.
     last: usize,
 }
 
-impl Dealer {
+impl LineBuilder {
     fn new(grid: Grid, points: usize, slots: usize) -> Self {
         let lines = Lines {
             grid,
@@ -89,7 +89,7 @@ impl Dealer {
         Self { lines, entries, keys: BLANK_KEYS, counts: [0; BLOCK], more: Vec::new(), last: 0 }
     }
 
-    /// Puts a point of the present block into its line.
+    /// Adds a point of the current block to its line.
     #[inline]
     fn put(&mut self, point: u64) {
         let (line, entry) = self.lines.grid.place(point);
@@ -105,7 +105,7 @@ impl Dealer {
         }
     }
 
-    /// Puts the lines of the block in order, and makes room for the next one.
+    /// Sorts the block's lines, and resets for the next block.
     fn finish_block(&mut self, block: usize) {
         let begin = block * BLOCK;
         let lines = BLOCK.min(self.lines.grid.lines - begin);
@@ -129,7 +129,7 @@ impl Dealer {
                 }
                 if count > 0 {
                     let slot = self.lines.halves[from + line].slots[0];
-                    (self.last..begin + line).for_each(|line| self.lines.name_next(line, slot));
+                    (self.last..begin + line).for_each(|line| self.lines.set_next_slot(line, slot));
                     self.last = begin + line;
                 }
             }
@@ -140,7 +140,7 @@ impl Dealer {
         self.more.clear();
     }
 
-    /// Fills a line of which the network doesn't decide the order.
+    /// Fills a line whose order the sorting network could not decide.
     #[cold]
     fn fill(&mut self, begin: usize, line: usize) {
         let lanes = &self.entries[line][..self.counts[line] as usize];
@@ -152,15 +152,15 @@ impl Dealer {
     }
 
     fn finish(mut self) -> Lines {
-        // Lines behind the last point name the ring's first one.
+        // The lines after the last point wrap around to the ring's first point.
         let lines = &mut self.lines;
         let first = lines.slot_at(lines.settle(Place { line: 0, lane: 0 })) as u16;
-        (self.last..lines.grid.lines).for_each(|line| lines.name_next(line, first));
+        (self.last..lines.grid.lines).for_each(|line| lines.set_next_slot(line, first));
         self.lines
     }
 }
 
-/// Lays the entries into the lanes in this order. What is behind them is blank.
+/// Writes the entries to the lanes in this order. The remaining lanes stay empty.
 #[inline]
 fn lay(
     first: &mut Half,
@@ -169,7 +169,8 @@ fn lay(
     order: impl Fn(usize) -> usize,
     count: usize,
 ) {
-    // Always as many as nine lines in ten have at most, because a loop to the count would be mispredicted at most ends.
+    // Use a fixed trip count that covers nine lines in ten, because a loop's variable end would usually be
+    // mispredicted.
     for lane in 0..MOST {
         write(first, second, lane, entries[order(lane)]);
     }
@@ -182,10 +183,10 @@ fn lay(
 
 const MOST: usize = 12;
 
-/// Points of a block that are dealt with at once: on average a block has 544, and in one large ring of some hundred more.
+/// The capacity of a block's buffer. A block has 544 points on average, and one in several hundred overflows.
 const ROOM: usize = 640;
 
-/// Lanes without points, behind all others.
+/// The keys of empty lanes, which sort last.
 const BLANK_KEYS: [[i16; BLOCK]; LANES] = {
     let mut keys = [[0; BLOCK]; LANES];
     let mut lane = 0;

@@ -17,10 +17,10 @@ pub(crate) enum Act {
 }
 
 impl Lines {
-    /// These lines after the edits, with so many points then, of nodes with these ids by slot.
+    /// Returns the lines after the edits. `points` is the new total, and `ids` has the node ID of each slot.
     pub(crate) fn edited(&self, mut edits: Vec<Edit>, points: usize, ids: &[NodeId]) -> Self {
         let (now, meant) = (self.grid.lines, number(points));
-        // Some lines more or less are fine.
+        // Tolerate a number of lines that is close to the ideal.
         if points == 0 || now > meant + meant / 64 || now < meant - meant / 32 {
             return self.merged(edits, points, ids);
         }
@@ -49,7 +49,7 @@ impl Lines {
         edited
     }
 
-    /// The same in another number of lines: the points that stay and those that come are merged in their order.
+    /// Like `edited`, but rebuilds with another number of lines, by merging the remaining and the new points.
     pub(super) fn merged(&self, mut edits: Vec<Edit>, points: usize, ids: &[NodeId]) -> Self {
         if points == 0 {
             return Self::none();
@@ -63,7 +63,7 @@ impl Lines {
             points,
             far: ids.len() > NEAR_MAX,
         };
-        // Collisions are settled by node id, whatever the slots.
+        // Break collisions by node ID, not by slot.
         let id = |point: &u64| ids.get((point & SLOT) as usize);
         let order = |one: &u64, other: &u64| {
             (one >> SLOT.count_ones())
@@ -93,15 +93,15 @@ impl Lines {
         come.for_each(&mut lay);
         merged.fill(line, &entries);
         debug_assert!(go.next().is_none(), "every point that goes was there");
-        merged.name_all();
+        merged.set_all_next_slots();
         merged
     }
 
-    /// Names the next point on the ring behind the last one of each line.
-    fn name_all(&mut self) {
+    /// Stores the next point's slot after the last point of each line.
+    fn set_all_next_slots(&mut self) {
         let mut next = self.slot_at(self.settle(Place { line: 0, lane: 0 })) as u16;
         for line in (0..self.grid.lines).rev() {
-            self.name_next(line, next);
+            self.set_next_slot(line, next);
             if self.counts[line] > 0 {
                 next = self.slot_at(Place { line, lane: 0 }) as u16;
             }
@@ -115,28 +115,28 @@ impl Lines {
         let mut entries: Vec<Entry> =
             (0..self.lanes(line)).map(|lane| self.entry(line, lane)).chain(spilled).collect();
         let count = entries.len() + edits.len();
-        // Both in the order of numbers, so that each point that goes takes one entry along, if a node has two that are equal.
+        // Sort both, so that each removed point removes exactly one entry, even if a node has two equal ones.
         entries.sort_unstable();
         let mut gone = edits.iter().filter(|edit| edit.act == Act::Go).map(entry).peekable();
         entries.retain(|entry| gone.next_if_eq(entry).is_none());
         debug_assert!(gone.next().is_none(), "every point that goes was there");
         entries.extend(edits.iter().filter(|edit| edit.act == Act::Come).map(entry));
         debug_assert!(entries.len() <= count);
-        // Collisions are settled by node id, whatever the slots.
+        // Break collisions by node ID, not by slot.
         entries.sort_unstable_by_key(|entry| (entry >> 24, ids.get((*entry as u64 & SLOT) as usize)));
         entries
     }
 
-    /// Names the next point again behind a line that has changed, and that line's own first point behind those before it.
+    /// After a line has changed, updates the next point's slot in it and in the lines that lead to it.
     fn rename(&mut self, line: usize) {
         let next = self.next_line(line);
         let next = self.slot_at(self.settle(Place { line: next, lane: 0 })) as u16;
-        self.name_next(line, next);
+        self.set_next_slot(line, next);
         let first = if self.counts[line] > 0 { self.slot_at(Place { line, lane: 0 }) as u16 } else { next };
         let mut before = line;
         loop {
             before = before.checked_sub(1).unwrap_or(self.counts.len() - 1);
-            self.name_next(before, first);
+            self.set_next_slot(before, first);
             if self.counts[before] > 0 || before == line {
                 return;
             }

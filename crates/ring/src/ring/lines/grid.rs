@@ -1,24 +1,24 @@
 use super::{BLOCK, Entry};
 use crate::ring::SLOT;
 
-/// How the positions of a ring are cut into lines.
+/// The mapping from ring positions to lines.
 #[derive(Clone, Copy)]
 pub(super) struct Grid {
     pub(super) lines: usize,
-    /// What undoes a multiplication by the odd part of the number of lines, modulo 2⁶⁴.
+    /// The inverse, modulo 2⁶⁴, of the odd part of the number of lines.
     inverse: u64,
 }
 
 impl Grid {
     pub(super) fn new(lines: usize) -> Self {
         let odd = (lines as u64) >> lines.max(1).trailing_zeros();
-        // Each step doubles how many of the lower bits are right, of which three are right from the first (Newton).
+        // Newton's iteration: the start value has three correct low bits, and each step doubles them.
         let inverse =
             (0..5).fold(odd, |inverse, _| inverse.wrapping_mul(2u64.wrapping_sub(odd.wrapping_mul(inverse))));
         Self { lines, inverse }
     }
 
-    /// The line of a position, and the entry there of slot 0. Both rise with the position.
+    /// A position's line, and its entry there for slot 0. Both are monotonic in the position.
     #[inline]
     pub(super) fn place(self, hash: u64) -> (usize, Entry) {
         // 40 bits of position and at most 22 of lines: no overflow.
@@ -34,13 +34,13 @@ impl Grid {
         position << 24 | entry as u64 & SLOT
     }
 
-    /// Where the line's first half is.
+    /// The index of the line's first half.
     #[inline]
     pub(super) fn first_half(line: usize) -> usize {
         line + (line & !(BLOCK - 1))
     }
 
-    /// Where the line's second half is.
+    /// The index of the line's second half.
     pub(super) fn second_half(self, line: usize) -> usize {
         let begin = line & !(BLOCK - 1);
         Self::first_half(line) + BLOCK.min(self.lines - begin)
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_are_told_from_their_entries() {
+    fn points_are_recovered_from_their_entries() {
         for lines in (1..300).chain([1 << 12, 18_817, 3_947_578]) {
             let grid = Grid::new(lines);
             for step in 0..1_000u64 {

@@ -5,11 +5,11 @@ use super::LANES;
 /// One row for each lane, and in each row the numbers of eight lines.
 pub(super) type Rows = [i16x8; LANES];
 
-/// How many lines are put in order at once.
+/// The number of lines sorted at once.
 pub(super) const LINES: usize = 8;
 
-/// Puts the sixteen numbers of each of eight lines in order, smallest first, without a branch: by Green's network of 60
-/// comparators (Knuth, The Art of Computer Programming, section 5.3.4).
+/// Sorts the sixteen numbers of each of eight lines without a branch, with Green's network of 60 comparators (Knuth,
+/// The Art of Computer Programming, section 5.3.4).
 #[inline]
 pub(super) fn sort(mut rows: Rows) -> Rows {
     macro_rules! network {
@@ -21,7 +21,7 @@ pub(super) fn sort(mut rows: Rows) -> Rows {
             )*
         };
     }
-    // Written out, because a loop would keep the rows in memory.
+    // Unrolled, because a loop would keep the rows in memory.
     #[rustfmt::skip]
     network![
         0 13, 1 12, 2 15, 3 14, 4 8, 5 6, 7 11, 9 10,
@@ -38,7 +38,7 @@ pub(super) fn sort(mut rows: Rows) -> Rows {
     rows
 }
 
-/// In which of the lines two of the first `counts` numbers, which are in order, agree in all but the lower four bits.
+/// The lines in which two of the first `counts` sorted numbers differ only in the lower four bits.
 #[inline]
 pub(super) fn ties(rows: &Rows, counts: [i16; LINES]) -> [bool; LINES] {
     let counts = i16x8::new(counts);
@@ -54,7 +54,7 @@ pub(super) fn ties(rows: &Rows, counts: [i16; LINES]) -> [bool; LINES] {
 mod tests {
     use super::*;
 
-    /// What sorts every sequence of zeros and ones sorts everything (Knuth, theorem Z).
+    /// A network that sorts every sequence of zeros and ones sorts any input (Knuth, theorem Z).
     #[test]
     fn all_zeros_and_ones_are_sorted() {
         for first in (0..1u32 << LANES).step_by(LINES) {

@@ -1,12 +1,12 @@
 use super::*;
 
-/// What lookups have to find: a plain search among packed points that are in order.
+/// The reference lookup: a plain search of sorted packed points.
 fn first_from(points: &[u64], hash: u64) -> usize {
     let at = points.partition_point(|point| *point < hash & !SLOT);
     (points[at % points.len()] & SLOT) as usize
 }
 
-/// That the lines hold these points, in order, and find each about itself.
+/// Checks that the lines hold these points in order, and that lookups around each point are correct.
 fn check(lines: &Lines, points: &[u64]) {
     assert_eq!(lines.len(), points.len());
     assert!(lines.iter().eq(points.iter().copied()), "{} points", points.len());
@@ -27,7 +27,7 @@ fn dealt(points: &[u64], slots: usize) -> Lines {
     lines
 }
 
-/// Some number that looks drawn.
+/// A pseudo-random number.
 fn mixed(number: u64) -> u64 {
     crate::hash::mix(number.wrapping_add(0x9e37_79b9_7f4a_7c15))
 }
@@ -53,14 +53,14 @@ fn nearly_all_lookups_need_half_a_line() {
 }
 
 #[test]
-fn large_slots_are_whole() {
+fn large_slot_numbers_are_not_truncated() {
     let lines = dealt(&draw(100_000, 1 << 24), 1 << 24);
     assert_eq!(lines.slot(7), None, "half a slot would be wrong");
 }
 
 #[test]
 fn crowded_points_come_out_in_order() {
-    // All at one place, within one line, within one block, and differing in their last bits only.
+    // Points that differ only in their low bits: at one position, in one line or in one block.
     for within in [24, 30, 44, 50, 58] {
         for count in [5, 16, 17, 18, 700, 5_000] {
             let begin = 0xabcd_ef01_2345_6789u64 >> within << within;
@@ -69,13 +69,13 @@ fn crowded_points_come_out_in_order() {
             dealt(&points, 5_000);
         }
     }
-    // The highest numbers, which lanes without a point have too.
+    // The highest values, which empty lanes also hold.
     let highest: Vec<u64> = (0..40).map(|at| u64::MAX << 25 | mixed(at) & 1 << 24 | at).collect();
     (1..40).for_each(|count| drop(dealt(&highest[..count], 40)));
 }
 
 #[test]
-fn edited_lines_are_as_if_dealt_anew() {
+fn edited_lines_equal_rebuilt_ones() {
     let ids: Vec<_> = (0..1_000).map(quorate_core::NodeId::new).collect();
     for crowd in [0, 300] {
         let mut points = draw(16_000, 1_000);
@@ -96,7 +96,7 @@ fn edited_lines_are_as_if_dealt_anew() {
 }
 
 #[test]
-fn merged_lines_are_those_that_would_be_dealt() {
+fn merged_lines_equal_rebuilt_ones() {
     let ids: Vec<_> = (0..1_000).map(quorate_core::NodeId::new).collect();
     for (before, after) in
         [(1, 2), (300, 330), (330, 300), (1_600, 1_760), (16_000, 20_000), (20_000, 16_000)]

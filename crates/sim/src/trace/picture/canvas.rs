@@ -9,7 +9,7 @@ pub(super) struct Canvas {
 
 type Point = (f64, f64);
 
-/// The line that a text stands on.
+/// The baseline of a label.
 #[derive(Clone, Copy)]
 struct Baseline {
     middle: Point,
@@ -160,14 +160,14 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// How wide a letter of a label is, on average, and how high a line.
+/// The average character width and the line height of a label.
 const LETTER: f64 = 5.0;
 const LINE_HEIGHT: f64 = 10.0;
-/// How wide a letter of a role or of a mark is.
+/// The character width of a role or a mark.
 const NOTE_LETTER: f64 = 7.0;
 /// Steeper labels are hard to read: about 50 degrees.
 const SLOPE_MAX: f64 = 1.2;
-/// Labels farther back are above all that is drawn now.
+/// Older labels are too far up to overlap a new one.
 const LABELS_COMPARED: usize = 60;
 const ARROW_HEAD: &str = r##"<defs><marker id="spacetime-head" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="6" markerHeight="6" orient="auto-start-reverse"><path d="M0 0.6 L8 4 L0 7.4 z" fill="#4a5568"/></marker></defs>"##;
 const STYLE: &str = ".title{font-size:16px;font-weight:600;fill:#1a202c}.name{font-size:14px;font-weight:600;fill:#1a202c}\

@@ -6,18 +6,18 @@ use quorate_core::{NodeId, Time};
 use super::canvas::wrap;
 use crate::trace::record::{Record, What};
 
-/// Where everything goes.
+/// The positions of the diagram's elements.
 pub(super) struct Layout {
     /// The first record in the picture.
     pub(super) first: usize,
     pub(super) columns: BTreeMap<NodeId, usize>,
-    /// Each moment that something happens at, with its height.
+    /// Each time that has an event, with its y coordinate.
     pub(super) moments: Vec<(Time, f64)>,
     pub(super) lives: Vec<Life>,
     pub(super) bands: Vec<Band>,
     pub(super) faults: Vec<Fault>,
     pub(super) roles: Vec<&'static str>,
-    // By the place of the record in the trace.
+    // The y coordinate of each record.
     heights: Vec<f64>,
     pub(super) sent: BTreeMap<u64, f64>,
     bottom: f64,
@@ -66,7 +66,7 @@ impl Layout {
         layout
     }
 
-    /// Each event below the one before: a little if both are of one moment, more if time has passed.
+    /// Places each event below the previous one, with a larger gap if time has passed.
     fn place(&mut self, records: &[Record]) {
         let (mut y, mut last) = (TOP + 10.0, records.get(self.first).map_or(Time::ZERO, |record| record.at));
         for (place, record) in records.iter().enumerate().skip(self.first) {
@@ -90,8 +90,8 @@ impl Layout {
         self.bottom = y + 14.0;
     }
 
-    /// Who is up, who plays which part and which faults are there: from the beginning of the trace, because
-    /// what the picture begins with came before it.
+    /// Computes the intervals of uptime, roles and faults. Reads the whole trace, because they can start before the
+    /// picture.
     fn trace_lives(&mut self, records: &[Record]) {
         let mut up: BTreeMap<NodeId, (bool, f64)> = BTreeMap::new();
         let mut roles: BTreeMap<NodeId, (&'static str, f64)> = BTreeMap::new();
@@ -126,7 +126,7 @@ impl Layout {
         }
         let bottom = self.bottom;
         for node in self.columns.keys().copied().collect::<Vec<_>>() {
-            // A node that never said so has been up all the time.
+            // A node without a start or crash record has been up throughout.
             let (was, since) = up.get(&node).copied().unwrap_or((true, TOP));
             self.lives.push(Life { node, top: since, bottom, up: was });
             self.play(&mut roles, node, "", bottom);
@@ -134,7 +134,7 @@ impl Layout {
         for fault in &mut self.faults {
             fault.bottom = fault.bottom.min(bottom);
         }
-        // What had ended before the picture begins is not in it.
+        // Drop the intervals that ended before the picture starts.
         self.lives.retain(|life| life.bottom > TOP);
         self.bands.retain(|band| band.bottom > TOP);
         self.faults.retain(|fault| fault.bottom > TOP);
@@ -173,7 +173,7 @@ impl Layout {
         self.heights[place]
     }
 
-    /// Where a message starts: where it was sent, or at the top if that was before the picture.
+    /// The y coordinate of a message's send, or the top if it was sent before the picture starts.
     pub(super) fn sent_y(&self, message: u64, _sent: Time) -> f64 {
         self.sent.get(&message).copied().unwrap_or(TOP)
     }
@@ -205,7 +205,7 @@ impl Layout {
     }
 }
 
-/// The first record of the picture: so many from the end that have a place in it.
+/// The index of the record from which the picture shows its maximum number of events.
 fn first_shown(records: &[Record], events_max: usize) -> usize {
     let mut left = events_max.max(1);
     for (place, record) in records.iter().enumerate().rev() {
@@ -219,7 +219,7 @@ fn first_shown(records: &[Record], events_max: usize) -> usize {
     0
 }
 
-/// Whether something is drawn where it stands.
+/// Whether the record is drawn at its own position.
 fn has_place(record: &Record) -> bool {
     match &record.what {
         What::Sent { .. } | What::Task { .. } | What::Note(_) => false,
@@ -228,7 +228,7 @@ fn has_place(record: &Record) -> bool {
     }
 }
 
-/// How far apart two events are: grows with the time between them, ever more slowly.
+/// The distance between two events, which grows sublinearly with the time between them.
 fn gap(time: Duration) -> f64 {
     let millis = time.as_secs_f64() * 1e3;
     (1.0 + millis).ln() * 7.0

@@ -1,4 +1,4 @@
-//! Breaches of the clauses 9 and 12 to 15.
+//! Injected bugs for clauses 9 and 12 to 15.
 
 use std::future::poll_fn;
 use std::sync::Mutex;
@@ -34,7 +34,7 @@ pub(crate) fn plants() -> Vec<Plant> {
     ]
 }
 
-/// While many calls are under way, each gets the answer of the one that ended before it.
+/// With many calls in flight, each gets the response of the one that ended before it.
 #[derive(Default)]
 struct MixesAnswers {
     under_way: AtomicUsize,
@@ -79,7 +79,7 @@ hooks! {
     }
 }
 
-/// Short ones, as what the handler is told is another clause's affair.
+/// Fires only short deadlines early, because another clause checks the deadline that the handler sees.
 #[derive(Default)]
 struct EarlyDeadlines;
 hooks! {
@@ -190,7 +190,7 @@ hooks! {
     call(self, end, to, message) {
         let inner = end.inner.clone();
         let mut call = Box::pin(async move { inner.call(to, message).await });
-        // What ends at once needs no task, and is in its queue at once.
+        // Poll inline, so that the call is queued immediately and needs no task if it is ready.
         if let Poll::Ready(ended) = poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx))).await {
             return ended;
         }

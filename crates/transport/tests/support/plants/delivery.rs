@@ -1,4 +1,4 @@
-//! Breaches of the clauses 4 to 6.
+//! Injected bugs for clauses 4 to 6.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -50,7 +50,7 @@ struct LosesMessages(AtomicUsize);
 hooks! {
     LosesMessages:
     send(self, end, to, message) {
-        // What would be refused isn't lost.
+        // A message that would be refused is not dropped.
         if end.would_take(to, &message) && self.0.fetch_add(1, Ordering::SeqCst) % 7 == 3 {
             return Ok(());
         }

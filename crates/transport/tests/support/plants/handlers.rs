@@ -1,4 +1,4 @@
-//! Breaches of the clauses 10, 11, 16 and 19.
+//! Injected bugs for clauses 10, 11, 16 and 19.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ pub(crate) fn plants() -> Vec<Plant> {
         plant(10, "is deaf after a panic", fresh::<DeafAfterPanic>),
         plant(11, "hangs without a handler", fresh::<HangsWithoutHandler>),
         plant(11, "calls a missing handler a failure", fresh::<FailsWithoutHandler>),
-        plant(11, "gives messages of no handler to another", fresh::<GivesToAnybody>),
+        plant(11, "gives messages of no handler to another", fresh::<MisroutesUnregistered>),
         plant(16, "takes two handlers", fresh::<TakesTwoHandlers>),
         plant(16, "replaces the first handler", fresh::<ReplacesHandlers>),
         plant(16, "keeps handlers for ever", fresh::<KeepsHandlers>),
@@ -32,7 +32,7 @@ pub(crate) fn plants() -> Vec<Plant> {
     ]
 }
 
-/// Statuses as `change` makes them of the true ones.
+/// The real statuses, mapped through `change`.
 fn changed(
     answer: Result<Bytes, CallError>,
     change: impl FnOnce(Status) -> Status,
@@ -104,7 +104,7 @@ hooks! {
     }
 }
 
-/// Whether a status is the transport's own word that nobody takes the call.
+/// Whether a status is the transport's own report that the protocol has no handler.
 fn is_unhandled(status: &Status) -> bool {
     status.code() == StatusCode::Unsupported && status.text().starts_with("protocol ")
 }
@@ -139,11 +139,11 @@ hooks! {
     }
 }
 
-/// Takes a protocol that nobody has registered along with another.
+/// Delivers an unregistered protocol to another protocol's handler.
 #[derive(Default)]
-struct GivesToAnybody;
+struct MisroutesUnregistered;
 hooks! {
-    GivesToAnybody:
+    MisroutesUnregistered:
     register(self, end, protocol, handler) {
         struct MessagesOnly(Arc<dyn Handler>);
         impl Handler for MessagesOnly {
@@ -171,7 +171,7 @@ hooks! {
     }
 }
 
-/// Refuses a second handler, but puts it into the place of the first.
+/// Reports an error for a second handler, but replaces the first with it.
 #[derive(Default)]
 struct ReplacesHandlers(Arc<Mutex<BTreeMap<ProtocolId, Registration>>>);
 hooks! {
@@ -221,7 +221,7 @@ hooks! {
 #[derive(Default)]
 struct CountsTogether(Arc<AtomicUsize>);
 
-/// Gives its place back at its end.
+/// Releases its slot on drop.
 struct Counted(Arc<AtomicUsize>);
 
 impl Drop for Counted {

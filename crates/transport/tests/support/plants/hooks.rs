@@ -1,7 +1,6 @@
-//! The hooks' signatures, said once.
+//! A macro that spares each bug the hooks' signatures.
 
-/// Breaks something: `hooks! { Broken: send(self, end, to, message) { .. } call(self, end, to, message) { .. } }`, of all
-/// hooks those that aren't as they should be.
+/// Implements only the hooks that a bug overrides: `hooks! { Broken: send(self, end, to, message) { .. } }`.
 macro_rules! hooks {
     ($broken:ident: $($hooks:tt)*) => { hooks! { @ $broken [] $($hooks)* } };
     (@ $broken:ident [$($done:tt)*]) => {

@@ -1,4 +1,4 @@
-//! Breaches of the clauses 17 and 18.
+//! Injected bugs for clauses 17 and 18.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -71,7 +71,7 @@ hooks! {
     }
 }
 
-/// Remembers the boots that it could not send to, so only a partition exposes it.
+/// Remembers the incarnations that it could not send to, so only a partition exposes it.
 #[derive(Default)]
 struct NeedsRestart(Mutex<BTreeSet<Option<BootId>>>);
 hooks! {
@@ -129,7 +129,7 @@ hooks! {
     }
 }
 
-/// The first listeners hear everything, the later ones nothing.
+/// Only the first subscribers get events.
 struct FirstListeners(AtomicUsize, PeerEventSender);
 hooks! {
     FirstListeners:

@@ -1,4 +1,4 @@
-//! Breaches of the clauses 1 to 3 and 8.
+//! Injected bugs for clauses 1 to 3 and 8.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -54,7 +54,7 @@ hooks! {
     }
 }
 
-/// It has another boot from its first call on.
+/// Changes its boot ID at its first call.
 #[derive(Default)]
 struct ChangesIdentity(AtomicBool, OnceLock<NodeIdentity>);
 hooks! {
@@ -133,7 +133,7 @@ hooks! {
     CutsAnswers:
     call(self, end, to, message) {
         let answer = end.inner.call(to, message).await?;
-        // Not one of the limit's length, which another clause looks at.
+        // Spare responses of the maximum length, which another clause tests.
         let cut = if answer.len() < 1 << 20 { answer.len().min(65_536) } else { answer.len() };
         Ok(answer.slice(..cut))
     }
@@ -189,7 +189,7 @@ struct MixesProtocols(OnceLock<Arc<dyn Handler>>);
 hooks! {
     MixesProtocols:
     receive(self, _, handler, from, mut message) {
-        // What is kept is this hook around the other handler, so it comes by here again.
+        // The stored handler is itself wrapped in this hook, so the message passes through here again.
         let is_its_own = std::mem::replace(&mut message.protocol, ProtocolId::USER) == ProtocolId::USER;
         let first = if is_its_own { None } else { self.0.get() };
         first.unwrap_or(handler).on_message(from, message);

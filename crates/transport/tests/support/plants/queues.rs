@@ -1,4 +1,4 @@
-//! Breaches of the clauses 7 and 20.
+//! Injected bugs for clauses 7 and 20.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +48,7 @@ hooks! {
     }
 }
 
-/// On the most urgent lane, so that not every case has to wait for the discovery.
+/// Blocks only on the most urgent lane, so that not every case has to wait for the timeout.
 #[derive(Default)]
 struct WaitsForRoom;
 hooks! {
