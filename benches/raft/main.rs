@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | `raft/memory` | three nodes in one process, beside openraft | Linux, for peak memory |
 //! | `raft/engine` | the sans-IO engine, beside raft-rs | |
+//! | `raft/groups` | 1 to 1,000 busy groups on three shared logs | |
 //! | `raft/durable` | the example cluster as three processes, beside etcd | `etcd` |
 //! | `raft/overwrite` | stalls and memory of the example cluster with 400 MB of state | Linux |
 //! | `raft/join` | memory of a follower that receives 4 GB; runs only if the filter names it | Linux, 20 GB of disk |
@@ -14,6 +15,7 @@ mod cluster;
 mod durable;
 mod engine;
 mod etcd;
+mod groups;
 mod join;
 mod memory;
 mod openraft_peer;
@@ -33,6 +35,7 @@ fn main() -> ExitCode {
         None => {
             memory::compare();
             engine::compare();
+            groups::run();
             durable::compare();
             overwrite::run();
             join::run();

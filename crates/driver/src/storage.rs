@@ -1,9 +1,12 @@
+#[cfg(feature = "shared-writer")]
+pub(crate) mod shared;
+
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::Core;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 
 use crate::error::catch_panic;
 use crate::host::Input;
@@ -45,7 +48,7 @@ use crate::{Host, Inbox, StopReason};
 /// ```
 #[doc(alias("group commit", "disk"))]
 pub trait Storage<H: Host>: Send + 'static {
-    /// Runs a non-empty batch of jobs in order, and passes inputs for the core to `complete`.
+    /// Runs a batch of jobs in order, and passes inputs for the core to `complete`.
     ///
     /// Complete a write only after it is synced: the core may act on a completion before this method returns.
     ///
@@ -63,6 +66,18 @@ pub trait Storage<H: Host>: Send + 'static {
     /// A storage that does not block runs on the driver's task, and its completions are handled in the same turn.
     fn blocks(&self) -> bool {
         true
+    }
+
+    /// The writer that should [stage](Self::stage) this job. Return `None`, the default, for a job that may take long.
+    #[cfg(feature = "shared-writer")]
+    fn shared_writer(&self, _job: &H::Job) -> Option<&crate::SharedWriter> {
+        None
+    }
+
+    /// Buffers a shared writer's jobs. [`run`](Self::run) follows with no jobs, to sync and complete them.
+    #[cfg(feature = "shared-writer")]
+    fn stage(&mut self, jobs: Vec<H::Job>, complete: impl FnMut(Input<H>)) -> Result<(), H::Error> {
+        self.run(jobs.into_iter(), complete)
     }
 }
 
@@ -85,6 +100,7 @@ pub(crate) enum Worker<H: Host, S> {
 pub(crate) struct Pool<H: Host, S> {
     queue: Mutex<Queue<H, S>>,
     inbox: Inbox<H>,
+    runtime: Handle,
 }
 
 struct Queue<H: Host, S> {
@@ -103,7 +119,11 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
             return Self::Inline(storage);
         }
         let queue = Queue { jobs: Vec::new(), storage: Some(storage), closing: None, failure: None };
-        Self::Pool(Arc::new(Pool { queue: Mutex::new(queue), inbox: inbox.clone() }))
+        Self::Pool(Arc::new(Pool {
+            queue: Mutex::new(queue),
+            inbox: inbox.clone(),
+            runtime: Handle::current(),
+        }))
     }
 
     /// Takes the jobs. An inline storage runs them now and appends to `completions`.
@@ -142,20 +162,28 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
 }
 
 impl<H: Host, S: Storage<H>> Pool<H, S> {
-    /// Starts a thread if the storage is idle.
+    /// Gives an idle storage to a thread.
     fn resume(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue<H, S>>) {
-        let storage = queue.storage.take();
-        drop(queue);
-        if let Some(storage) = storage {
-            let pool = Arc::clone(self);
-            spawn_blocking(move || pool.drain(storage));
+        let Some(storage) = queue.storage.take() else { return };
+        let pool = Arc::clone(self);
+        #[cfg(feature = "shared-writer")]
+        if let Some(writer) = queue.jobs.first().and_then(|job| storage.shared_writer(job)).cloned() {
+            drop(queue);
+            return writer.submit(pool, storage);
         }
+        drop(queue);
+        self.runtime.spawn_blocking(move || pool.drain(storage));
     }
 
-    fn drain(&self, mut storage: S) {
+    fn drain(self: &Arc<Self>, mut storage: S) {
         let mut jobs = Vec::new();
         loop {
             let mut queue = self.lock();
+            #[cfg(feature = "shared-writer")]
+            if queue.jobs.first().is_some_and(|job| storage.shared_writer(job).is_some()) {
+                queue.storage = Some(storage);
+                return self.resume(queue);
+            }
             std::mem::swap(&mut queue.jobs, &mut jobs);
             if jobs.is_empty() {
                 match queue.closing.take() {
@@ -166,18 +194,22 @@ impl<H: Host, S: Storage<H>> Pool<H, S> {
             }
             drop(queue);
             if let Err(reason) = run(&mut storage, &mut jobs, |input| self.inbox.complete(input)) {
-                // Drop first: a caller that sees the stop may reopen the storage.
-                let _ = catch_panic(|| drop(storage));
-                self.inbox.stop(reason.clone());
-                let mut queue = self.lock();
-                match queue.closing.take() {
-                    Some(closing) => drop(closing.send(reason)),
-                    None => queue.failure = Some(reason),
-                }
-                let abandoned = std::mem::take(&mut queue.jobs);
-                return drop((queue, abandoned));
+                return self.fail(storage, reason);
             }
         }
+    }
+
+    fn fail(&self, storage: S, reason: StopReason<H::Error>) {
+        // Drop first: a caller that sees the stop may reopen the storage.
+        let _ = catch_panic(|| drop(storage));
+        self.inbox.stop(reason.clone());
+        let mut queue = self.lock();
+        match queue.closing.take() {
+            Some(closing) => drop(closing.send(reason)),
+            None => queue.failure = Some(reason),
+        }
+        let abandoned = std::mem::take(&mut queue.jobs);
+        drop((queue, abandoned));
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<H, S>> {

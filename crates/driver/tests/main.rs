@@ -5,4 +5,6 @@ mod handle;
 #[cfg(feature = "transport")]
 mod network;
 mod probe;
+#[cfg(feature = "shared-writer")]
+mod shared_writer;
 mod storage;

@@ -189,7 +189,10 @@ impl Drop for Disk {
     }
 }
 
-pub(crate) fn start_on(builder: Builder<ProbeHost>, disk: Disk) -> (Driver<ProbeHost>, Log) {
+pub(crate) fn start_on(
+    builder: Builder<ProbeHost>,
+    disk: impl Storage<ProbeHost>,
+) -> (Driver<ProbeHost>, Log) {
     let log = Log::default();
     let core = Probe { log: log.clone(), ..Probe::default() };
     (builder.start(core, ProbeHost { log: log.clone(), ..ProbeHost::default() }, disk), log)

@@ -16,6 +16,9 @@ pub use health::HealthCheck;
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use log::Log;
 pub use memory::Memory;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use quorate_driver::SharedWriter;
 pub use streams::SnapshotFiles;
 
 use std::collections::BTreeMap;
@@ -70,6 +73,12 @@ pub trait Storage: Send + 'static {
     /// It must fail if an entry does not follow the last one, or if it truncates discarded entries.
     fn write(&mut self, write: &Write) -> Result<(), StorageError>;
 
+    /// Like [`write`](Storage::write), but it may leave the write in a buffer until the next [`sync`](Storage::sync).
+    /// Groups that share a device then need one system call for all their writes. A wrapper should forward it.
+    fn stage(&mut self, write: &Write) -> Result<(), StorageError> {
+        self.write(write)
+    }
+
     /// Makes every write so far durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
@@ -115,6 +124,15 @@ pub trait Storage: Send + 'static {
     /// A periodic check that stops an idle node, for example when its files are deleted. The default is `None`. A
     /// wrapper should forward it. Called once, after `recover`.
     fn health_check(&self) -> Option<HealthCheck> {
+        None
+    }
+
+    /// The writer of the groups that share a device, where one [`sync`](Storage::sync) covers the writes of all. It calls
+    /// [`stage`](Storage::stage) for each group that has writes, and then `sync` for each. The default is `None`: each
+    /// group then writes on a thread of its own. A wrapper should forward it. Called once, after `recover`.
+    #[cfg(feature = "driver")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+    fn shared_writer(&self) -> Option<SharedWriter> {
         None
     }
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_driver::Inbox;
+use quorate_driver::{Inbox, SharedWriter};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_blocking};
 
@@ -9,7 +9,7 @@ use crate::engine::io::{Input, LoadRequest};
 use crate::engine::{EngineInput, SnapshotReader, SnapshotTask, Snapshots};
 use crate::entry::Entry;
 use crate::state_machine::StateMachine;
-use crate::storage::{HealthCheck, SnapshotMeta, Storage, StorageError, Write};
+use crate::storage::{HealthCheck, SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 /// A storage operation.
 pub(crate) enum DiskJob {
@@ -20,7 +20,14 @@ pub(crate) enum DiskJob {
 }
 
 /// Runs storage operations, with group commit.
-pub(super) struct Disk(Box<dyn Storage>, Snapshots, Option<AbortHandle>);
+pub(super) struct Disk {
+    storage: Box<dyn Storage>,
+    snapshots: Snapshots,
+    writer: Option<SharedWriter>,
+    /// The newest write since the last sync.
+    unsynced: Option<WriteId>,
+    monitor: Option<AbortHandle>,
+}
 
 impl Disk {
     /// Starts the storage's health check, if it has one.
@@ -33,13 +40,13 @@ impl Disk {
             let inbox = inbox.clone();
             tokio::spawn(async move { inbox.stop(Stop::Failed(failure(check).await.into())) }).abort_handle()
         });
-        Self(storage, snapshots, monitor)
+        Self { writer: storage.shared_writer(), storage, snapshots, unsynced: None, monitor }
     }
 }
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.2.iter().for_each(AbortHandle::abort);
+        self.monitor.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -68,24 +75,12 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         jobs: impl Iterator<Item = DiskJob>,
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
-        let Self(storage, snapshots, _) = self;
-        let mut newest = None;
-        let mut jobs = jobs.peekable();
-        while let Some(mut job) = jobs.next() {
-            if let (DiskJob::Write(write), Some(_)) = (&mut job, jobs.peek()) {
-                let mut bytes = cost(write);
-                while let Some(DiskJob::Write(next)) =
-                    jobs.next_if(|job| appends(job, MERGED_BYTES_MAX.saturating_sub(bytes)))
-                {
-                    bytes += cost(&next);
-                    write.entries.extend(next.entries);
-                    write.id = next.id;
-                }
-            }
+        let Self { storage, snapshots, unsynced, .. } = self;
+        for job in merged(jobs) {
             match job {
                 DiskJob::Write(write) => {
                     storage.write(&write)?;
-                    newest = Some(write.id);
+                    *unsynced = Some(write.id);
                 }
                 DiskJob::Load(request) => {
                     let entries = storage.entries(request.from, request.to, request.max_bytes)?;
@@ -97,7 +92,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
                 DiskJob::Restore(meta, reply) => drop(reply.send(snapshots.open(meta, storage.as_mut())?)),
             }
         }
-        if let Some(newest) = newest {
+        if let Some(newest) = unsynced.take() {
             storage.sync()?;
             complete(Input::Persisted(newest).into());
         }
@@ -105,8 +100,41 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
     }
 
     fn blocks(&self) -> bool {
-        self.0.blocks()
+        self.storage.blocks()
     }
+
+    /// Reads and snapshots would delay the other groups.
+    fn shared_writer(&self, job: &DiskJob) -> Option<&SharedWriter> {
+        self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. })))
+    }
+
+    fn stage(&mut self, jobs: Vec<DiskJob>, _: impl FnMut(EngineInput)) -> Result<(), StopReason> {
+        for job in merged(jobs.into_iter()) {
+            let DiskJob::Write(write) = job else { unreachable!("only writes have a shared writer") };
+            self.storage.stage(&write)?;
+            self.unsynced = Some(write.id);
+        }
+        Ok(())
+    }
+}
+
+/// Merges each write with the appends that follow it.
+fn merged(jobs: impl Iterator<Item = DiskJob>) -> impl Iterator<Item = DiskJob> {
+    let mut jobs = jobs.peekable();
+    std::iter::from_fn(move || {
+        let mut job = jobs.next()?;
+        if let (DiskJob::Write(write), Some(_)) = (&mut job, jobs.peek()) {
+            let mut bytes = cost(write);
+            while let Some(DiskJob::Write(next)) =
+                jobs.next_if(|job| appends(job, MERGED_BYTES_MAX.saturating_sub(bytes)))
+            {
+                bytes += cost(&next);
+                write.entries.extend(next.entries);
+                write.id = next.id;
+            }
+        }
+        Some(job)
+    })
 }
 
 /// The total cost of a write's entries, in bytes.

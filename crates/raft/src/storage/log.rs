@@ -51,6 +51,8 @@ pub struct Log<D: Disk = Directory> {
     outline: Outline,
     snapshot: Option<SnapshotMeta>,
     read: Option<Snapshot>,
+    /// Whether the WAL's buffer may hold writes of this group.
+    has_staged: bool,
     failure: Option<StorageError>,
 }
 
@@ -61,11 +63,15 @@ struct Limits {
     entry_bytes_max: usize,
     /// The most bytes to buffer before writing.
     stage_bytes_max: usize,
+    /// The most bytes to leave in the buffer. The rest must fit the states and removals of any group's next call.
+    deferred_bytes_max: usize,
 }
 
 impl Limits {
     fn of(config: &quorate_wal::Config) -> Self {
+        let reserved = config.state_bytes_max.saturating_add(RECORD_OVERHEAD_BYTES).saturating_mul(4);
         Self {
+            deferred_bytes_max: config.stage_bytes_max.saturating_sub(reserved).min(STAGE_BYTES_MAX),
             entry_bytes_max: config.record_bytes_max.saturating_sub(ENTRY_HEAD_BYTES),
             stage_bytes_max: config.stage_bytes_max.min(STAGE_BYTES_MAX),
         }
@@ -106,7 +112,7 @@ impl<D: Disk> Log<D> {
     /// Returns the storage of another group on the same log. Keep only one for each group, because two would
     /// not see each other's writes. While a node runs on one, the others give [`StorageError::Unavailable`].
     ///
-    /// Syncs are serialized, and each makes all groups' writes durable.
+    /// The groups' nodes share one writer thread, and each sync makes all their writes durable.
     pub fn group(&self, group: u64) -> Self {
         Self::on(Arc::clone(&self.wal), Arc::clone(&self.shared), self.limits, group)
     }
@@ -152,6 +158,7 @@ impl<D: Disk> Log<D> {
             outline: Outline::new(EntryId::ZERO),
             snapshot: None,
             read: None,
+            has_staged: false,
             failure: None,
         }
     }
@@ -222,7 +229,7 @@ impl<D: Disk> Log<D> {
             wal.append_parts(stream, entry.id.index, &[&head, &payload]).map_err(failed)?;
             self.outline.append(entry);
         }
-        wal.write().map_err(failed)
+        Ok(())
     }
 
     fn put_state(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
@@ -380,11 +387,22 @@ impl<D: Disk> Storage for Log<D> {
     }
 
     fn write(&mut self, write: &Write) -> Result<(), StorageError> {
-        self.guarded(|log, wal| log.take_in(wal, write))
+        self.guarded(|log, wal| log.take_in(wal, write).and_then(|()| wal.write().map_err(failed)))
+    }
+
+    fn stage(&mut self, write: &Write) -> Result<(), StorageError> {
+        self.guarded(|log, wal| {
+            log.take_in(wal, write)?;
+            log.has_staged = wal.staged_bytes() <= log.limits.deferred_bytes_max;
+            if log.has_staged { Ok(()) } else { wal.write().map_err(failed) }
+        })
     }
 
     fn sync(&mut self) -> Result<(), StorageError> {
-        self.guarded(|_, wal| {
+        self.guarded(|log, wal| {
+            if std::mem::take(&mut log.has_staged) {
+                wal.write().map_err(failed)?;
+            }
             wal.sync().map_err(failed)?;
             // A WAL whose compaction has failed would grow until the disk is full.
             wal.health().map_err(reading)
@@ -442,6 +460,11 @@ impl<D: Disk> Storage for Log<D> {
 
     fn health_check(&self) -> Option<HealthCheck> {
         self.shared.health.0.clone()
+    }
+
+    #[cfg(feature = "driver")]
+    fn shared_writer(&self) -> Option<super::SharedWriter> {
+        Some(self.shared.writer.clone())
     }
 }
 

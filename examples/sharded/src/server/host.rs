@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::StoreId;
-use quorate_raft::storage::{HealthCheck, StorageClaim};
+use quorate_raft::storage::{HealthCheck, SharedWriter, StorageClaim};
 use quorate_raft::{Entry, Index, Log, Recovered, Snapshot, SnapshotFiles, Storage, StorageError, Write};
 use quorate_wal::Disk;
 
@@ -77,6 +77,10 @@ impl Storage for ReplicaStorage {
         self.storage.write(write)
     }
 
+    fn stage(&mut self, write: &Write) -> Result<(), StorageError> {
+        self.storage.stage(write)
+    }
+
     fn sync(&mut self) -> Result<(), StorageError> {
         self.storage.sync()
     }
@@ -107,5 +111,9 @@ impl Storage for ReplicaStorage {
 
     fn health_check(&self) -> Option<HealthCheck> {
         self.storage.health_check()
+    }
+
+    fn shared_writer(&self) -> Option<SharedWriter> {
+        self.storage.shared_writer()
     }
 }

@@ -15,6 +15,8 @@ pub(super) struct Shared<D: Disk> {
     watched: Arc<Mutex<Option<Sealed<D>>>>,
     /// The wrapper keeps `Log` unwind safe.
     pub(super) health: AssertUnwindSafe<Option<HealthCheck>>,
+    #[cfg(feature = "driver")]
+    pub(super) writer: quorate_driver::SharedWriter,
 }
 
 impl<D: Disk> Shared<D> {
@@ -24,7 +26,13 @@ impl<D: Disk> Shared<D> {
         let sealed = Arc::clone(&watched);
         let check = move || lock(&sealed).as_ref().map_or(Ok(()), Sealed::check).map_err(failed);
         let health = AssertUnwindSafe(concurrent.then(|| HealthCheck::new(check)));
-        Self { owners: Mutex::default(), watched, health }
+        Self {
+            owners: Mutex::default(),
+            watched,
+            health,
+            #[cfg(feature = "driver")]
+            writer: quorate_driver::SharedWriter::new(),
+        }
     }
 
     pub(super) fn claim(&self, group: u64, token: &mut Token) -> Result<StorageClaim, StorageError> {
