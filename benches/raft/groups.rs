@@ -57,8 +57,9 @@ async fn turn(count: u64) -> Result<Turn, Box<dyn Error>> {
     for replicas in nodes.chunks(3) {
         replicas[0].propose(COMMAND).await?;
         let leader = replicas[0].status().leader;
-        leaders
-            .push(replicas.iter().find(|node| Some(node.status().id) == leader).ok_or("no leader")?.clone());
+        leaders.push(
+            replicas.iter().find(|node| Some(node.status().node) == leader).ok_or("no leader")?.clone(),
+        );
     }
     let leaders = Arc::<[Node<Sink>]>::from(leaders);
     load(&leaders, Duration::from_secs(1)).await;
