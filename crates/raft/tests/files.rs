@@ -4,6 +4,7 @@
 mod backups;
 #[cfg(target_os = "linux")]
 mod memory;
+mod shared_log;
 
 use std::fs;
 use std::sync::Arc;

@@ -55,7 +55,7 @@ fn live<S: Subject>(
     };
     for sequence in 0..rng.range(1..12) {
         let write = draw(&mut model, rng, sequence + 1);
-        let result = storage.write(&write);
+        let result = if (seed ^ sequence) % 3 == 0 { storage.stage(&write) } else { storage.write(&write) };
         for step in steps(&write) {
             model.write(&step).expect("the model takes what was drawn for it");
             candidates.push((see(&mut model), model.fork()));
