@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt};
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Stop};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Checks a running handle and shuts it down. `stimulate` must cause an event and a change of status.
 pub(crate) async fn check(handle: &impl Handle, stimulate: impl AsyncFnOnce()) {
@@ -53,20 +53,40 @@ pub(crate) async fn check_shutdown(handle: &impl Handle) {
 
 /// Checks a handle whose transport `close` shuts down, and then shuts the handle down.
 pub(crate) async fn check_closed_transport(handle: &impl Handle, close: impl AsyncFnOnce()) {
+    let reason = check_stop(handle, close).await;
+    assert!(matches!(reason, Stop::TransportClosed), "{reason:?}");
+    assert_eq!(handle.health().unwrap_err().to_string(), "the transport has shut down");
+}
+
+/// Checks that a handle stops in each way once `cause` makes its health say so. Shuts it down and returns the reason.
+pub(crate) async fn check_stop(handle: &impl Handle, cause: impl AsyncFnOnce()) -> Stop {
     until_healthy(handle).await;
-    // Once the status has settled, only the transport can wake the watch.
+    // Once the status has settled, only the stop can wake the readers.
     sleep(Duration::from_secs(5)).await;
-    let mut changes = handle.watch();
-    assert!(changes.next().now_or_never().flatten().is_some());
-    soon("the transport's shutdown", close()).await;
-    assert!(changes.next().now_or_never().flatten().is_some(), "a watch yields for the change of health");
-    for _ in 0..2 {
-        let why = handle.health().expect_err("the transport is gone");
-        assert!(why.is_stopped() && why.to_string() == "the transport has shut down", "{why:?}");
-        sleep(PATIENCE).await;
+    let (changes, events) = (tokio::spawn(handle.watch().count()), tokio::spawn(handle.events().count()));
+    let cause = async {
+        sleep(Duration::from_millis(1)).await;
+        cause().await;
+        while !handle.health().is_err_and(|why| why.is_stopped()) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        Instant::now()
+    };
+    let ended = async { tokio::join!(handle.stopped(), changes, events) };
+    let ((reason, changes, events), unhealthy_at) =
+        soon("the stop", async { tokio::join!(ended, cause) }).await;
+    assert!(changes.unwrap() > 0 && events.is_ok());
+    assert!(unhealthy_at.elapsed() < Duration::from_secs(1), "the stop follows the health closely");
+
+    sleep(PATIENCE).await;
+    assert!(handle.health().is_err_and(|why| why.is_stopped()), "the stop is permanent");
+    assert_eq!(soon("the end of a late watch", handle.watch().count()).await, 1);
+    assert_eq!(soon("the end of late events", handle.events().count()).await, 0);
+    let later = async { [handle.stopped().await, handle.shutdown().await, handle.stopped().await] };
+    for later in soon("the shutdown", later).await {
+        assert_eq!(format!("{later:?}"), format!("{reason:?}"), "the first reason is kept");
     }
-    assert!(matches!(soon("the shutdown", handle.shutdown()).await, Stop::Shutdown));
-    while soon("the end of the watch", changes.next()).await.is_some() {}
+    reason
 }
 
 /// Checks that a reader that falls behind learns how many events it missed. Each `stimulate` must cause an event.

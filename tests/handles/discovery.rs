@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use quorate_discovery::provider::{Lease, Publisher, Renewal};
 use quorate_discovery::registry::{Config, Memory, Server};
 use quorate_discovery::{Discovery, Error, Instance, Provider};
+use quorate_driver::handle::Stop;
 use quorate_transport::MemoryNetwork;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::contract::{check, check_lag};
+use super::contract::{check, check_closed_transport, check_lag, check_stop};
 use super::recorder::with_metrics;
 
 const TTL: Duration = Duration::from_secs(10);
@@ -56,10 +57,30 @@ async fn registration() {
     .await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_needs_a_restart() {
+    let network = MemoryNetwork::new(1.into());
+    let config = Config::new(1).members([(1, "memory:1")]);
+    let server = Server::start(config, Memory::new(1), Arc::new(network.join(1.into()))).await.unwrap();
+    check_closed_transport(&server, async || network.crash(1.into())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_source_stops_its_watch_and_registration() {
+    let source = Source::default();
+    let watch = Discovery::new(source.clone()).watch("s").unwrap();
+    assert!(matches!(check_stop(&watch, async || source.stop()).await, Stop::Failed(_)));
+
+    let source = Source::default();
+    let registration = Discovery::new(source.clone()).register("s", instance("a"), TTL).await.unwrap();
+    assert!(matches!(check_stop(&registration, async || source.stop()).await, Stop::Failed(_)));
+}
+
 /// Has no instances, and accepts each lease unless it is down.
 #[derive(Clone, Default)]
 struct Source {
     is_down: watch::Sender<bool>,
+    is_stopped: watch::Sender<bool>,
 }
 
 impl Source {
@@ -68,6 +89,10 @@ impl Source {
             self.is_down.send_replace(is_down);
             sleep(TTL).await;
         }
+    }
+
+    fn stop(&self) {
+        self.is_stopped.send_replace(true);
     }
 
     fn answer(&self) -> Result<(), Error> {
@@ -84,6 +109,11 @@ impl Provider for Source {
             publisher.publish([]);
             changes.changed().await.unwrap();
         }
+    }
+
+    async fn source_stopped(&self) -> Error {
+        self.is_stopped.subscribe().wait_for(|is_stopped| *is_stopped).await.unwrap();
+        Error::unavailable("stopped")
     }
 
     async fn put(&self, _: &Lease) -> Result<(), Error> {

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use quorate_driver::handle::Stop;
 use quorate_messaging::settings::QueueConfig;
 use quorate_messaging::{Embedded, Queue};
 use quorate_wal::SimulatedDisk;
 use serde_json::json;
 
 use super::configs;
-use super::contract::{check, check_lag, check_shutdown};
+use super::contract::{check, check_lag, check_shutdown, check_stop};
 use super::recorder::with_metrics;
 
 #[tokio::test(start_paused = true)]
@@ -35,6 +36,27 @@ async fn worker() {
         check_shutdown(&worker).await;
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_write_stops_the_broker() {
+    let disk = SimulatedDisk::new(1);
+    let config = quorate_wal::Config::with_segment_bytes(16 << 10);
+    let broker = Embedded::with_disk(disk.clone(), config).await.unwrap();
+    let queue = Queue::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let fail_a_write = async || {
+        disk.fail_next_sync();
+        queue.send(1).await.unwrap_err();
+    };
+    assert!(matches!(check_stop(&broker, fail_a_write).await, Stop::Failed(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_broker_stops_its_worker() {
+    let broker = Embedded::memory();
+    let queue = Queue::<u32>::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
+    assert!(matches!(check_stop(&worker, async || broker.close().await.unwrap()).await, Stop::Failed(_)));
 }
 
 #[test]

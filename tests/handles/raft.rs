@@ -12,7 +12,7 @@ use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
 use quorate_transport::MemoryNetwork;
 use serde_json::{Value, json};
 
-use super::contract::{check, check_closed_transport, check_lag};
+use super::contract::{check, check_closed_transport, check_lag, check_stop};
 use super::recorder::with_metrics;
 
 const TTL: Duration = Duration::from_secs(5);
@@ -84,6 +84,29 @@ async fn a_closed_transport_needs_a_restart() {
     check_closed_transport(&Coordinator::new(node), async || network.crash(2.into())).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_on_a_closed_transport_runs_until_its_shutdown() {
+    let network = MemoryNetwork::new(1.into());
+    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    let coordinator = Coordinator::new(node.clone());
+    drop(coordinator.lock("a", TTL).await.unwrap());
+    network.crash(1.into());
+    assert!(matches!(Handle::stopped(&node).await, Stop::TransportClosed));
+    drop(coordinator.lock("b", TTL).await.unwrap());
+    assert!(node.stopped().now_or_never().is_none());
+    assert!(matches!(Handle::shutdown(&coordinator).await, Stop::TransportClosed));
+    assert!(matches!(node.stopped().now_or_never(), Some(StopReason::Shutdown)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transport_that_closes_during_a_shutdown_is_not_the_reason() {
+    let network = MemoryNetwork::new(1.into());
+    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    assert!(Handle::shutdown(&node).now_or_never().is_none());
+    network.crash(1.into());
+    assert!(matches!(Handle::stopped(&node).await, Stop::Shutdown));
+}
+
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Panics;
 
@@ -99,8 +122,9 @@ impl SerdeStateMachine for Panics {
 #[tokio::test(start_paused = true)]
 async fn a_failure_can_be_downcast_to_its_stop_reason() {
     let node = alone(Config::new(1), Panics).await;
-    assert_eq!(HasOutcome::outcome(&node.propose(1).await.unwrap_err()), Outcome::Unknown);
-    let Stop::Failed(error) = Handle::stopped(&node).await else { panic!("not a failure") };
+    let propose =
+        async || assert_eq!(HasOutcome::outcome(&node.propose(1).await.unwrap_err()), Outcome::Unknown);
+    let Stop::Failed(error) = check_stop(&node, propose).await else { panic!("not a failure") };
     assert!(matches!(error.downcast_ref(), Some(StopReason::StateMachine(_))), "{error}");
     assert!(node.health().is_err_and(|why| why.is_stopped() && why.to_string().contains("injected")));
 }

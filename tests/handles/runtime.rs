@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::FutureExt;
 use quorate_core::{ClusterId, NodeId};
+use quorate_driver::handle::Stop;
 use quorate_failure_detector::FailureDetector;
 use quorate_membership::Membership;
 use quorate_net::Endpoint;
@@ -13,7 +15,7 @@ use quorate_net::connection::{Accepted, Acceptor, Connector, Stream};
 use quorate_transport::{MemoryNetwork, Transport};
 use tokio::sync::{Mutex, mpsc};
 
-use super::contract::{check, check_closed_transport, check_lag};
+use super::contract::{check, check_closed_transport, check_lag, check_stop};
 use super::recorder::{check_gauges_cleared, with_metrics};
 
 const CLUSTER: ClusterId = ClusterId::new(1);
@@ -89,6 +91,19 @@ async fn a_closed_transport_needs_a_restart() {
     let config = quorate_failure_detector::Config::default();
     let detector = FailureDetector::start(client.clone(), config).unwrap();
     check_closed_transport(&detector, async || client.shutdown().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_drain_stops_the_endpoint() {
+    let (dialled, arriving) = mpsc::channel(1);
+    let builder = Endpoint::builder(CLUSTER, TWO);
+    let endpoint = Arc::new(builder.start(Pipe(dialled), PipeEnd(Mutex::new(arriving))).unwrap());
+    let config = quorate_failure_detector::Config::default();
+    let detector = FailureDetector::start(endpoint.clone(), config).unwrap();
+    let cancel = async || assert!(endpoint.shutdown().now_or_never().is_none());
+    assert!(matches!(check_stop(&*endpoint, cancel).await, Stop::Shutdown));
+    // The handle's shutdown has released the handlers.
+    assert!(quorate_driver::Handle::health(&detector).is_err());
 }
 
 struct Pipe(mpsc::Sender<Stream>);

@@ -139,6 +139,8 @@ async fn a_projector_is_unhealthy_once_its_store_has_failed_a_write() {
     sleep(10 * SECOND).await;
     assert!(projector.health().is_err_and(|why| why.is_stopped()));
     assert!(matches!(projector.status().store_error, Some(Error::Storage { .. })));
+    let Ok(Stop::Failed(error)) = timeout(SECOND, projector.stopped()).await else { panic!("no failure") };
+    assert!(matches!(error.downcast_ref(), Some(Error::Storage { .. })));
     projector.wait_for(1, PATIENCE).await.unwrap();
 }
 

@@ -1,11 +1,11 @@
 use std::fmt;
 use std::pin::pin;
+use std::sync::Arc;
 
-use futures_util::future::{self, Either};
-use futures_util::stream;
+use futures_util::future;
 use tokio::sync::{oneshot, watch};
 
-use crate::handle::{Unhealthy, Watch, running};
+use crate::handle::{Events, Stop, Unhealthy, Watch, running};
 use crate::{Error, Host, Inbox, StopReason};
 
 /// The handle of a running event loop, from [`Builder::start`](crate::Builder::start).
@@ -75,21 +75,14 @@ impl<H: Host> Driver<H> {
         reason.unwrap_or(StopReason::Runtime)
     }
 
-    /// Yields `status` and then each change. It also yields when the transport shuts down, since that changes the
-    /// [`health`](Self::health).
-    pub fn watch<S: Clone + Send + Sync + 'static>(&self, mut status: watch::Receiver<S>) -> Watch<S> {
-        let mut is_closed = self.inbox.is_transport_closed();
-        status.mark_changed();
-        is_closed.mark_unchanged();
-        Watch::new(stream::unfold((status, is_closed), |(mut status, mut is_closed)| async move {
-            match future::select(pin!(status.changed()), pin!(is_closed.changed())).await {
-                Either::Left((changed, _)) => changed.ok()?,
-                Either::Right((Ok(()), _)) => {}
-                Either::Right((Err(_), changed)) => changed.await.ok()?,
-            }
-            let latest = status.borrow_and_update().clone();
-            Some((latest, (status, is_closed)))
-        }))
+    /// Yields `status` and then each change, until its sender is dropped or the transport shuts down.
+    pub fn watch<S: Clone + Send + Sync + 'static>(&self, status: watch::Receiver<S>) -> Watch<S> {
+        Watch::from(status).until(self.inbox.clone().transport_closed())
+    }
+
+    /// Makes `events` end when the transport shuts down.
+    pub fn events<E: 'static>(&self, events: Events<E>) -> Events<E> {
+        events.until(self.inbox.clone().transport_closed())
     }
 
     /// Checks that the driver accepts requests, and that the transport of an attached `Network` is open.
@@ -103,12 +96,30 @@ impl<H: Host> Driver<H> {
     {
         let reason = self.stopped.borrow().clone();
         // A host may shut down because of its transport. Any other reason says more.
-        if matches!(reason, None | Some(StopReason::Shutdown)) && *self.inbox.is_transport_closed().borrow() {
-            return Err(Unhealthy::stopped("the transport has shut down"));
+        if matches!(reason, None | Some(StopReason::Shutdown)) && self.inbox.is_transport_closed() {
+            return Err(Unhealthy::stopped(Stop::TransportClosed));
         }
         // `StopReason<E>` is `Display` only if `E` is an `Error`.
         let reason = reason.map(|reason| reason.map(Unhealthy::stopped));
         running(reason.as_ref(), !self.inbox.is_running())
+    }
+}
+
+impl<H: Host<Error: std::error::Error + Send + Sync + 'static>> Driver<H> {
+    /// [`shutdown`](Self::shutdown), as [`Handle::shutdown`](crate::Handle::shutdown) reports it.
+    pub async fn handle_shutdown(&self) -> Stop {
+        self.shutdown().await;
+        self.handle_stopped().await
+    }
+
+    /// [`stopped`](Self::stopped), as [`Handle::stopped`](crate::Handle::stopped) reports it: it also returns when the
+    /// transport of an attached `Network` shuts down.
+    pub async fn handle_stopped(&self) -> Stop {
+        future::select(pin!(self.stopped()), pin!(self.inbox.clone().transport_closed())).await;
+        if self.inbox.is_transport_closed() {
+            return Stop::TransportClosed;
+        }
+        self.stopped().await.map(|error| Arc::new(error) as _)
     }
 }
 

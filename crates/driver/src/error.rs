@@ -1,10 +1,7 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 
 use quorate_core::Outcome;
-
-use crate::handle::Stop;
 
 /// Why a request or message was not queued, or a call was not answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -59,13 +56,10 @@ pub enum StopReason<E> {
     /// The driver's task was dropped, normally because its Tokio runtime shut down.
     #[error("the Tokio runtime shut down while the node was running")]
     Runtime,
-}
-
-impl<E: std::error::Error + Send + Sync + 'static> StopReason<E> {
-    /// Converts to the reason that a [`Handle`](crate::Handle) gives.
-    pub fn into_stop(self) -> Stop {
-        self.map(|error| Arc::new(error) as _)
-    }
+    /// The transport shut down. Only a [`Handle`](crate::Handle) gives this reason. The driver may keep running for
+    /// local calls until it is shut down.
+    #[error("the transport has shut down")]
+    TransportClosed,
 }
 
 impl<E> StopReason<E> {
@@ -82,6 +76,7 @@ impl<E> StopReason<E> {
             Self::Panic(message) => StopReason::Panic(message),
             Self::StoragePanic(message) => StopReason::StoragePanic(message),
             Self::Runtime => StopReason::Runtime,
+            Self::TransportClosed => StopReason::TransportClosed,
         }
     }
 }

@@ -57,11 +57,13 @@ pub trait Handle: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The reason why it may not. Each handle fails the check once it has stopped, or its own transport has shut down.
+    /// The reason why it may not. If it [`is_stopped`](Unhealthy::is_stopped), then [`stopped`](Self::stopped) returns
+    /// and the streams end, at the latest when a shutdown in progress completes.
     #[doc(alias("readiness"))]
     fn health(&self) -> Result<(), Unhealthy>;
 
-    /// Stops the work for all clones of the handle, and waits as [`stopped`](Self::stopped) does. It can be repeated.
+    /// Stops the work for all clones of the handle, waits until it has released its resources, and returns the same
+    /// reason as [`stopped`](Self::stopped). It can be repeated.
     ///
     /// # Cancel safety
     ///
@@ -69,6 +71,9 @@ pub trait Handle: Send + Sync {
     fn shutdown(&self) -> impl Future<Output = Stop> + Send;
 
     /// Waits until the work has stopped, and returns the reason. Each call returns the same reason.
+    ///
+    /// Work that has lost its transport or its store counts as stopped. It may still serve local calls and hold its
+    /// resources, so call [`shutdown`](Self::shutdown) before starting it again.
     ///
     /// # Cancel safety
     ///
@@ -109,3 +114,5 @@ pub(crate) fn running(reason: Option<&impl fmt::Display>, is_stopping: bool) -> 
         None => Ok(()),
     }
 }
+
+const EVENTS_MAX: usize = 4096;

@@ -23,7 +23,7 @@ struct Queues<H: Host> {
     /// Unlike `waker`, it stays set while the task runs or yields.
     task: Option<Waker>,
     state: State,
-    /// Changes once, if the transport that feeds this inbox shuts down.
+    /// Changes once, if the transport that feeds this inbox shuts down before the driver begins to stop.
     is_transport_closed: watch::Receiver<bool>,
 }
 
@@ -94,7 +94,7 @@ impl<H: Host> Inbox<H> {
     pub fn stop(&self, reason: StopReason<H::Error>) {
         let mut queues = self.lock();
         if queues.state != State::Closed {
-            queues.state = State::Stopping;
+            queues.begin_stop(State::Stopping);
             queues.batch.stop.get_or_insert(reason);
             wake(queues);
         }
@@ -158,14 +158,23 @@ impl<H: Host> Inbox<H> {
         self.lock().is_transport_closed = is_closed;
     }
 
-    pub(crate) fn is_transport_closed(&self) -> watch::Receiver<bool> {
-        self.lock().is_transport_closed.clone()
+    pub(crate) fn is_transport_closed(&self) -> bool {
+        *self.lock().is_transport_closed.borrow()
+    }
+
+    /// Waits until [`is_transport_closed`](Self::is_transport_closed), which may never happen.
+    pub(crate) async fn transport_closed(self) {
+        let mut is_closed = self.lock().is_transport_closed.clone();
+        let _ = is_closed.wait_for(|is_closed| *is_closed).await;
+        if !self.is_transport_closed() {
+            std::future::pending().await
+        }
     }
 
     pub(crate) fn shutdown(&self) {
         let mut queues = self.lock();
         if queues.state == State::Running {
-            queues.state = State::Stopping;
+            queues.begin_stop(State::Stopping);
             queues.batch.shutdown = true;
             wake(queues);
         }
@@ -199,7 +208,7 @@ impl<H: Host> Inbox<H> {
     /// Refuses further input, and rejects the queued requests.
     pub(crate) fn close(&self) {
         let mut queues = self.lock();
-        queues.state = State::Closed;
+        queues.begin_stop(State::Closed);
         (queues.waker, queues.task) = (None, None);
         let batch = std::mem::replace(&mut queues.batch, Batch::new());
         // The host's code must not run under the lock.
@@ -221,6 +230,14 @@ impl<H: Host> Clone for Inbox<H> {
 impl<H: Host> fmt::Debug for Inbox<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inbox").field("messages_dropped", &self.messages_dropped()).finish_non_exhaustive()
+    }
+}
+
+impl<H: Host> Queues<H> {
+    /// Also stops following the transport, so that a handle keeps its first stop reason.
+    fn begin_stop(&mut self, state: State) {
+        let is_closed = *self.is_transport_closed.borrow();
+        (self.state, self.is_transport_closed) = (state, watch::channel(is_closed).1);
     }
 }
 

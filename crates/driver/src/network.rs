@@ -88,8 +88,8 @@ impl Network {
         })
     }
 
-    /// Makes the [`health`](crate::Driver::health) of this inbox's driver fail once the transport has shut down. It
-    /// replaces any network that was attached before.
+    /// Makes the [`health`](crate::Driver::health) of this inbox's driver fail, and its handle stop, once the
+    /// transport has shut down. It replaces any network that was attached before.
     ///
     /// The shutdown is noticed when the transport drops its handlers, or else at the next [`send`](Self::send).
     pub fn attach<H: Host>(&self, inbox: &Inbox<H>) {

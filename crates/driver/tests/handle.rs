@@ -19,6 +19,26 @@ async fn a_watch_starts_with_the_current_status_and_ends_with_the_last() {
 }
 
 #[tokio::test]
+async fn streams_end_after_a_stop_although_their_publisher_stays_busy() {
+    let publisher = Publisher::new(0);
+    let observer = publisher.observer();
+    let (mut watch, mut events) = (observer.watch().until(async {}), observer.events().until(async {}));
+    assert_eq!(watch.next().await, Some(0));
+    publisher.set_status(1);
+    assert_eq!(watch.next().await, None);
+
+    // More than one task budget.
+    (0..1000).for_each(|event| publisher.emit(event));
+    let mut read = 0;
+    while let Some(event) = events.next().await {
+        assert!(event == Ok(read) && read < 5000);
+        publisher.emit(read + 1000);
+        read += 1;
+    }
+    assert!(read >= 1000);
+}
+
+#[tokio::test]
 async fn a_slow_reader_learns_how_many_events_it_missed() {
     let publisher = Publisher::new(());
     let observer = publisher.observer();

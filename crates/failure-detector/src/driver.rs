@@ -234,7 +234,7 @@ impl FailureDetector {
 }
 
 /// The detector is healthy while it runs on an open transport. Suspected peers do not affect its health.
-/// If the transport shuts down, the detector keeps running and comes to suspect its peers.
+/// If the transport shuts down, this trait reports a stop, while the detector keeps running and comes to suspect its peers.
 ///
 /// The inherent `status` and `watch` take a peer, so write `Handle::status(&detector)` for those below.
 impl Handle for FailureDetector {
@@ -250,7 +250,8 @@ impl Handle for FailureDetector {
     }
 
     fn events(&self) -> handle::Events<Event> {
-        self.shared.lock().subscribe().into()
+        let events = self.shared.lock().subscribe();
+        self.driver.events(events.into())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -258,11 +259,11 @@ impl Handle for FailureDetector {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.driver.shutdown().await.into_stop()
+        self.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.driver.stopped().await.into_stop()
+        self.driver.handle_stopped().await
     }
 }
 

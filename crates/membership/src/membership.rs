@@ -143,7 +143,7 @@ impl Handle for Membership {
     }
 
     fn events(&self) -> Events<Event> {
-        self.0.published.observer.events()
+        self.0.driver.events(self.0.published.observer.events())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -152,11 +152,11 @@ impl Handle for Membership {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.0.driver.shutdown().await.into_stop()
+        self.0.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.0.driver.stopped().await.into_stop()
+        self.0.driver.handle_stopped().await
     }
 }
 

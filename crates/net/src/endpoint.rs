@@ -189,9 +189,11 @@ impl Endpoint {
     ///
     /// If the future is dropped, draining continues without a time limit until the endpoint is dropped. Call deadlines
     /// still apply. `drain` can be called again; among concurrent calls, the earliest limit applies.
-    /// [`Handle::stopped`](crate::Handle::stopped) waits for a call that completes.
+    /// [`Handle::stopped`](crate::Handle::stopped) returns once the work in flight has ended, and at most `by` after the
+    /// future was dropped.
     #[doc(alias = "graceful shutdown")]
     pub async fn drain(&self, by: Duration) {
+        let _guard = handle::CancelGuard { endpoint: self, by };
         self.start_drain(by).await;
     }
 

@@ -256,7 +256,7 @@ impl quorate_driver::Handle for Store {
     }
 
     fn events(&self) -> Events<Event> {
-        self.0.observer.events()
+        self.0.driver.events(self.0.observer.events())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -265,11 +265,11 @@ impl quorate_driver::Handle for Store {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.0.driver.shutdown().await.into_stop()
+        self.0.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.0.driver.stopped().await.into_stop()
+        self.0.driver.handle_stopped().await
     }
 }
 

@@ -23,7 +23,8 @@ use crate::{Error, EventStore};
 ///
 /// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed or a batch has stalled. If the
 /// store is closed first, it stops with [`Error::Closed`]. If the store must be reopened, as after a failed write,
-/// the health check fails with [`Unhealthy::is_stopped`], while the projector goes on applying what it can read.
+/// the handle reports a stop with the store's error, while the projector goes on applying what it can read until it
+/// is shut down.
 ///
 /// Write `Handle::shutdown(&projector)` to stop it through a reference. That gives the current batch 30 s to finish,
 /// and then cancels it.
@@ -126,6 +127,12 @@ impl Projector {
     pub async fn shutdown(self) {
         self.task.shutdown().await;
     }
+
+    /// Waits until the store has failed or the task has ended.
+    fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut status = self.observer.receiver().clone();
+        async move { drop(status.wait_for(|status| status.store_error.is_some()).await) }
+    }
 }
 
 impl Handle for Projector {
@@ -137,11 +144,11 @@ impl Handle for Projector {
     }
 
     fn watch(&self) -> Watch<ProjectorStatus> {
-        self.observer.watch()
+        self.observer.watch().until(self.ended())
     }
 
     fn events(&self) -> Events<ProjectorEvent> {
-        self.observer.events()
+        self.observer.events().until(self.ended())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -161,11 +168,16 @@ impl Handle for Projector {
 
     async fn shutdown(&self) -> Stop {
         self.cancel.send_replace(());
-        self.task.shutdown().await
+        self.task.shutdown().await;
+        self.stopped().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.task.stopped().await
+        self.ended().await;
+        match self.observer.status().store_error {
+            Some(error) => Stop::Failed(Arc::new(error)),
+            None => self.task.stopped().await,
+        }
     }
 }
 
@@ -304,7 +316,10 @@ impl<P: Projection> Feed<P> {
         self.check_at = now + POLL_INTERVAL;
         match self.store.check_usable().await {
             Ok(()) | Err(Error::Closed) => {}
-            Err(error) => self.publisher.update_status(|status| status.store_error.replace(error).is_none()),
+            // The first error is the stop reason, so it stays.
+            Err(error) => self.publisher.update_status(|status| {
+                status.store_error.is_none() && status.store_error.replace(error).is_none()
+            }),
         }
     }
 

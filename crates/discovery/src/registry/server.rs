@@ -22,11 +22,14 @@ use crate::{Error, wire};
 /// Raft writes. Renewals stay in the leader's memory, and a new leader starts each lease again.
 ///
 /// As a [`Handle`], it is healthy while its Raft node is. It stops with that node, whose [`StopReason`] is the error of a
-/// failure. Once it has stopped, another server can start on its transport and storage.
+/// failure. If the transport shuts down, the handle reports a stop, while the replica keeps serving its local
+/// [`client`](Self::client). After a shutdown, another server can start on its transport and storage.
 pub struct Server {
     replica: Arc<Replica>,
     observer: Observer<RegistryStatus, RegistryEvent>,
     task: Task,
+    /// Whether the transport shut down under the running replica. The sender is dropped with the task.
+    is_transport_closed: watch::Receiver<bool>,
 }
 
 pub(super) struct Replica {
@@ -72,11 +75,21 @@ impl Server {
             }
         };
         let observer = publisher.observer();
+        let (report_closed, is_transport_closed) = watch::channel(false);
         let task = Task::spawn(|dropped| async move {
             // The task owns it, so that the protocol is free again when the stop is reported.
             let _network = network;
+            let follow_transport = async {
+                if matches!(Handle::stopped(&raft).await, Stop::TransportClosed) {
+                    report_closed.send_replace(true);
+                }
+            };
             let work = async {
-                tokio::join!(expiry::run(raft.clone(), table), report_raft(&raft, &publisher));
+                tokio::join!(
+                    expiry::run(raft.clone(), table),
+                    report_raft(&raft, &publisher),
+                    follow_transport
+                );
                 std::future::pending().await
             };
             tokio::select! {
@@ -86,7 +99,7 @@ impl Server {
                 never = work => never,
             }
         });
-        Ok(Self { replica, observer, task })
+        Ok(Self { replica, observer, task, is_transport_closed })
     }
 
     /// A provider for this process, which calls this replica directly.
@@ -109,6 +122,12 @@ impl Server {
         self.task.stopped().await;
         reason
     }
+
+    /// Waits until the transport has shut down or the task has ended.
+    fn ended(&self) -> impl Future<Output = ()> + use<> {
+        let mut is_closed = self.is_transport_closed.clone();
+        async move { drop(is_closed.wait_for(|is_closed| *is_closed).await) }
+    }
 }
 
 impl Handle for Server {
@@ -120,24 +139,32 @@ impl Handle for Server {
     }
 
     fn watch(&self) -> Watch<RegistryStatus> {
-        self.observer.watch()
+        self.observer.watch().until(self.ended())
     }
 
     fn events(&self) -> Events<RegistryEvent> {
-        self.observer.events()
+        self.observer.events().until(self.ended())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
+        if *self.is_transport_closed.borrow() {
+            return Err(Unhealthy::stopped(Stop::TransportClosed));
+        }
         self.task.health()?;
         Handle::health(&self.replica.raft)
     }
 
     async fn shutdown(&self) -> Stop {
         self.replica.raft.shutdown().await;
-        self.task.stopped().await
+        self.task.stopped().await;
+        self.stopped().await
     }
 
     async fn stopped(&self) -> Stop {
+        self.ended().await;
+        if *self.is_transport_closed.borrow() {
+            return Stop::TransportClosed;
+        }
         self.task.stopped().await
     }
 }

@@ -3,7 +3,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use futures_util::stream;
 use tokio::sync::{broadcast, watch};
 
-use super::{Events, Watch};
+use super::{EVENTS_MAX, Events, Watch};
 
 /// Publishes the status `S` and the events `E` of background work. Dropping its last clone ends the readers' streams.
 #[derive(Clone, Debug)]
@@ -77,5 +77,3 @@ impl<S: Clone + Send + Sync + 'static, E: Clone + Send + 'static> Observer<S, E>
         }
     }
 }
-
-const EVENTS_MAX: usize = 4096;

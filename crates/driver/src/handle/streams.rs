@@ -2,9 +2,12 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use futures_util::future::{FutureExt, maybe_done};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
+
+use super::EVENTS_MAX;
 
 /// A [`Stream`] of a handle's status: the current one, then each change. A slow reader skips to the latest.
 ///
@@ -21,6 +24,13 @@ impl<S> Watch<S> {
     /// Waits for the next status, or returns `None` after the stop. It is cancel safe.
     pub async fn next(&mut self) -> Option<S> {
         self.0.next().await
+    }
+}
+
+impl<S: 'static> Watch<S> {
+    /// Ends the stream once `stop` completes, after the latest status.
+    pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self::new(until(self.0, stop, 1))
     }
 }
 
@@ -67,6 +77,13 @@ impl<E> Events<E> {
     }
 }
 
+impl<E: 'static> Events<E> {
+    /// Ends the stream once `stop` completes, after the buffered events.
+    pub fn until(self, stop: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self::new(until(self.0, stop, EVENTS_MAX + 1))
+    }
+}
+
 impl<E: Clone + Send + 'static> From<broadcast::Receiver<E>> for Events<E> {
     fn from(receiver: broadcast::Receiver<E>) -> Self {
         Self::new(stream::unfold(receiver, |mut receiver| async {
@@ -107,4 +124,18 @@ impl Lagged {
     pub const fn new(missed: u64) -> Self {
         Self { missed }
     }
+}
+
+/// After `stop`, yields up to `left` items that are ready. The limit ends the stream even if its source stays busy.
+fn until<T>(mut items: BoxStream<'static, T>, stop: impl Future, mut left: usize) -> impl Stream<Item = T> {
+    let mut stop = Box::pin(maybe_done(stop));
+    stream::poll_fn(move |cx| {
+        if stop.as_mut().poll(cx).is_pending() {
+            return items.poll_next_unpin(cx);
+        }
+        let Some(fewer) = left.checked_sub(1) else { return Poll::Ready(None) };
+        left = fewer;
+        // An exhausted task budget must not look like an empty buffer.
+        Poll::Ready(tokio::task::unconstrained(items.next()).now_or_never().flatten())
+    })
 }

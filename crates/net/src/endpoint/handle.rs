@@ -1,6 +1,7 @@
 //! The handle contract.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
@@ -41,14 +42,14 @@ impl Handle for Endpoint {
     }
 
     async fn shutdown(&self) -> Stop {
-        if self.shared.reporter.stop.borrow().is_none() {
-            let drain = self.start_drain(self.shared.config.shutdown_max);
-            let guard = DrainGuard(self.shared.reporter.clone());
-            self.runtime.spawn(async move {
-                let _guard = guard;
-                drain.await;
-            });
-        }
+        let drain = self.start_drain(self.shared.config.shutdown_max);
+        let guard = DrainGuard(self.shared.reporter.clone());
+        let task = self.runtime.spawn(async move {
+            let _guard = guard;
+            drain.await;
+        });
+        // The stop may have been reported before the handlers were released.
+        let _ = task.await;
         self.stopped().await
     }
 
@@ -65,6 +66,26 @@ struct DrainGuard(Arc<Reporter>);
 impl Drop for DrainGuard {
     fn drop(&mut self) {
         self.0.stopped(Stop::Runtime);
+    }
+}
+
+/// Reports the stop after a cancelled [`Endpoint::drain`], without aborting the work in flight.
+pub(super) struct CancelGuard<'a> {
+    pub(super) endpoint: &'a Endpoint,
+    pub(super) by: Duration,
+}
+
+impl Drop for CancelGuard<'_> {
+    fn drop(&mut self) {
+        let Self { endpoint: Endpoint { shared, alive, runtime, .. }, by } = *self;
+        let is_cancelled = shared.reporter.stop.borrow().is_none();
+        if is_cancelled {
+            let (guard, mut alive) = (DrainGuard(shared.reporter.clone()), alive.subscribe());
+            runtime.spawn(async move {
+                let _ = tokio::time::timeout(by, alive.wait_for(|alive| *alive == 0)).await;
+                guard.0.stopped(Stop::Shutdown);
+            });
+        }
     }
 }
 

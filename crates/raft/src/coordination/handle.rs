@@ -46,6 +46,8 @@ impl Handle for Coordinator {
             let coordinator = self.clone();
             tokio::spawn(async move { Coordinator::shutdown(&coordinator).await });
         }
+        // Unlike the trait's form, this waits for the storage even if the transport has shut down.
+        self.node().stopped().await;
         self.stopped().await
     }
 

@@ -9,7 +9,8 @@ use crate::engine::{Event, Status};
 use crate::state_machine::StateMachine;
 
 /// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The error in
-/// [`Stop::Failed`] is a [`StopReason`](crate::StopReason).
+/// [`Stop::Failed`] is a [`StopReason`](crate::StopReason). If the transport shuts down, only these forms report a
+/// stop: the node keeps running, and [`Node::stopped`] waits until it has released its storage.
 impl<S: StateMachine> Handle for Node<S> {
     type Status = Status;
     type Event = Event;
@@ -24,7 +25,7 @@ impl<S: StateMachine> Handle for Node<S> {
 
     /// Yields the same events as [`Node::events`]. A reader may fall 64 events behind before it misses any.
     fn events(&self) -> Events<Event> {
-        Node::events(self).into()
+        self.0.driver.events(Node::events(self).into())
     }
 
     /// Succeeds while the node runs and is [`Availability::Ready`]. It sends no message, so a partition is noticed
@@ -40,10 +41,10 @@ impl<S: StateMachine> Handle for Node<S> {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.0.driver.shutdown().await.into_stop()
+        self.0.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.0.driver.stopped().await.into_stop()
+        self.0.driver.handle_stopped().await
     }
 }

@@ -160,7 +160,7 @@ impl<C: Hosted> Handle for Running<C> {
     }
 
     fn events(&self) -> handle::Events<C::Event> {
-        self.published.events()
+        self.driver.events(self.published.events())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -169,11 +169,11 @@ impl<C: Hosted> Handle for Running<C> {
     }
 
     async fn shutdown(&self) -> handle::Stop {
-        self.driver.shutdown().await.into_stop()
+        self.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> handle::Stop {
-        self.driver.stopped().await.into_stop()
+        self.driver.handle_stopped().await
     }
 }
 
