@@ -7,6 +7,7 @@ mod configs;
 mod contract;
 mod cqrs;
 mod discovery;
+mod exports;
 mod leaders;
 mod messaging;
 mod partition;

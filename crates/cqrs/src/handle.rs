@@ -1,7 +1,7 @@
-//! What a [`Projector`](crate::Projector) reports through [`Handle`](crate::Handle).
+//! What a [`Projector`](crate::Projector) reports through [`Handle`].
 
-pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
-pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig};
+pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
+pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig, Outcome};
 
 use crate::Error;
 

@@ -1,9 +1,8 @@
 //! What an [`Embedded`](crate::Embedded) broker and a [`RunningWorker`] report through [`Handle`].
 
-use quorate_driver::Handle;
-pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
+pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
 use quorate_driver::handle::{Observer, Task};
-pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig};
+pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig, Outcome};
 
 use crate::Error;
 

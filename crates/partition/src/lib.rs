@@ -15,7 +15,7 @@ pub mod handle {
 
     pub use quorate_core::{Checkable, HasOutcome, InvalidConfig, Outcome};
     #[cfg(feature = "tokio")]
-    pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
+    pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
 }
 pub mod hot_spots;
 pub mod manual;
