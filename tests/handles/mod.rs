@@ -10,6 +10,7 @@ mod discovery;
 mod exports;
 mod leaders;
 mod messaging;
+mod outcomes;
 mod partition;
 mod quorum;
 mod raft;

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::Outcome;
+use quorate_core::{HasOutcome, Outcome};
 use quorate_transport::{AddressError, CallError, RegisterError};
 
 use crate::METADATA_MAX;
@@ -78,6 +78,17 @@ pub enum SeedError {
     /// The response was invalid.
     #[error(transparent)]
     Response(DecodeError),
+}
+
+/// The outcome of the latest attempt.
+impl HasOutcome for SeedError {
+    fn outcome(&self) -> Outcome {
+        match self {
+            Self::Dial(error) => error.outcome(),
+            Self::Call(error) => error.outcome(),
+            Self::NoAnswer | Self::Response(_) => Outcome::Unknown,
+        }
+    }
 }
 
 fn list(seeds: &[(String, SeedError)]) -> String {

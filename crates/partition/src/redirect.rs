@@ -1,4 +1,4 @@
-use quorate_core::NodeId;
+use quorate_core::{HasOutcome, NodeId, Outcome};
 
 use crate::codec::{self, Reader, Writer};
 use crate::{Error, Partition};
@@ -18,6 +18,12 @@ pub enum Redirect {
     /// The replica is behind, is frozen for a merge, or refused the connection.
     #[error("request not executed: the replica is unavailable")]
     Unavailable,
+}
+
+impl HasOutcome for Redirect {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
 }
 
 impl Redirect {

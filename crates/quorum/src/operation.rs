@@ -117,6 +117,12 @@ pub struct Failure {
     pub session: Option<Token>,
 }
 
+impl quorate_core::HasOutcome for Failure {
+    fn outcome(&self) -> quorate_core::Outcome {
+        self.error.outcome()
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self { error, session: None }

@@ -2,7 +2,8 @@
 
 use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 
-use crate::{BoxCallError, CallError, ConfigError};
+use crate::pipeline::TimeoutElapsed;
+use crate::{BoxCallError, CallError, ConfigError, NotSent};
 
 impl From<ConfigError> for InvalidConfig {
     fn from(error: ConfigError) -> Self {
@@ -46,5 +47,17 @@ impl<E> HasOutcome for CallError<E> {
 impl HasOutcome for BoxCallError {
     fn outcome(&self) -> Outcome {
         CallError::outcome(self)
+    }
+}
+
+impl HasOutcome for NotSent {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
+impl HasOutcome for TimeoutElapsed {
+    fn outcome(&self) -> Outcome {
+        Outcome::Unknown
     }
 }

@@ -102,7 +102,8 @@ fn a_timeout_can_be_downcast() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().timeout(SECOND));
     let error = run(&clock, policy.call(|_| pending::<io::Result<()>>())).unwrap_err();
-    assert!(find::<TimeoutElapsed>(&error).is_some());
+    let outcome = find::<TimeoutElapsed>(&error).map(quorate_core::HasOutcome::outcome);
+    assert_eq!(outcome, Some(quorate_core::Outcome::Unknown));
     assert!(find::<TimeoutElapsed>(&BoxCallError::from(error)).is_some());
 }
 

@@ -144,5 +144,7 @@ impl TraceError {
     }
 }
 
+quorate_core::impl_has_outcome!(TraceError);
+
 const INTERVAL_MIN: u64 = 1_000;
 const INTERVAL_MAX: u64 = 3_600_000_000_000;

@@ -100,6 +100,7 @@ async fn a_post_is_retried_if_the_connection_is_refused() {
         Request::post(format!("http://{}/", socket.local_addr().unwrap())).body(String::new()).unwrap();
     let error = ClientLayer::new().layer(hyper_client()).oneshot(request).await.unwrap_err();
     assert_eq!((error.attempts(), error.outcome()), (3, Outcome::NotDone));
+    assert_eq!(quorate_core::HasOutcome::outcome(&error), Outcome::NotDone);
 }
 
 #[tokio::test(start_paused = true)]

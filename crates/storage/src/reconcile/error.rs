@@ -1,3 +1,4 @@
+use quorate_core::{HasOutcome, Outcome};
 use thiserror::Error;
 
 /// Why a reconciliation session failed. Nothing was changed; start a new session or try another peer.
@@ -22,4 +23,10 @@ pub enum ReconcileError {
         /// The round limit.
         rounds: u32,
     },
+}
+
+impl HasOutcome for ReconcileError {
+    fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
 }
