@@ -11,6 +11,7 @@ use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Nod
 use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
 use quorate_transport::MemoryNetwork;
 use serde_json::{Value, json};
+use tokio::sync::broadcast::error::RecvError;
 
 use super::contract::{check, check_closed_transport, check_lag, check_stop};
 use super::recorder::with_metrics;
@@ -42,6 +43,19 @@ async fn node() {
         check(&node, async || move_node(&node).await).await;
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_inherent_events_keep_the_last_64() {
+    let node = alone(Config::new(1), LockTable::default()).await;
+    let mut events = node.events();
+    for _ in 0..100 {
+        move_node(&node).await;
+    }
+    node.shutdown().await;
+    assert!(matches!(events.recv().await, Err(RecvError::Lagged(_))));
+    assert_eq!(std::iter::from_fn(|| events.try_recv().ok()).count(), 64);
+    assert!(matches!(node.events().recv().await, Err(RecvError::Closed)));
 }
 
 #[tokio::test(start_paused = true)]

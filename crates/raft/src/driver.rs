@@ -11,11 +11,11 @@ mod watchdog;
 mod work;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, Time};
-use quorate_driver::{Builder, Context, Driver, Host};
+use quorate_driver::{Builder, Context, Driver, Host, handle};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
@@ -23,7 +23,6 @@ use tokio::time::Instant;
 use self::applier::Worker;
 pub(crate) use self::applier::guarded;
 use self::disk::{Disk, DiskJob};
-pub(crate) use self::observer::Events;
 use self::observer::Observer;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
@@ -32,7 +31,7 @@ pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::{
-    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Input, Output, Snapshots, Status,
+    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots, Status,
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
@@ -64,9 +63,8 @@ pub(crate) struct RaftHost<S: StateMachine> {
 /// A started node, and the channels through which handles observe it.
 pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
-    pub(crate) status: watch::Receiver<Status>,
+    pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: watch::Receiver<ReadToken>,
-    pub(crate) events: Weak<Events>,
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
@@ -86,8 +84,7 @@ pub(crate) fn start<S: StateMachine>(
     links.configure(config);
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
-    let token = observer.token.subscribe();
-    let (status, events) = (observer.status.subscribe(), Arc::downgrade(&observer.events));
+    let (published, token) = (observer.publisher.observer(), observer.token.subscribe());
     let (jobs, queue) = mpsc::unbounded_channel();
     let worker = Worker {
         jobs: queue,
@@ -116,7 +113,7 @@ pub(crate) fn start<S: StateMachine>(
         start_time: config.start_time,
     };
     let disk = Disk::new(storage, snapshots, builder.inbox());
-    Ok(Running { driver: builder.start(core, host, disk), status, token, events })
+    Ok(Running { driver: builder.start(core, host, disk), published, token })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {

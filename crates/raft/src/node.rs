@@ -7,10 +7,11 @@ mod sessions;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
+use quorate_driver::handle::Observer;
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
 use tokio::sync::{oneshot, watch};
@@ -20,7 +21,7 @@ pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
-use crate::engine::{Answer, Applier, EncodedCommand, Engine, Proposal, Status};
+use crate::engine::{Answer, Applier, EncodedCommand, Engine, Event, Proposal, Status};
 use crate::error::{ProposeError, SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
@@ -75,9 +76,8 @@ pub struct Node<S: StateMachine>(Arc<Shared<S>>);
 struct Shared<S: StateMachine> {
     node: NodeId,
     driver: Driver<RaftHost<S>>,
-    status: watch::Receiver<Status>,
+    published: Observer<Status, Event>,
     token: watch::Receiver<ReadToken>,
-    events: Weak<driver::Events>,
     command_bytes_max: usize,
     proposal_timeout: Duration,
     change_timeout: Duration,
@@ -177,16 +177,14 @@ impl<S: StateMachine> Node<S> {
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
         let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
-        let Running { driver, status, token, events } =
-            driver::start(&config, core, storage, applier, links)?;
+        let Running { driver, published, token } = driver::start(&config, core, storage, applier, links)?;
         let mut prefix = Fingerprint::default();
         (config.node, draws.boot, draws.seed).hash(&mut prefix);
         let node = Self(Arc::new(Shared {
             node: config.node,
             driver,
-            status,
+            published,
             token,
-            events,
             command_bytes_max: config.command_bytes_max,
             proposal_timeout: config.proposal_timeout,
             change_timeout: config.change_timeout,
@@ -269,12 +267,12 @@ impl<S: StateMachine> Node<S> {
 
     /// The node's current status, or its last one if it has stopped.
     pub fn status(&self) -> Status {
-        *self.0.status.borrow()
+        self.0.published.status()
     }
 
     /// Subscribes to the status. Rapid changes may be coalesced. The channel closes when the node stops.
     pub fn watch(&self) -> watch::Receiver<Status> {
-        let mut status = self.0.status.clone();
+        let mut status = self.0.published.receiver().clone();
         // Changes are signalled only while there is a subscriber.
         status.mark_changed();
         status
@@ -290,7 +288,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The [`StopReason`], if the node stops first.
     pub async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
-        let mut status = self.0.status.clone();
+        let mut status = self.0.published.receiver().clone();
         if let Ok(status) = status.wait_for(until).await {
             return Ok(*status);
         }

@@ -1,6 +1,5 @@
 use std::sync::{Arc, OnceLock, Weak};
 
-use futures_util::stream;
 use tokio::sync::{broadcast, watch};
 
 use super::{EVENTS_MAX, Events, Watch};
@@ -37,6 +36,11 @@ impl<S, E> Publisher<S, E> {
         self.status.send_if_modified(change);
     }
 
+    /// The number of observers, watches and other receivers of the status.
+    pub fn status_readers(&self) -> usize {
+        self.status.receiver_count()
+    }
+
     /// Sends an event to the current readers without waiting.
     pub fn emit(&self, event: E) {
         if let Some(events) = self.events.get() {
@@ -71,9 +75,18 @@ impl<S: Clone + Send + Sync + 'static, E: Clone + Send + 'static> Observer<S, E>
 
     /// Yields each event from now on. A reader may fall 4,096 events behind before it misses any.
     pub fn events(&self) -> Events<E> {
+        self.subscribe(EVENTS_MAX).into()
+    }
+
+    /// The events as a Tokio channel. The first reader's `capacity` applies to all readers.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `capacity` is zero.
+    pub fn subscribe(&self, capacity: usize) -> broadcast::Receiver<E> {
         match self.events.upgrade() {
-            Some(events) => events.get_or_init(|| broadcast::Sender::new(EVENTS_MAX)).subscribe().into(),
-            None => Events::new(stream::empty()),
+            Some(events) => events.get_or_init(|| broadcast::Sender::new(capacity)).subscribe(),
+            None => broadcast::channel(1).1,
         }
     }
 }

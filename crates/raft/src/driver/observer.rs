@@ -1,9 +1,8 @@
 //! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
 
-use std::sync::{Arc, OnceLock};
-
 use quorate_core::NodeId;
-use tokio::sync::{broadcast, watch};
+use quorate_driver::handle::Publisher;
+use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 
 use crate::config::Config;
@@ -11,17 +10,13 @@ use crate::engine::{Event, Status};
 use crate::membership::Members;
 use crate::read_token::ReadToken;
 
-/// The event channel. It is created for the first subscriber, because it takes 6 KiB.
-pub(crate) type Events = OnceLock<broadcast::Sender<Event>>;
-
 pub(super) struct Observer {
     pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
-    pub(super) status: watch::Sender<Status>,
+    pub(super) publisher: Publisher<Status, Event>,
     pub(super) token: watch::Sender<ReadToken>,
     published_token: ReadToken,
-    pub(super) events: Arc<Events>,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
 }
@@ -31,10 +26,9 @@ impl Observer {
         Self {
             node: config.node,
             initial_members: config.initial_members(),
-            status: watch::Sender::new(status),
+            publisher: Publisher::new(status),
             token: watch::Sender::new(token),
             published_token: token,
-            events: Arc::default(),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(config),
         }
@@ -42,8 +36,8 @@ impl Observer {
 
     pub(super) fn status(&self, status: Status) {
         // Signalling is slow, and no task waits on the `Node`'s own receiver.
-        self.status.send_if_modified(|published| {
-            std::mem::replace(published, status) != status && self.status.receiver_count() > 1
+        self.publisher.update_status(|published| {
+            std::mem::replace(published, status) != status && self.publisher.status_readers() > 1
         });
         #[cfg(feature = "metrics")]
         self.metrics.status(&status);
@@ -64,7 +58,7 @@ impl Observer {
             self.log(&event);
             #[cfg(feature = "metrics")]
             self.metrics.event(&event);
-            let _ = self.events.get().map(|events| events.send(event));
+            self.publisher.emit(event);
         }
     }
 

@@ -117,7 +117,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// A receiver that falls 64 events behind loses the oldest. The channel closes when the node stops.
     pub fn events(&self) -> broadcast::Receiver<Event> {
-        self.0.events.upgrade().unwrap_or_default().get_or_init(|| broadcast::Sender::new(64)).subscribe()
+        self.0.published.subscribe(64)
     }
 
     async fn admin(&self, request: AdminRequest) -> Result<Members, AdminError> {

@@ -71,7 +71,7 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<T, BackupError> {
         self.read(|_| ()).await?;
         let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
-        let status = self.0.status.clone();
+        let status = self.0.published.receiver().clone();
         let request = |reply: oneshot::Sender<_>| {
             let job = move |lineage, view: Result<SnapshotView, StopReason>| {
                 let is_wanted = || !reply.is_closed() && status.has_changed().is_ok();
