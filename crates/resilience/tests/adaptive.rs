@@ -1,4 +1,4 @@
-//! Adaptive limits: the known vectors of each law, and what the known implementations get wrong.
+//! Adaptive limits: each algorithm's reference vectors, and the bugs of other implementations.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_resilience::{
     Priority, Rate, RejectedBy, Vegas, VegasConfig,
 };
 
-/// A call of so many milliseconds, with so many under way.
+/// A successful call with this latency in milliseconds and this many calls in flight.
 fn ok(millis: u64, in_flight: u32) -> LimitSample {
     LimitSample { began: Time::ZERO, now: Time::from_millis(millis), in_flight, dropped: false }
 }
@@ -35,7 +35,7 @@ fn gradient(config: GradientConfig) -> Gradient {
 }
 
 #[test]
-fn aimd_does_what_netflix_does() {
+fn aimd_matches_netflixs_implementation() {
     let mut law = Aimd::new(AimdConfig::default()).expect("it is in range");
     let samples = [ok(10, 20), ok(10, 10), ok(10, 9), ok(10, 11), drop_with(1), ok(6_000, 30), ok(5_000, 30)];
     assert_eq!(limits(&mut law, samples), [21, 21, 21, 22, 19, 17, 18]);
@@ -44,7 +44,7 @@ fn aimd_does_what_netflix_does() {
 }
 
 #[test]
-fn vegas_does_what_netflix_does() {
+fn vegas_matches_netflixs_implementation() {
     assert_eq!(limits(&mut vegas(20), [ok(10, 100); 6]), [20, 26, 32, 38, 44, 50]);
     let rtts = |law: &mut Vegas, rtts: &[u64]| {
         law.sample(&ok(10, 1_000));
@@ -64,7 +64,7 @@ fn vegas_measures_its_baseline_again_and_never_from_a_drop() {
     law.sample(&LimitSample { dropped: true, ..ok(1, 10) });
     assert_eq!(law.baseline(), Duration::ZERO);
     law.sample(&ok(10, 10));
-    // The callee has become slower for good.
+    // The callee has become permanently slower.
     let samples = (1..=300).position(|_| {
         law.sample(&ok(30, 10));
         law.baseline() == Duration::from_millis(30)
@@ -73,7 +73,7 @@ fn vegas_measures_its_baseline_again_and_never_from_a_drop() {
 }
 
 #[test]
-fn gradient_does_what_netflix_does() {
+fn gradient_matches_netflixs_implementation() {
     let mut law = gradient(GradientConfig::default());
     for step in 1..=10 {
         law.sample(&ok(100, 100));
@@ -90,7 +90,7 @@ fn gradient_does_what_netflix_does() {
 }
 
 #[test]
-fn gradient_forgets_bad_times_faster_than_by_its_mean() {
+fn gradient_recovers_from_high_latency_faster_than_its_mean() {
     let mut law = gradient(GradientConfig { timeout: Duration::from_secs(60), ..GradientConfig::default() });
     limits(&mut law, [ok(1_000, 1); 10]);
     let mut means = Vec::new();
@@ -105,7 +105,7 @@ fn gradient_forgets_bad_times_faster_than_by_its_mean() {
 }
 
 #[test]
-fn gradient_listens_to_drops() {
+fn gradient_reacts_to_drops() {
     let mut law = gradient(GradientConfig { initial: 50, ..GradientConfig::default() });
     limits(&mut law, [ok(10, 50); 10]);
     let before = law.limit();
@@ -114,11 +114,11 @@ fn gradient_listens_to_drops() {
 }
 
 #[test]
-fn timeouts_that_are_all_alike_do_not_run_away() {
+fn identical_timeouts_do_not_raise_the_limit() {
     let config = GradientConfig { initial: 50, least: 1, most: 10_000, ..GradientConfig::default() };
     let mut law = gradient(config);
     limits(&mut law, [ok(100, 50); 20]);
-    // Each call is cut off after the same five seconds.
+    // Each call times out after the same five seconds.
     let limits =
         limits(&mut law, std::iter::repeat_n(LimitSample { dropped: true, ..ok(5_000, 10_000) }, 3_000));
     assert!(limits[100..].iter().all(|limit| *limit <= 2), "{:?}", limits.iter().max());
@@ -128,7 +128,7 @@ fn timeouts_that_are_all_alike_do_not_run_away() {
 }
 
 #[test]
-fn no_law_grows_while_the_application_is_the_limit() {
+fn no_algorithm_raises_an_underused_limit() {
     let idle = [ok(10, 1); 1_000];
     let mut aimd = Aimd::new(AimdConfig::default()).expect("it is in range");
     assert!(limits(&mut aimd, idle).iter().all(|limit| *limit == 20));
@@ -143,7 +143,7 @@ fn no_law_grows_while_the_application_is_the_limit() {
 }
 
 #[test]
-fn a_sample_whose_clock_went_back_teaches_nothing() {
+fn a_sample_with_a_backward_clock_is_ignored() {
     let went_back =
         LimitSample { began: Time::from_millis(1_000), now: Time::from_millis(999), ..ok(0, 200) };
     assert_eq!(
@@ -190,7 +190,7 @@ fn one_sample_far_ahead_does_not_stop_min_rtt() {
 }
 
 #[test]
-fn a_call_of_no_time_at_all_divides_nothing_by_zero() {
+fn a_zero_latency_call_causes_no_division_by_zero() {
     let none = ok(0, 100);
     let mut law =
         MinRtt::new(MinRttConfig { probe_calls: 1, ..MinRttConfig::default() }).expect("it is in range");
@@ -201,7 +201,7 @@ fn a_call_of_no_time_at_all_divides_nothing_by_zero() {
     assert!(law.exact_limit().is_finite());
 }
 
-/// Calls that all take so long, as many at once as there may be, from one moment on; when the last has ended.
+/// Runs calls of this latency at the maximum concurrency, from a start time. Returns when the last one ends.
 fn drive(law: &mut MinRtt, from: u64, calls: u64, rtt: u64) -> u64 {
     let mut began = from;
     for _ in 0..calls {
@@ -231,7 +231,8 @@ fn min_rtt_ramps_up_shrinks_and_measures_again() {
         seen.extend(Some(law.limit()).filter(|limit| Some(limit) != seen.last()));
     }
     assert_eq!(seen, [3, 5, 8, 13, 20, 30, 43, 61, 84]);
-    // It is ten times slower for good: down to the least, and after five windows there, a new measurement.
+    // The callee is permanently ten times slower. The limit falls to its minimum, and five windows later the baseline
+    // is measured again.
     let before = now;
     while !law.is_measuring() {
         now = drive(&mut law, now, 1, 100);
@@ -242,11 +243,11 @@ fn min_rtt_ramps_up_shrinks_and_measures_again() {
 }
 
 #[test]
-fn a_call_from_before_a_measurement_is_not_in_it() {
+fn a_call_that_started_before_a_measurement_is_excluded() {
     let config = MinRttConfig { probe_calls: 1, ..MinRttConfig::default() };
     let mut law = MinRtt::new(config).expect("it is in range");
     drive(&mut law, 0, 1, 10);
-    // The sample that finds a measurement due begins it; an old one that ends later is discarded.
+    // The sample that finds a measurement due starts it. An older call that ends later is discarded.
     law.sample(&LimitSample {
         began: Time::from_millis(70_000),
         now: Time::from_millis(70_010),
@@ -270,7 +271,7 @@ fn limiter(initial: u32) -> AdaptiveLimiter<Aimd> {
 }
 
 #[test]
-fn cancelled_and_ignored_calls_teach_nothing() {
+fn cancelled_and_ignored_calls_are_not_sampled() {
     let limiter = limiter(2);
     let now = Time::ZERO;
     for _ in 0..100 {
@@ -306,7 +307,7 @@ fn lower_priorities_leave_room_for_higher_ones() {
 }
 
 #[test]
-fn configurations_that_make_no_sense_are_refused_at_build() {
+fn invalid_configurations_are_refused_at_build() {
     let aimd = |config| Aimd::new(config).expect_err("it is out of range").field;
     assert_eq!(aimd(AimdConfig { least: 0, ..AimdConfig::default() }), "least");
     assert_eq!(aimd(AimdConfig { initial: 300, ..AimdConfig::default() }), "initial");

@@ -1,4 +1,4 @@
-//! No call that goes well allocates.
+//! Successful calls do not allocate.
 
 use std::future::{Future, ready};
 use std::pin::pin;
@@ -62,7 +62,7 @@ fn a_window_of_a_minute_takes_two_kilobytes_whatever_it_counts() {
     let held = measure(|| made = Some(Breaker::new(BreakerConfig::default()))).bytes_current;
     assert!(held < 4_096, "{held} bytes");
     let breaker = made.expect("it was made just now").expect("the defaults are right");
-    // A million calls a second, for three seconds of which each is a slice.
+    // A million calls per second, over three one-second slices.
     let count = allocated(|number| {
         for call in 0..3_000 {
             let now = at(number * 3_000 + call);
@@ -73,7 +73,7 @@ fn a_window_of_a_minute_takes_two_kilobytes_whatever_it_counts() {
 }
 
 #[test]
-fn no_policy_of_those_who_serve_allocates() {
+fn no_server_side_policy_allocates() {
     let second = Duration::from_secs(1);
     let counter = SlidingCounter::new(100, second).expect("in range");
     let log = SlidingLog::new(100, second).expect("in range");
@@ -117,7 +117,7 @@ fn no_policy_of_those_who_serve_allocates() {
 }
 
 #[test]
-fn queues_allocate_only_while_they_are_longer_than_ever_before() {
+fn queues_allocate_only_when_they_grow() {
     let mut shed = ShedQueue::new(ShedQueueConfig::default()).expect("in range");
     let mut fair = FairQueue::new(FairQueueConfig::default()).expect("in range");
     let quota = Quota::per_second(1_000_000, 100).expect("the quota is right");
@@ -132,7 +132,7 @@ fn queues_allocate_only_while_they_are_longer_than_ever_before() {
         keep(throttle.poll(at(number)));
         throttle.push(at(number), number % 7, 1, at(number + 9_000), number).expect("there is room");
     };
-    // They grow to their length first.
+    // Let the queues grow to their full length first.
     (0..100).for_each(&mut turn);
     let count = allocated(|number| turn(number + 100));
     assert_eq!(count, 0);
@@ -172,7 +172,7 @@ impl Wake for Woken {
     }
 }
 
-/// A clock that is told the time, and wakes nobody.
+/// A manually set clock that wakes no task.
 #[derive(Clone)]
 struct Told(Arc<AtomicU32>);
 
@@ -191,7 +191,7 @@ impl Timer for Told {
 }
 
 #[test]
-fn no_call_allocates_that_waits_in_line_and_is_woken() {
+fn a_queued_call_does_not_allocate() {
     let clock = Told(Arc::default());
     let line = Arc::new(ShedLine::new(1, ShedQueueConfig::default()).expect("in range"));
     let quota = Quota::per_second(1_000, 1).expect("the quota is right");
@@ -285,7 +285,7 @@ fn no_service_allocates_for_a_call_that_succeeds() {
 
 #[cfg(feature = "tokio")]
 #[test]
-fn no_call_allocates_that_waits_for_its_answer_under_a_timeout() {
+fn a_pending_call_under_a_timeout_does_not_allocate() {
     use quorate_resilience::TokioClock;
 
     let runtime =

@@ -1,4 +1,4 @@
-//! The breaker, at the points where breakers are known to break.
+//! The circuit breaker, including the cases where other breakers have bugs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -23,7 +23,7 @@ fn breaker(config: BreakerConfig) -> Breaker {
     Breaker::new(config).expect("the configuration is right")
 }
 
-/// Over `calls` calls, judged from `minimum` on.
+/// A window of `calls` calls, evaluated once it has `minimum`.
 fn over_calls(calls: u32, minimum: u32) -> Breaker {
     breaker(config(Window::Calls(calls), minimum))
 }
@@ -67,7 +67,7 @@ fn a_window_of_calls_slides() {
 }
 
 #[test]
-fn nothing_is_judged_below_the_minimum() {
+fn rates_are_not_evaluated_below_the_minimum_calls() {
     assert_eq!(opened_after(&over_calls(10, 5), "SSSSSFFFFF".chars()), Some(10));
     assert_eq!(opened_after(&over_calls(5, 5), "SSSSSSSSFFF".chars()), Some(11));
     assert_eq!(
@@ -108,7 +108,7 @@ fn a_minimum_above_the_window_means_a_full_window() {
 }
 
 #[test]
-fn a_window_of_less_than_a_second_is_not_cut_to_none() {
+fn a_sub_second_window_is_not_truncated_to_zero() {
     let window = Window::Time { span: Duration::from_millis(900), slices: 9 };
     let breaker = breaker(config(window, 10));
     for call in 0..9 {
@@ -132,7 +132,7 @@ fn a_window_of_time_forgets_by_slices() {
 }
 
 #[test]
-fn old_successes_that_leave_can_open_it_at_a_success() {
+fn expiring_successes_can_open_the_breaker_at_a_success() {
     let mut config = config(Window::Time { span: Duration::from_secs(10), slices: 10 }, 10);
     config.failure_rate = Rate::percent(50);
     let breaker = breaker(config);
@@ -148,7 +148,7 @@ fn old_successes_that_leave_can_open_it_at_a_success() {
 }
 
 #[test]
-fn time_that_goes_back_stands_still() {
+fn a_backward_clock_step_counts_as_no_time() {
     let breaker = breaker(config(Window::Time { span: Duration::from_secs(10), slices: 10 }, 3));
     for now in [60_000, 51_000, 59_000] {
         breaker.acquire(at(now)).expect("it is closed").failure(at(now));
@@ -190,7 +190,7 @@ fn a_result_from_before_a_transition_changes_nothing() {
 }
 
 #[test]
-fn a_dropped_probe_votes_for_nothing_and_gives_its_place_back() {
+fn a_dropped_probe_is_not_counted_and_frees_its_slot() {
     let breaker = open(BreakerConfig { probes: 3, ..config(Window::Calls(2), 2) });
     for _ in 0..10 {
         let probes: Vec<_> = (0..3).map(|_| breaker.acquire(at(5_000)).expect("there is room")).collect();
@@ -206,7 +206,7 @@ fn a_dropped_probe_votes_for_nothing_and_gives_its_place_back() {
 }
 
 #[test]
-fn exactly_so_many_probes_pass_at_once() {
+fn concurrent_probes_are_limited_exactly() {
     let breaker = open(BreakerConfig { probes: 3, ..config(Window::Calls(2), 2) });
     let passed: Vec<_> = (0..500).filter_map(|_| breaker.acquire(at(5_000)).ok()).collect();
     assert_eq!(passed.len(), 3);
@@ -245,7 +245,7 @@ fn a_hung_probe_does_not_hold_it_half_open() {
 }
 
 #[test]
-fn breaks_double_up_to_the_longest() {
+fn open_periods_double_up_to_the_maximum() {
     let breaker = open(BreakerConfig { probes: 1, ..config(Window::Calls(2), 2) });
     let (mut now, mut breaks) = (at(0), Vec::new());
     for _ in 0..10_000 {
@@ -278,7 +278,7 @@ fn jitter_stays_within_its_bounds_and_differs() {
 }
 
 #[test]
-fn a_break_is_over_exactly_when_it_ends() {
+fn an_open_period_ends_exactly_on_time() {
     let breaker = open(config(Window::Calls(2), 2));
     let end = Time::ZERO + BREAK;
     let before = Time::from_nanos(end.as_nanos() - 1);
@@ -299,7 +299,7 @@ fn one_reading_far_ahead_keeps_no_breaker_open() {
     (0..3).for_each(|_| breaker.acquire(at(0)).expect("it probes").failure(at(0)));
     let rejected = breaker.acquire(at(0)).expect_err("the probes failed");
     assert!(rejected.retry_after.is_some_and(|after| after < day));
-    // Clocks that are up to a second apart see the same break.
+    // Clocks up to a second apart see the same open period.
     let breaker = open(config(Window::Calls(2), 2));
     breaker.reset(at(1_000));
     (0..2).for_each(|_| breaker.acquire(at(1_000)).expect("it is closed").failure(at(1_000)));
@@ -307,7 +307,7 @@ fn one_reading_far_ahead_keeps_no_breaker_open() {
 }
 
 #[test]
-fn the_end_of_time_is_no_panic() {
+fn the_maximum_time_causes_no_panic() {
     let longest = Duration::from_secs(24 * 3600);
     let breaker =
         breaker(BreakerConfig { open_for: longest, open_max: longest, ..config(Window::Calls(2), 2) });
@@ -317,7 +317,7 @@ fn the_end_of_time_is_no_panic() {
 }
 
 #[test]
-fn operators_can_hold_it() {
+fn an_operator_can_force_the_state() {
     let breaker = over_calls(2, 2);
     breaker.force_open(at(0));
     let rejected = breaker.acquire(at(1)).expect_err("it is held open");
@@ -333,7 +333,7 @@ fn operators_can_hold_it() {
 }
 
 #[test]
-fn of_many_threads_that_fail_one_opens_it_and_tells() {
+fn concurrent_failures_open_the_breaker_and_notify_once() {
     let (opened, told) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
     let (opens, tells) = (opened.clone(), told.clone());
     let breaker = over_calls(64, 64).with_listener(move |event: BreakerEvent| {
@@ -385,7 +385,7 @@ fn wrong_configurations_are_refused_by_field() {
 }
 
 #[test]
-fn a_window_of_time_starts_anew_when_it_closes_again() {
+fn a_time_window_is_reset_when_the_breaker_closes() {
     let window = Window::Time { span: Duration::from_secs(3_600), slices: 60 };
     let breaker = breaker(BreakerConfig { probes: 1, ..config(window, 4) });
     (0..4).for_each(|_| breaker.acquire(at(0)).expect("it is closed").failure(at(0)));
@@ -401,7 +401,7 @@ fn a_window_of_time_starts_anew_when_it_closes_again() {
 }
 
 #[test]
-fn probes_that_were_enough_after_a_change_close_it() {
+fn lowering_the_required_probes_closes_the_breaker() {
     let wanted = BreakerConfig { probes: 5, ..config(Window::Calls(2), 2) };
     let breaker = open(wanted.clone());
     (0..3).for_each(|_| breaker.acquire(at(5_000)).expect("there is room").success(at(5_000)));
@@ -412,7 +412,7 @@ fn probes_that_were_enough_after_a_change_close_it() {
 }
 
 #[test]
-fn a_changed_rate_is_judged_by_even_if_nothing_else_changes() {
+fn a_changed_rate_applies_even_if_nothing_else_changes() {
     for window in [Window::Calls(4), Window::Time { span: Duration::from_secs(60), slices: 6 }] {
         let wanted = BreakerConfig { failure_rate: Rate::percent(60), ..config(window, 4) };
         let breaker = breaker(wanted.clone());
@@ -429,7 +429,7 @@ fn a_changed_rate_is_judged_by_even_if_nothing_else_changes() {
 }
 
 #[test]
-fn resets_without_number_bring_no_old_call_back() {
+fn no_number_of_resets_makes_an_old_call_count() {
     for window in [Window::Calls(100), Window::Time { span: Duration::from_secs(60), slices: 60 }] {
         let breaker = breaker(config(window, 20));
         (0..19).for_each(|_| breaker.acquire(at(0)).expect("it is closed").failure(at(0)));
@@ -441,7 +441,7 @@ fn resets_without_number_bring_no_old_call_back() {
 }
 
 #[test]
-fn clients_that_broke_at_other_moments_probe_at_other_moments() {
+fn breakers_that_opened_at_different_times_probe_at_different_times() {
     let left = |moment: u64| {
         let breaker = breaker(BreakerConfig::default());
         (0..20).for_each(|_| breaker.acquire(at(moment)).expect("it is closed").failure(at(moment)));
@@ -452,7 +452,7 @@ fn clients_that_broke_at_other_moments_probe_at_other_moments() {
 }
 
 #[test]
-fn a_probe_is_not_told_to_wait_for_what_may_be_free_in_a_moment() {
+fn a_rejected_probe_gets_no_long_retry_hint() {
     let breaker = open(BreakerConfig { probes: 1, ..config(Window::Calls(2), 2) });
     let _probe = breaker.acquire(at(5_000)).expect("the break is over");
     let rejected = breaker.acquire(at(5_000)).expect_err("it has its probe");
@@ -460,7 +460,7 @@ fn a_probe_is_not_told_to_wait_for_what_may_be_free_in_a_moment() {
 }
 
 #[test]
-fn transitions_are_in_one_order_whoever_makes_them() {
+fn transitions_are_ordered_across_threads() {
     let told = Arc::new(std::sync::Mutex::new(Vec::new()));
     let tell = told.clone();
     let breaker = breaker(BreakerConfig { probes: 1, ..config(Window::Calls(1), 1) })
@@ -502,7 +502,7 @@ fn slices_that_are_too_short_are_refused() {
     assert_eq!(Breaker::new(config(window, 1)).expect_err("they are a microsecond").field, "window");
 }
 
-/// A clock that counts how often it is read, and goes on a millisecond each time.
+/// A clock that counts its reads, and advances by a millisecond at each.
 #[derive(Default)]
 struct Counting(AtomicU64);
 
@@ -530,7 +530,7 @@ fn a_call_reads_the_clock_only_where_time_matters() {
     assert_eq!(refused.reason, RejectedBy::BreakerOpen);
 }
 
-/// Calls and permits come to the same, whatever the order of their endings.
+/// Calls and permits have the same effect, for any order of results.
 #[test]
 fn a_call_counts_as_a_permit_does() {
     for seed in 0..200 {

@@ -1,4 +1,4 @@
-//! The breaker's windows against naive ones, by clocks that stand still, jump and go back.
+//! The breaker's windows, compared with naive models under clocks that stop, jump and go back.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn counting(window: Window) -> Breaker {
     breaker
 }
 
-/// A call that ends now; one that was slow began earlier, and at the start of time none can be.
+/// A call that ends now. A slow one started earlier, so none can be slow at time zero.
 fn call(breaker: &Breaker, now: u64, (failed, slow): Ending) -> bool {
     let slow = slow && now >= SLOW.as_nanos() as u64;
     let began = if slow { now - SLOW.as_nanos() as u64 } else { now };
@@ -50,7 +50,7 @@ fn counted(breaker: &Breaker, now: u64) -> (u64, u64, u64) {
     (counts.total, counts.failed, counts.slow)
 }
 
-/// Where the clock goes: it stands still, goes on, jumps far ahead, or goes back.
+/// The clock's next value: unchanged, a step ahead, a far jump or a step back.
 fn moved(now: u64, kind: u8, step: u64) -> u64 {
     match kind {
         0..=2 => now,
@@ -63,7 +63,7 @@ fn moved(now: u64, kind: u8, step: u64) -> u64 {
 
 proptest! {
     #[test]
-    fn a_window_of_calls_is_the_last_so_many(
+    fn a_count_window_holds_the_latest_calls(
         size in 1_u32..40,
         endings in prop::collection::vec((any::<bool>(), any::<bool>(), 0_u8..60), 1..300),
     ) {
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn a_window_of_time_is_the_slice_of_now_and_those_before(
+    fn a_time_window_holds_the_current_and_preceding_slices(
         slices in 1_u32..12,
         span in 1_000_u64..20_000,
         calls in prop::collection::vec((any::<bool>(), any::<bool>(), 0_u8..10, any::<u64>()), 1..300),
@@ -96,7 +96,7 @@ proptest! {
         let (mut now, mut newest, mut gone_back) = (100_000_000_000_u64, 0, 0);
         for (failed, slow, kind, step) in calls {
             now = moved(now, kind, step);
-            // Time that goes back stands still, and from farther back than a window it goes on from there.
+            // A backward step counts as no time. After one longer than the window, time resumes from the new value.
             let behind = (newest * slice).saturating_sub(now + gone_back);
             gone_back += if behind > apart { behind } else { 0 };
             newest = newest.max((now + gone_back) / slice);

@@ -16,7 +16,7 @@ fn at(millis: u64) -> Time {
     Time::from_millis(millis)
 }
 
-/// How many retries are covered at once after so many calls.
+/// The number of retries that the budget covers after this many calls.
 fn covered(budget: &RetryBudget, calls: u32) -> usize {
     (0..calls).for_each(|_| budget.deposit(at(1)));
     (0..100_000).filter(|_| budget.withdraw(at(1))).count()
@@ -103,7 +103,7 @@ fn threads_together_never_overdraw() {
 }
 
 #[test]
-fn time_that_goes_back_stands_still() {
+fn a_backward_clock_step_counts_as_no_time() {
     let budget = budget(100, 10, 0);
     budget.deposit(at(100_000));
     assert!(budget.withdraw(at(91_000)) && !budget.withdraw(at(91_000)));
@@ -112,7 +112,7 @@ fn time_that_goes_back_stands_still() {
 }
 
 #[test]
-fn a_budget_that_was_used_very_often_is_as_exact_as_a_new_one() {
+fn a_heavily_used_budget_stays_exact() {
     // 1,000 retries a deposit: in millionths their sum passes 64 bits after 18 billion deposits.
     let budget = budget(100_000, 1, 0);
     for second in 1..=30_000_u64 {
@@ -135,7 +135,7 @@ fn years_without_a_call_grant_nothing_and_stop_nothing() {
     assert!(budget.withdraw(Time::MAX) && !budget.withdraw(Time::MAX));
 }
 
-/// The same by keeping everything: each deposit with its slice and what is left of it, in hundredths of a retry.
+/// A naive model that keeps each deposit with its slice and its remainder, in hundredths of a retry.
 #[derive(Default)]
 struct Oracle {
     newest: u64,
@@ -145,7 +145,7 @@ struct Oracle {
 
 impl Oracle {
     fn advance(&mut self, millis: u64) {
-        // Sixteen slices of 625 ms are 10 s. From farther back, time goes on from there.
+        // Sixteen slices of 625 ms are 10 s. After a longer backward step, time resumes from the new value.
         let behind = (self.newest * 625).saturating_sub(millis + self.gone_back);
         self.gone_back += if behind > 10_000 { behind } else { 0 };
         self.newest = self.newest.max((millis + self.gone_back) / 625);
@@ -174,7 +174,7 @@ impl Oracle {
 
 proptest! {
     #[test]
-    fn it_covers_exactly_what_the_deposits_of_the_span_pay_for(
+    fn the_budget_covers_exactly_the_deposits_of_its_span(
         percent in 1_u32..300,
         steps in prop::collection::vec((0_u64..3_000, 0_u8..9), 1..400),
     ) {
@@ -209,7 +209,7 @@ proptest! {
             } else if budget.withdraw(at(now)) {
                 withdrawals.push(now);
             }
-            // In no stretch are there more withdrawals than the stretch and the span before it have paid for.
+            // In any interval, the withdrawals are at most the deposits of that interval and of the span before it.
             for from in withdrawals.iter().rev().take(20) {
                 let used = withdrawals.iter().filter(|at| *at >= from).count();
                 let made = deposits.iter().filter(|at| **at + 10_000 > *from).count();
@@ -220,6 +220,6 @@ proptest! {
 }
 
 #[test]
-fn a_budget_is_as_small_as_it_says() {
+fn a_budget_has_its_documented_size() {
     assert!(size_of::<RetryBudget>() < 1_000, "{}", size_of::<RetryBudget>());
 }

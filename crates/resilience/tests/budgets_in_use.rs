@@ -34,7 +34,7 @@ fn a_pipeline_retries_while_grpcs_throttle_allows_it() {
         assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).judged(not_done)).is_ok());
     }
     assert_eq!(budget.tokens(), 5_500, "half a token a success");
-    // What can't be tried again, and what was refused here, takes no token; a callee that asks to stop takes one.
+    // Permanent failures and local rejections take no token. A callee's request to stop takes one.
     let permanent = |_: &Result<(), &str>| Verdict::Failure(Failure::permanent(Outcome::NotDone));
     assert!(run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).judged(permanent)).is_err());
     assert_eq!(budget.tokens(), 5_500);
@@ -45,7 +45,7 @@ fn a_pipeline_retries_while_grpcs_throttle_allows_it() {
 }
 
 #[test]
-fn a_pipeline_pays_with_the_tokens_of_aws_and_gets_them_back() {
+fn a_pipeline_spends_and_refunds_aws_style_tokens() {
     let clock = clock();
     let budget = Arc::new(TokenBudget::new(TokenConfig::default()).expect("the defaults are right"));
     let stages = Stages::new().idempotent().retry(retry(3, budget.clone()).idempotent()).timeout(millis(10));
@@ -91,7 +91,7 @@ fn hedges_are_charged_to_whatever_budget_there_is() {
 }
 
 #[test]
-fn attempts_tell_their_budget_how_they_ended() {
+fn attempts_report_their_results_to_the_budget() {
     let tokens = Arc::new(TokenBudget::new(TokenConfig::default()).expect("the defaults are right"));
     let policy = retry(5, tokens.clone());
     let now = Time::from_millis(1);
@@ -109,7 +109,7 @@ fn attempts_tell_their_budget_how_they_ended() {
 }
 
 #[test]
-fn pauses_grow_as_they_are_asked_to_and_never_above_the_longest() {
+fn backoff_grows_as_configured_up_to_its_maximum() {
     let pauses = |pauses, jitter| {
         let config = RetryConfig {
             attempts: 9,
@@ -136,7 +136,7 @@ fn pauses_grow_as_they_are_asked_to_and_never_above_the_longest() {
 }
 
 #[test]
-fn retries_that_would_never_come_are_refused_and_those_that_may_not_are_warned_of() {
+fn impossible_retries_are_refused_and_unlikely_ones_are_warned_of() {
     let policy = |jitter, first| {
         let config = RetryConfig { first_pause: first, jitter, ..RetryConfig::default() };
         RetryPolicy::new(config).expect("it is right").with_budget(share())
@@ -167,7 +167,7 @@ fn two_budgets_are_warned_of_and_one_is_not() {
 }
 
 #[test]
-fn a_gate_is_known_however_it_is_put_in() {
+fn a_shared_policy_is_recognized_however_it_is_added() {
     let fault = |stages| Pipeline::new("test", clock(), stages).expect_err("it makes no sense");
     let limiter =
         Arc::new(RateLimiter::new(Quota::per_second(1, 1).expect("it is right")).with_reservations(SECOND));
@@ -189,7 +189,7 @@ fn a_gate_is_known_however_it_is_put_in() {
 }
 
 #[test]
-fn the_observer_is_told_what_is_doubtful() {
+fn the_observer_gets_configuration_warnings() {
     #[derive(Default)]
     struct Warned(Mutex<Vec<StageWarning>>);
     impl Observer for Warned {
@@ -208,7 +208,7 @@ fn the_observer_is_told_what_is_doubtful() {
 }
 
 #[test]
-fn a_pipeline_around_a_pipeline_tells_refusals_from_failures() {
+fn an_outer_pipeline_distinguishes_rejections_from_failures() {
     let clock = clock();
     let breaker = || Arc::new(Breaker::new(BreakerConfig::default()).expect("it is right"));
     let (outer, inner) = (breaker(), breaker());
@@ -227,7 +227,7 @@ fn a_pipeline_around_a_pipeline_tells_refusals_from_failures() {
 }
 
 #[test]
-fn a_fallback_stands_around_all_calls_of_a_pipeline() {
+fn a_fallback_covers_all_calls_of_a_pipeline() {
     let clock = clock();
     let recorder = Recorder::new(10);
     let stages = Stages::new().timeout(SECOND).observer(Arc::new(recorder.clone()));
@@ -268,7 +268,7 @@ fn by_status(result: &Result<u32, &str>) -> Verdict {
 }
 
 #[test]
-fn a_fallback_answers_for_an_answer_that_is_a_failure() {
+fn a_fallback_replaces_a_response_that_is_classified_as_a_failure() {
     let clock = clock();
     let policy = Arc::new(pipeline(&clock, Stages::new()));
     let ask = |status: u32| policy.call(move |_| ready(Ok::<_, &str>(status))).judged(by_status);

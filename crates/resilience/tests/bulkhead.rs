@@ -51,7 +51,7 @@ fn a_refused_call_holds_no_permit() {
 }
 
 #[test]
-fn those_who_wait_come_in_turn_and_nobody_overtakes() {
+fn waiters_are_served_in_order() {
     let bulkhead = bulkhead(1, 2);
     let permit = bulkhead.try_acquire(at(0)).expect("there is room");
     let mut first = bulkhead.enter(at(0), 0, Time::MAX).expect("there is a place");
@@ -86,7 +86,7 @@ fn a_waiter_that_goes_away_passes_its_permit_on() {
 }
 
 #[test]
-fn whoever_waits_past_the_deadline_is_told() {
+fn a_waiter_past_its_deadline_is_rejected() {
     let bulkhead = bulkhead(1, 2);
     assert_eq!(bulkhead.enter(at(5), 0, at(5)).expect_err("it is over").reason, RejectedBy::TooLate);
     let permit = bulkhead.try_acquire(at(0)).expect("there is room");
@@ -105,7 +105,7 @@ fn whoever_waits_past_the_deadline_is_told() {
 }
 
 #[test]
-fn less_room_is_a_debt_and_more_lets_waiters_in() {
+fn shrinking_waits_for_releases_and_growing_admits_waiters() {
     let bulkhead = bulkhead(3, 2);
     let mut held: Vec<_> = (0..3).map(|_| bulkhead.try_acquire(at(0)).expect("there is room")).collect();
     bulkhead.resize(1);
@@ -149,7 +149,7 @@ fn a_partition_of_one_percent_has_one_permit() {
 }
 
 #[test]
-fn who_has_least_for_its_weight_is_served_first() {
+fn the_partition_furthest_below_its_share_is_served_first() {
     let bulkhead = parted(4, &[3, 1]);
     let mut held: Vec<_> = (0..4).map(|_| bulkhead.try_acquire_in(at(0), 1).expect("lent")).collect();
     let mut small: Vec<_> =
@@ -203,7 +203,7 @@ fn a_partition_that_always_queues_keeps_no_other_from_its_share() {
 }
 
 #[test]
-fn a_permit_that_is_owed_is_not_lent_to_who_enters() {
+fn a_reserved_permit_is_not_lent_to_a_new_caller() {
     let bulkhead = parted(2, &[1, 1]);
     let mut held: Vec<_> = (0..2).map(|_| bulkhead.try_acquire_in(at(0), 0).expect("lent")).collect();
     assert!(bulkhead.try_acquire_in(at(0), 1).is_err());
@@ -230,7 +230,7 @@ fn one_reading_far_ahead_stops_no_lending() {
 }
 
 #[test]
-fn who_is_owed_comes_first_where_there_are_fewer_permits_than_partitions() {
+fn a_partition_with_a_reservation_is_first_when_permits_are_fewer_than_partitions() {
     let bulkhead = parted(1, &[1, 1]);
     let held = bulkhead.try_acquire_in(at(0), 0).expect("there is room");
     assert!(bulkhead.try_acquire_in(at(0), 1).is_err());
@@ -244,10 +244,10 @@ fn who_is_owed_comes_first_where_there_are_fewer_permits_than_partitions() {
 }
 
 #[test]
-fn who_asks_seldom_gets_its_share_too() {
+fn an_infrequent_partition_gets_its_share() {
     for every in [200, 900, 1_100, 1_500, 3_000, 10_000, 25_000] {
         let bulkhead = parted(10, &[1, 1]);
-        // The loud one takes whatever it can get, for 50 to 149 ms each. The quiet one wants one of its five.
+        // The busy partition takes every permit it can, for 50 to 149 ms each. The quiet one wants one of its five.
         let (mut loud, mut asked, mut got) = (Vec::new(), 0, 0);
         for now in 1_000..1_000 + 40 * every {
             loud.retain(|(until, _)| *until > now);
@@ -263,7 +263,7 @@ fn who_asks_seldom_gets_its_share_too() {
 }
 
 #[test]
-fn who_never_comes_back_is_not_waited_for_for_ever() {
+fn a_reservation_for_an_absent_partition_expires() {
     let bulkhead = parted(2, &[1, 1]);
     let mut held: Vec<_> = (0..2).map(|_| bulkhead.try_acquire_in(at(0), 0).expect("lent")).collect();
     for refused in [1_000, 21_000] {
@@ -289,7 +289,7 @@ impl Drop for Meddler {
 }
 
 #[test]
-fn wakers_are_dropped_with_nothing_held() {
+fn wakers_are_dropped_outside_the_lock() {
     let bulkhead = Arc::new(bulkhead(1, 10));
     let waker = || Waker::from(Arc::new(Meddler(bulkhead.clone())));
     let held = bulkhead.try_acquire(at(0)).expect("there is room");
@@ -308,7 +308,7 @@ fn wakers_are_dropped_with_nothing_held() {
 }
 
 #[test]
-fn who_waits_with_a_timer_is_late_by_itself() {
+fn a_waiter_with_a_timer_expires_by_itself() {
     let (bulkhead, clock) = (bulkhead(1, 2), ManualClock::new());
     let held = bulkhead.try_acquire(at(0)).expect("there is room");
     let deadline = Deadline::after(clock.now(), Duration::from_millis(10));
@@ -325,7 +325,7 @@ fn who_waits_with_a_timer_is_late_by_itself() {
 }
 
 #[test]
-fn who_waits_with_a_timer_gets_what_others_don_t_come_for() {
+fn a_waiter_with_a_timer_gets_an_unclaimed_reserved_permit() {
     let (bulkhead, clock) = (parted(2, &[1, 1]), ManualClock::new());
     let mut held: Vec<_> = (0..2).map(|_| bulkhead.try_acquire_in(at(0), 0).expect("lent")).collect();
     let mut waiting = Box::pin(bulkhead.acquire(&clock, 0, Deadline::NEVER));
@@ -356,7 +356,7 @@ impl Woken {
 }
 
 #[test]
-fn who_is_next_to_a_waiter_that_expires_is_woken_for_a_permit_that_was_held_back() {
+fn a_waiter_behind_an_expired_one_is_woken_for_a_reserved_permit() {
     let (bulkhead, clock) = (parted(2, &[1, 1]), ManualClock::new());
     let mut held: Vec<_> = (0..2).map(|_| bulkhead.try_acquire_in(at(0), 0).expect("lent")).collect();
     let deadline = Deadline::after(clock.now(), Duration::from_millis(50));
@@ -401,7 +401,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn whoever_asks_for_its_share_gets_it_whatever_the_other_does(
+    fn a_partition_gets_its_share_regardless_of_the_other(
         limit in 2_u32..6,
         loud in 1_u32..4,
         asks in prop::collection::vec((0_u8..4, any::<bool>()), 30..80),
@@ -412,7 +412,7 @@ proptest! {
         let mut asked = 0;
         for (turn, (what, gives_back)) in asks.into_iter().enumerate() {
             let now = at(turn as u64);
-            // The loud one takes, and queues for, whatever it can get, and gives back one now and then.
+            // The busy partition takes or queues for every permit, and occasionally releases one.
             of_loud.extend(std::iter::from_fn(|| bulkhead.try_acquire_in(now, 0).ok()));
             waiting.extend(std::iter::from_fn(|| bulkhead.enter(now, 0, Time::MAX).ok()).take(4));
             if what == 0 || gives_back {
@@ -426,7 +426,7 @@ proptest! {
                 }
             }
             waiting = still;
-            // The quiet one only asks.
+            // The quiet partition only tries, without queueing.
             let share = bulkhead.share(1) as usize;
             if of_quiet.len() < share {
                 asked += 1;
@@ -440,7 +440,7 @@ proptest! {
                 asked = 0;
             }
         }
-        // Two permits coming back are enough, as one may have been given before it asked.
+        // Two released permits are enough, because one may have been granted before it asked.
         while of_quiet.is_empty() && asked > 0 {
             let before = of_loud.len();
             of_loud.pop();
@@ -451,7 +451,7 @@ proptest! {
     }
 
     #[test]
-    fn no_permit_is_lost_or_made_whatever_happens(
+    fn permits_are_conserved_under_any_operations(
         weights in prop::collection::vec(1_u32..5, 0..3),
         steps in prop::collection::vec(step(), 1..200),
     ) {
@@ -486,13 +486,13 @@ proptest! {
                 }
             }
             waiting = still;
-            // After a resize to less, no more are out than were, and none is added.
+            // After the limit shrinks, the permits in use do not increase.
             prop_assert!(bulkhead.in_use() <= most.max(bulkhead.limit()));
             most = bulkhead.in_use().max(bulkhead.limit());
             prop_assert_eq!(bulkhead.in_use() as usize, held.len());
             prop_assert_eq!(bulkhead.queued(), waiting.len());
             prop_assert!(waiting.len() <= 4.max(partitions));
-            // A free permit and a waiter: only if another is owed it, and that for a minute at most.
+            // A permit may be free beside a waiter only if it is reserved for another partition, for at most a minute.
             if bulkhead.in_use() < bulkhead.limit() && !waiting.is_empty() {
                 let out = |partition| held.iter().filter(|permit| permit.partition() == partition).count() as u32;
                 let waits = |partition| waiting.iter().any(|entering: &Entering<_>| entering.partition() == partition);

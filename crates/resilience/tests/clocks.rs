@@ -1,5 +1,4 @@
-//! What one reading far ahead, or a clock that is set back, does to all that looks back on a stretch of time: it goes on, and
-//! forgets as before.
+//! After one reading far ahead or a backward step, each windowed policy keeps working and expiring old data.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -21,22 +20,22 @@ fn at(millis: u64) -> Time {
     Time::from_millis(millis)
 }
 
-/// Moments at which a clock was wrong once, or was set back for good, and the one from which it goes on.
+/// Readings of a clock that was wrong once or was set back, and the time from which it continues.
 const WRONG: [(&[u64], u64); 7] = [
     (&[HOUR], 1_000),
     (&[10 * HOUR, HOUR], 0),
     (&[HOUR, 1_000, 2 * HOUR], 2_000),
-    // The end of time, and an hour before it.
+    // The maximum time, and an hour before it.
     (&[u64::MAX], 1_000),
     (&[1_000, u64::MAX, u64::MAX - 1], 2_000),
     (&[1_000, u64::MAX / 1_000_000 - HOUR], 1_500),
     (&[1_000, CENTURIES, 2_000, 2_500 + CENTURIES, 3_000, 3_500 + CENTURIES], 4_000),
 ];
-/// Three of them, more than half of all the time there is.
+/// Three centuries, which is over half the range of `Time`.
 const CENTURIES: u64 = 300 * 365 * 24 * HOUR;
 
 #[test]
-fn a_breaker_slides_as_before() {
+fn a_breakers_window_slides_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let window = Window::Time { span: Duration::from_secs(10), slices: 10 };
         let config = BreakerConfig { window, minimum_calls: 10, ..BreakerConfig::default() };
@@ -44,7 +43,7 @@ fn a_breaker_slides_as_before() {
         for now in wrong.iter().copied().chain([from]) {
             (0..1_000).for_each(|_| breaker.acquire(at(now)).expect("it is closed").success(at(now)));
         }
-        // Eleven seconds later nothing of that is left, and half of the calls fail.
+        // Eleven seconds later those results have expired, and half of the calls fail.
         let now = at(from + 11_000);
         assert_eq!(breaker.counts(now).total, 0, "{wrong:?}");
         (0..10).for_each(|_| breaker.acquire(now).expect("it is closed").failure(now));
@@ -53,7 +52,7 @@ fn a_breaker_slides_as_before() {
 }
 
 #[test]
-fn a_budget_forgets_as_before() {
+fn a_budget_expires_deposits_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let config = BudgetConfig { percent: 100, reserve_per_second: 0, ..BudgetConfig::default() };
         let budget = RetryBudget::new(config).expect("it is right");
@@ -68,7 +67,7 @@ fn a_budget_forgets_as_before() {
 }
 
 #[test]
-fn quantiles_and_timeouts_follow_as_before() {
+fn quantiles_and_timeouts_adapt_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let p50 = Quantile::new(Rate::percent(50), Duration::from_secs(10)).expect("it is in range");
         let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("the defaults are right");
@@ -88,7 +87,7 @@ fn quantiles_and_timeouts_follow_as_before() {
 }
 
 #[test]
-fn the_last_good_answer_is_replaced_and_gets_old_as_before() {
+fn the_last_good_response_is_replaced_and_expires_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let good = LastGood::new(Duration::from_secs(60));
         for now in wrong.iter().copied().chain([from]) {
@@ -105,7 +104,7 @@ fn the_last_good_answer_is_replaced_and_gets_old_as_before() {
 }
 
 #[test]
-fn limits_grant_as_much_as_before() {
+fn limits_keep_their_rate_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let quota = Quota::per_second(10, 5).expect("it is in range");
         let (limiter, keyed) =
@@ -127,14 +126,14 @@ fn limits_grant_as_much_as_before() {
             }
             let asked = (from..from + 100_000).step_by(10);
             let granted = asked.filter(|now| check(at(*now))).count();
-            // The counter is a little strict with those who always ask.
+            // The counter is slightly strict with a caller that asks continuously.
             assert!((880..=1_110).contains(&granted), "{which} after {wrong:?}: {granted} in 100 s");
         }
     }
 }
 
 #[test]
-fn what_is_held_back_or_shed_is_let_go_as_before() {
+fn delayed_and_shed_calls_are_released_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let quota = Quota::per_second(10, 1).expect("it is in range");
         let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("it is right");
@@ -161,7 +160,7 @@ fn what_is_held_back_or_shed_is_let_go_as_before() {
 }
 
 #[test]
-fn endpoints_are_asked_as_often_as_before() {
+fn health_checks_keep_their_interval_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let mut health = Health::new(HealthConfig::default()).expect("the defaults are right");
         health.insert(at(0), NodeId::new(1));
@@ -181,7 +180,7 @@ fn endpoints_are_asked_as_often_as_before() {
 }
 
 #[test]
-fn a_rate_that_was_throttled_comes_back_as_before() {
+fn a_throttled_rate_recovers_after_a_clock_jump() {
     for (wrong, from) in WRONG {
         let mut rate = CubicRate::new(Time::ZERO);
         for now in wrong.iter().copied().chain([from]) {
@@ -204,7 +203,7 @@ impl Wake for Owner {
 }
 
 #[test]
-fn a_manual_clock_drops_wakers_with_nothing_held() {
+fn a_manual_clock_drops_wakers_outside_the_lock() {
     let clock = ManualClock::new();
     let owner = || {
         let mut other = Box::pin(clock.sleep(Duration::from_secs(1)));

@@ -1,4 +1,4 @@
-//! Any moment after any other, up to the end of time: nothing panics, overflows or gets stuck, limits are kept, and time goes on.
+//! For any sequence of times up to the maximum, nothing panics, overflows or stalls, and limits hold.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use quorate_resilience::{
     Window,
 };
 
-/// Moments at both ends of time, around powers of two, and anywhere.
+/// Times at both ends of the range, around powers of two, and at random.
 fn moments() -> impl Strategy<Value = Vec<Time>> {
     let moment = prop_oneof![
         3 => (0_u64..3).prop_map(|back| u64::MAX - back),
@@ -33,7 +33,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn breakers_and_budgets_take_any_moment(moments in moments()) {
+    fn breakers_and_budgets_accept_any_time(moments in moments()) {
         let windows = [
             Window::Calls(1),
             Window::Time { span: Duration::from_millis(1), slices: 10 },
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn limits_take_any_moment_and_keep_what_they_allow(
+    fn limits_hold_for_any_time(
         moments in moments(),
         permits in prop_oneof![1_u32..5, Just(600_000_000)],
         burst in prop_oneof![1_u32..5, Just(4_000_000_000)],
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_the_clock_said_time_goes_on(moments in moments(), from in 0_u64..10_000_000_000_000) {
+    fn policies_make_progress_after_any_clock_readings(moments in moments(), from in 0_u64..10_000_000_000_000) {
         let quota = Quota::per_second(10, 5).expect("it is right");
         let (limiter, keyed) = (RateLimiter::new(quota), KeyedLimiter::new(quota, 9, 1).expect("it is in range"));
         let log = SlidingLog::new(10, Duration::from_secs(1)).expect("it is in range");
@@ -143,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn what_waits_or_is_shed_takes_any_moment(moments in moments()) {
+    fn queues_and_shedders_accept_any_time(moments in moments()) {
         let config = BulkheadConfig { limit: 2, weights: vec![1, 1], ..BulkheadConfig::default() };
         let bulkhead = Bulkhead::new(config).expect("it is right");
         let quota = Quota::per_second(1, 1).expect("it is right");
@@ -177,7 +177,7 @@ proptest! {
     }
 
     #[test]
-    fn health_answers_and_rates_take_any_moment(moments in moments()) {
+    fn health_checks_and_rates_accept_any_time(moments in moments()) {
         let mut health = Health::new(HealthConfig::default()).expect("it is right");
         let good = LastGood::new(Duration::MAX);
         let mut rate = CubicRate::new(moments[0]);
@@ -201,7 +201,7 @@ proptest! {
     }
 
     #[test]
-    fn calls_take_any_moment_and_leave_their_gates(moments in moments(), pauses in prop::collection::vec(any::<u64>(), 3)) {
+    fn calls_release_their_permits_for_any_time(moments in moments(), pauses in prop::collection::vec(any::<u64>(), 3)) {
         let clock = ManualClock::at(moments[0]);
         let tokens = TokenBudget::new(TokenConfig::default()).expect("it is right");
         let config = RetryConfig {

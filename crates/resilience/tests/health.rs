@@ -14,7 +14,7 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number)
 }
 
-/// So many endpoints that aren't asked.
+/// This many endpoints, without active checks.
 fn passive(endpoints: u64, outliers: OutlierConfig) -> Health {
     let config = HealthConfig {
         checks: None,
@@ -41,7 +41,7 @@ fn is_usable(health: &mut Health, now: Time, number: u64) -> bool {
     view.endpoints.iter().any(|endpoint| endpoint.node == node(number) && endpoint.is_usable)
 }
 
-/// Asks when it is time to, and answers so.
+/// Runs a check when it is due, with this result.
 fn ask(health: &mut Health, good: bool) -> Time {
     let now = health.deadline().expect("something is due");
     let mut now = now;
@@ -56,7 +56,7 @@ fn ask(health: &mut Health, good: bool) -> Time {
 }
 
 #[test]
-fn the_first_answer_decides_and_then_it_takes_rise_and_fall() {
+fn the_first_check_decides_and_then_rise_and_fall_apply() {
     let mut health = asked();
     assert!(!is_usable(&mut health, at(0), 1), "nothing is known yet");
     assert!(!health.is_suspected(node(1)) && !health.is_suspected(node(9)));
@@ -69,7 +69,7 @@ fn the_first_answer_decides_and_then_it_takes_rise_and_fall() {
 }
 
 #[test]
-fn no_answer_is_a_bad_one_and_a_late_one_is_none() {
+fn a_timed_out_check_fails_and_a_late_result_is_ignored() {
     let mut health = asked();
     ask(&mut health, true);
     let mut late = Vec::new();
@@ -89,7 +89,7 @@ fn no_answer_is_a_bad_one_and_a_late_one_is_none() {
 }
 
 #[test]
-fn questions_are_spread_by_chance() {
+fn checks_are_jittered() {
     let config = HealthConfig { seed: Some(9), slow_start: Duration::ZERO, ..HealthConfig::default() };
     let mut health = Health::new(config).expect("the configuration is right");
     (1..=20).for_each(|number| assert!(health.insert(at(0), node(number))));
@@ -115,7 +115,7 @@ fn failures_in_a_row_eject_for_longer_each_time() {
     (0..5).for_each(|_| health.record(at(30_002), node(1), false));
     assert!(!is_usable(&mut health, at(90_001), 1));
     assert!(is_usable(&mut health, at(90_002), 1), "after sixty");
-    // Good times make up for it.
+    // Healthy intervals reduce the ejection time again.
     for look in 10..20 {
         let _ = health.view(at(look * 10_000));
     }
@@ -167,7 +167,7 @@ fn one_failure_among_many_calls_ejects_nobody() {
         (0..1_000).for_each(|call| health.record(at(1), node(number), number != 3 || call > 0));
     }
     assert!(health.view(at(10_000)).endpoints.iter().all(|endpoint| !endpoint.is_ejected));
-    // Five in a hundred, where others have none, are enough.
+    // A 5% failure rate is enough if the others have none.
     for number in 1..=5 {
         (0..1_000).for_each(|call| health.record(at(10_001), node(number), number != 3 || call >= 80));
     }
@@ -206,12 +206,12 @@ fn an_ejection_is_as_long_as_it_is_under_a_clock_that_goes_back() {
 }
 
 #[test]
-fn ten_thousand_endpoints_are_asked_in_no_time() {
+fn checking_ten_thousand_endpoints_is_fast() {
     let config =
         HealthConfig { endpoints_max: 10_000, slow_start: Duration::ZERO, ..HealthConfig::default() };
     let mut health = Health::new(config).expect("the configuration is right");
     (0..10_000).for_each(|number| assert!(health.insert(at(0), node(number))));
-    // Were each question to look at all endpoints, this would take minutes.
+    // If each check scanned all endpoints, this would take minutes.
     for round in 0..3 {
         let mut asked = 0;
         while let Some(question) = health.question(at(round * 10_000)) {
@@ -223,7 +223,7 @@ fn ten_thousand_endpoints_are_asked_in_no_time() {
 }
 
 #[test]
-fn a_weight_that_grows_is_due_to_be_told() {
+fn a_growing_weight_schedules_an_update() {
     let mut health =
         Health::new(HealthConfig { panic_below: Rate::ZERO, checks: None, ..HealthConfig::default() })
             .expect("the configuration is right");
@@ -235,7 +235,7 @@ fn a_weight_that_grows_is_due_to_be_told() {
         told.extend((weight > last).then_some(now.as_nanos() / 1_000_000_000));
         last = weight;
     }
-    // And whenever the rates are looked at, each ten seconds.
+    // Updates also follow each evaluation of the rates, every ten seconds.
     assert_eq!(told, [3, 6, 9, 10, 12, 15, 18, 20, 21, 24, 27, 30]);
     assert_eq!(health.deadline(), Some(at(40_000)), "then only the rates are looked at");
 }
@@ -261,7 +261,7 @@ fn when_too_few_are_usable_all_are_used() {
 }
 
 #[test]
-fn whoever_comes_back_starts_slowly() {
+fn a_recovered_endpoint_starts_slowly() {
     let config = HealthConfig { panic_below: Rate::ZERO, ..HealthConfig::default() };
     let mut health = Health::new(config).expect("the configuration is right");
     assert!(health.insert(at(0), node(1)));
@@ -269,7 +269,7 @@ fn whoever_comes_back_starts_slowly() {
     health.answer(at(0), question, true);
     let mut weight = |millis| health.view(at(millis)).endpoints[0].weight;
     assert_eq!(weight(0), Rate::percent(10));
-    // The next question is open only when it is asked for, so nothing else happens meanwhile.
+    // The next check starts only when it is polled for, so nothing else happens meanwhile.
     assert_eq!(
         [weight(15_000), weight(29_999).max(Rate::percent(99)), weight(30_000)],
         [Rate::percent(50), Rate::per_million(999_966), Rate::ALL]
@@ -291,7 +291,7 @@ fn endpoints_are_bounded() {
 
 proptest! {
     #[test]
-    fn judgement_follows_the_last_answers_and_nothing_panics(
+    fn health_follows_the_latest_checks_and_nothing_panics(
         answers in prop::collection::vec((any::<bool>(), -3_000_i64..9_000), 1..100),
     ) {
         let mut health = asked();

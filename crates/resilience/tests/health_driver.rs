@@ -1,4 +1,4 @@
-//! Health that asks by itself, and what a load balancer makes of it.
+//! The active health-check driver, and its use by a load balancer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ fn config() -> HealthConfig {
     }
 }
 
-/// Goes on for so long, and polls whenever something is due.
+/// Advances the clock by this much, polling whenever something is due.
 fn go_on(clock: &ManualClock, by: Duration, mut poll: impl FnMut()) {
     let end = clock.now() + by;
     poll();
@@ -41,10 +41,10 @@ fn go_on(clock: &ManualClock, by: Duration, mut poll: impl FnMut()) {
 }
 
 #[test]
-fn endpoints_are_asked_and_followers_learn_who_is_well() {
+fn endpoints_are_checked_and_followers_get_their_health() {
     let clock = clock();
     let (health, driver) = SharedHealth::new(config(), clock.clone()).expect("it is right");
-    // How long each takes to answer, and what.
+    // Each endpoint's response time and result.
     let answers = RefCell::new(BTreeMap::from([(1, (5, true)), (2, (5, false)), (3, (60_000, true))]));
     let asked = RefCell::new(0);
     let ask = |asked_node: NodeId| {
@@ -76,7 +76,7 @@ fn endpoints_are_asked_and_followers_learn_who_is_well() {
     answers.borrow_mut().insert(2, (5, true));
     drive(11 * SECOND);
     assert_eq!(usable(), Some(vec![1, 2]), "after two good answers");
-    // What calls do counts at once, without a question.
+    // The results of calls count immediately, without a check.
     let before = *asked.borrow();
     (0..5).for_each(|_| health.record(node(1), false));
     drive(Duration::ZERO);
@@ -92,7 +92,7 @@ fn endpoints_are_asked_and_followers_learn_who_is_well() {
 }
 
 #[test]
-fn a_driver_that_is_dropped_leaves_nothing_and_ends_what_is_followed() {
+fn a_dropped_driver_leaks_nothing_and_ends_its_streams() {
     let clock = clock();
     let (health, driver) = SharedHealth::new(config(), clock.clone()).expect("it is right");
     assert!(health.insert(node(1)));
@@ -115,7 +115,7 @@ fn a_driver_that_is_dropped_leaves_nothing_and_ends_what_is_followed() {
 }
 
 #[test]
-fn newcomers_are_no_reason_to_panic() {
+fn new_endpoints_do_not_trigger_panic_mode() {
     let now = clock().now();
     let config = HealthConfig { panic_below: Rate::percent(50), ..config() };
     let mut health = Health::new(config).expect("it is right");
@@ -131,7 +131,7 @@ fn newcomers_are_no_reason_to_panic() {
 }
 
 #[test]
-fn callers_without_a_seed_do_not_ask_in_step() {
+fn unseeded_drivers_do_not_check_in_lockstep() {
     let now = clock().now();
     let next = |seed| {
         let mut health = Health::new(HealthConfig { seed, ..config() }).expect("it is right");
@@ -145,7 +145,7 @@ fn callers_without_a_seed_do_not_ask_in_step() {
 }
 
 #[test]
-fn a_load_balancer_learns_how_much_a_newcomer_gets() {
+fn a_load_balancer_gets_the_weight_of_a_new_endpoint() {
     let now = clock().now();
     let config = HealthConfig {
         checks: None,
@@ -178,7 +178,7 @@ impl Wake for Woken {
 }
 
 #[test]
-fn only_questions_that_have_an_answer_are_looked_at() {
+fn only_woken_checks_are_polled() {
     const NODES: u64 = 500;
     let clock = clock();
     let (health, driver) = SharedHealth::new(config(), clock.clone()).expect("it is right");
@@ -198,7 +198,7 @@ fn only_questions_that_have_an_answer_are_looked_at() {
     (1..=NODES).for_each(|number| assert!(health.insert(node(number))));
     let woken = Arc::new(Woken(AtomicUsize::new(1)));
     let waker = Waker::from(woken.clone());
-    // Polled only when it is woken, so that an answer that wakes nobody would be missing.
+    // Poll only when woken, so that a missed wake-up fails the test.
     go_on(&clock, millis(1), || {
         while woken.0.swap(0, Ordering::SeqCst) > 0 {
             assert!(driving.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());

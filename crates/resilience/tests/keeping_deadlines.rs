@@ -1,4 +1,4 @@
-//! Operations that keep to the deadline they are given: what follows is the same as if they were cut off.
+//! An operation that ends itself at its deadline is treated like one that the pipeline timed out.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ fn answer(takes: Duration, patience: Duration) -> Answer {
     if takes < patience { Ok(()) } else { Err("out of time") }
 }
 
-/// Takes so long, or gives up after `patience`.
+/// Takes this long, or gives up after `patience`.
 fn waiting(clock: &ManualClock, takes: Duration, patience: Duration) -> impl Future<Output = Answer> + use<> {
     let sleep = clock.sleep(takes.min(patience));
     async move {
@@ -36,7 +36,7 @@ fn waiting(clock: &ManualClock, takes: Duration, patience: Duration) -> impl Fut
     }
 }
 
-/// The same on this thread.
+/// The blocking form of `waiting`.
 fn block(clock: &ManualClock, takes: Duration, patience: Duration) -> Answer {
     clock.advance(takes.min(patience));
     answer(takes, patience)
@@ -46,7 +46,7 @@ fn by_timeout(result: &Answer) -> Verdict {
     if result.is_ok() { Verdict::Success } else { Verdict::Failure(Failure::timeout()) }
 }
 
-/// What the breaker makes of ten calls that take 50 ms, by a pipeline that allows them 500, for callers who have so long.
+/// The breaker's view of ten 50 ms calls under a 500 ms timeout, for callers with this deadline.
 fn judged_by_callers_with(
     allowed: Duration,
     call: impl Fn(&ManualClock, &Pipeline<ManualClock>, Deadline) -> bool,
@@ -60,9 +60,9 @@ fn judged_by_callers_with(
 }
 
 #[test]
-fn a_callers_own_deadline_that_is_kept_counts_against_no_callee() {
+fn honouring_a_callers_deadline_does_not_count_against_the_callee() {
     let takes = millis(50);
-    // To the nanosecond, or less what a header in milliseconds or a timer is off by.
+    // Exactly at the deadline, or early by the error of a millisecond header or a timer.
     for early in [Duration::ZERO, Duration::from_micros(900)] {
         let in_time = |context: &CallContext| patience(context) - early;
         let kept = judged_by_callers_with(millis(10), |clock, policy, deadline| {
@@ -75,13 +75,13 @@ fn a_callers_own_deadline_that_is_kept_counts_against_no_callee() {
         });
         assert_eq!((kept, blocking), ((BreakerState::Closed, 0), (BreakerState::Closed, 0)), "{early:?}");
     }
-    // Who leaves time for the wire says that it was a timeout.
+    // An operation that reserves time for the network reports a timeout itself.
     let early = judged_by_callers_with(millis(10), |clock, policy, deadline| {
         let call = policy.call(|ctx| waiting(clock, takes, patience(&ctx) - millis(2)));
         run(clock, call.judged(by_timeout).until(deadline)).is_ok()
     });
     assert_eq!(early, (BreakerState::Closed, 0));
-    // A pipeline inside keeps to it by itself.
+    // An inner pipeline honours the deadline by itself.
     let nested = judged_by_callers_with(millis(10), |clock, policy, deadline| {
         let inside = pipeline(clock, Stages::new().timeout(millis(400)));
         let call = policy.call(|ctx| {
@@ -94,9 +94,9 @@ fn a_callers_own_deadline_that_is_kept_counts_against_no_callee() {
 }
 
 #[test]
-fn a_callee_that_hangs_or_fails_is_found_out_whoever_ends_the_call() {
+fn a_hung_or_failing_callee_is_detected_however_the_call_ends() {
     let hangs = Duration::from_secs(3600);
-    // By the stages' limit, and by a patience of the operation's own, well before its deadline.
+    // The call ends at the stages' timeout, or at the operation's own, well before its deadline.
     for own in [Duration::MAX, millis(100)] {
         let (state, _) = judged_by_callers_with(Duration::from_secs(60), |clock, policy, deadline| {
             let call = policy.call(|ctx| waiting(clock, hangs, patience(&ctx).min(own)));
@@ -113,7 +113,7 @@ fn a_callee_that_hangs_or_fails_is_found_out_whoever_ends_the_call() {
 }
 
 #[test]
-fn an_adaptive_timeout_that_is_kept_follows_a_callee_that_becomes_slower() {
+fn an_honoured_adaptive_timeout_follows_a_slowing_callee() {
     let failures = |call: &dyn Fn(&ManualClock, &Pipeline<ManualClock>, Duration) -> bool| {
         let clock = clock();
         let timeout = AdaptiveTimeout::new(TimeoutConfig::default()).expect("the defaults are right");
@@ -133,7 +133,7 @@ fn an_adaptive_timeout_that_is_kept_follows_a_callee_that_becomes_slower() {
 }
 
 #[test]
-fn limits_on_load_hear_of_timeouts_that_were_kept() {
+fn concurrency_limits_see_honoured_timeouts() {
     let clock = clock();
     let limiter = Arc::new(AdaptiveLimiter::new(Aimd::new(AimdConfig::default()).expect("it is right")));
     let admission = Arc::new(Admission::new(AdmissionConfig::default()).expect("the defaults are right"));
@@ -149,7 +149,7 @@ fn limits_on_load_hear_of_timeouts_that_were_kept() {
 }
 
 #[test]
-fn a_timeout_that_is_kept_costs_as_much_and_is_told_as_one_that_cuts() {
+fn an_honoured_timeout_is_charged_and_reported_like_an_enforced_one() {
     let seen = [None, Some(Duration::ZERO), Some(Duration::from_micros(900))].map(|early| {
         let (clock, recorder) = (clock(), Recorder::new(100));
         let budget = Arc::new(TokenBudget::new(TokenConfig::default()).expect("the defaults are right"));

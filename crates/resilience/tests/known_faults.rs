@@ -1,4 +1,4 @@
-//! The list of what goes wrong elsewhere names tests that exist.
+//! The list of other implementations' bugs names tests that exist.
 
 use std::collections::BTreeSet;
 use std::path::Path;

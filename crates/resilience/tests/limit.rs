@@ -1,4 +1,4 @@
-//! Rate limiters, at the points where limiters are known to break, and against a naive oracle.
+//! Rate limiters: the cases where other limiters have bugs, and a comparison with a naive model.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ fn limiter(permits: u32, burst: u32) -> RateLimiter {
 }
 
 #[test]
-fn the_burst_is_what_was_said_not_the_rate() {
+fn the_burst_is_independent_of_the_rate() {
     let limiter = limiter(100, 10);
     let passed = (0..1_000).filter(|millis| limiter.check(at(*millis)).is_ok()).count();
     assert_eq!(passed, 109, "ten at once, and one each 10 ms from then on");
@@ -58,10 +58,10 @@ fn six_hundred_million_a_second_are_exact() {
 }
 
 #[test]
-fn time_that_goes_back_goes_on_from_there() {
+fn time_resumes_from_a_clock_that_was_set_back() {
     let limiter = limiter(10, 5);
     assert!(limiter.check(at(3_600_000)).is_ok());
-    // The clock has been set back by nearly an hour, for good.
+    // The clock has been permanently set back by nearly an hour.
     assert_eq!(limiter.remaining(at(100_000)), 4);
     let granted = (100_000..1_100_000).filter(|millis| limiter.check(at(*millis)).is_ok()).count();
     assert_eq!(granted, 4 + 9_999, "what was left, and ten a second from then on");
@@ -98,7 +98,7 @@ fn two_clocks_a_second_apart_share_one_limit() {
 }
 
 #[test]
-fn a_key_whose_clock_goes_back_goes_on_and_gives_its_place_up() {
+fn a_key_refills_and_is_evicted_after_the_clock_goes_back() {
     let quota = Quota::per_second(10, 5).expect("the quota is right");
     let limiter = KeyedLimiter::new(quota, 1, 3).expect("the number is in range");
     assert!(limiter.check(at(3_600_000), "asks on").is_ok());
@@ -113,7 +113,7 @@ fn a_key_whose_clock_goes_back_goes_on_and_gives_its_place_up() {
 }
 
 #[test]
-fn the_end_of_time_is_no_panic() {
+fn the_maximum_time_causes_no_panic() {
     let limiter = limiter(1, 1);
     assert!(limiter.check(Time::MAX).is_ok());
     assert!(limiter.check(Time::MAX).is_err());
@@ -207,7 +207,7 @@ fn a_change_of_quota_holds_for_all_keys_and_forgives_none() {
 }
 
 #[test]
-fn a_full_table_does_with_new_keys_what_it_was_told_to() {
+fn a_full_table_applies_its_policy_to_new_keys() {
     let filled = |full| {
         let limiter = KeyedLimiter::new(quota(1, 1), 1, 3).expect("the number is in range").when_full(full);
         let mut stranger = 0_u64;
@@ -232,7 +232,7 @@ fn a_full_table_does_with_new_keys_what_it_was_told_to() {
 }
 
 #[test]
-fn one_subscriber_has_one_place_for_all_its_addresses() {
+fn one_subscriber_has_one_slot_for_all_its_addresses() {
     let limiter = KeyedLimiter::new(quota(1, 1), 100, 3).expect("the number is in range");
     let address = |text: &str| text.parse().expect("it is an address");
     assert!(limiter.check(at(0), &IpPrefix::of(address("2001:db8:0:1::1"))).is_ok());
@@ -260,7 +260,7 @@ fn reservations_wait_their_turn_and_can_be_cancelled() {
 }
 
 #[test]
-fn what_is_cancelled_is_as_if_it_had_not_been_taken() {
+fn a_cancelled_reservation_is_fully_refunded() {
     let limiter = limiter(10, 5);
     let [first, second] = [(); 2].map(|()| limiter.reserve(at(0), 1, Duration::ZERO).expect("it is there"));
     first.cancel(at(0));
@@ -273,7 +273,7 @@ fn what_is_cancelled_is_as_if_it_had_not_been_taken() {
 }
 
 #[test]
-fn what_is_cancelled_late_had_come_back_by_itself() {
+fn a_late_cancellation_refunds_nothing_twice() {
     let limiter = limiter(10, 1).with_reservations(Duration::from_secs(10));
     let reservations: Vec<_> = (0..100)
         .map(|step| limiter.reserve(at(step * 100), 1, Duration::ZERO).expect("it is there"))
@@ -287,25 +287,25 @@ fn what_is_cancelled_late_had_come_back_by_itself() {
 }
 
 #[test]
-fn what_came_and_went_between_is_no_room_for_more() {
+fn intervening_reservations_do_not_increase_a_refund() {
     let limiter = limiter(10, 2);
     let [first, second] =
         [(); 2].map(|()| limiter.reserve(at(1_000), 1, Duration::ZERO).expect("it is there"));
     first.cancel(at(1_000));
     assert!(limiter.check(at(1_100)).is_ok());
-    // All looks as it did when the second was taken.
+    // The state is the same as when the second permit was taken.
     second.cancel(at(1_110));
     assert!(limiter.check_n(at(1_110), 2).is_err(), "three within 10 ms");
 }
 
 #[test]
-fn what_others_wait_behind_does_not_come_back() {
+fn a_reservation_with_later_ones_behind_it_is_not_refunded() {
     let limiter = limiter(10, 1).with_reservations(Duration::from_secs(10));
     let patience = Duration::from_secs(10);
     let [first, second, third] =
         [0, 1, 2].map(|_| limiter.reserve(at(0), 1, patience).expect("it comes in time"));
     second.cancel(at(0));
-    // The third goes at 200 ms all the same, so nobody else may go then.
+    // The third still starts at 200 ms, so no other call may start then.
     assert_eq!(limiter.reserve(at(0), 1, patience).expect("it comes").wait().as_millis(), 300);
     drop((first, third));
 }
@@ -348,7 +348,7 @@ struct Oracle {
     permits: u128,
     per: u128,
     burst: u128,
-    /// Of which `per` make a permit.
+    /// In units of 1/`per` of a permit.
     left: u128,
     now: u128,
 }
@@ -365,7 +365,7 @@ impl Oracle {
 
 proptest! {
     #[test]
-    fn a_limiter_does_what_a_bucket_of_exact_fractions_does(
+    fn a_limiter_agrees_with_an_exact_token_bucket(
         // The intervals of these are exact.
         permits in prop::sample::select(vec![1_u32, 2, 3, 5, 100, 999, 1_000, 600_000_000]),
         per in prop::sample::select(vec![999_u64, 3_000, 1_000_000_000]),
@@ -386,7 +386,7 @@ proptest! {
     }
 
     #[test]
-    fn no_stretch_holds_more_than_burst_and_rate_whatever_is_reserved_cancelled_and_changed(
+    fn no_interval_exceeds_burst_plus_rate_under_reservations_and_quota_changes(
         steps in prop::collection::vec((0_u64..150, 0_u8..8, 0_u64..1_000, 1_u32..4), 1..150),
     ) {
         let (burst, patience) = (4_u32, Duration::from_millis(500));
@@ -397,7 +397,7 @@ proptest! {
         let mut now = 0;
         for (step, what, which, permits) in steps {
             now += step;
-            // Those whose time has come are used, but for those that never will be, and are cancelled at any time.
+            // Due reservations are used, except those that are marked to be cancelled at a random time.
             reserved.retain(|(due, permits, is_wanted, _): &(u64, u32, bool, _)| {
                 let is_used = *is_wanted && *due <= now;
                 used.extend((0..if is_used { *permits } else { 0 }).map(|_| *due));
@@ -443,7 +443,7 @@ proptest! {
         let (mut clock, mut gone_back, mut newest, mut arrival) = (1_000_000_000_000_000_u64, 0, 0, 0);
         for (on, back, what, wanted) in steps {
             clock += on * interval / 1_000;
-            // One reads it late, or has one that is behind; and now and then it is set back for good.
+            // Some readings are late or from a slower clock, and occasionally the clock is set back permanently.
             clock -= if what == 0 { 3_600_000_000 * back } else { 0 };
             let read = clock - if what > 8 { back * 1_000_000 } else { 0 };
             let behind = u64::saturating_sub(newest, read + gone_back);
@@ -460,7 +460,7 @@ proptest! {
     }
 
     #[test]
-    fn a_limiter_under_any_clock_grants_no_more_than_time_ever_went_on(
+    fn a_limiter_grants_only_for_forward_time_under_any_clock(
         steps in prop::collection::vec(prop_oneof![6 => 0_i64..120, 2 => -900_i64..0, 1 => -5_000_000_i64..5_000_000], 1..200),
     ) {
         let limiter = limiter(10, 5);
@@ -469,8 +469,8 @@ proptest! {
         let (mut granted, mut of_key, mut has_jumped) = (0_u64, 0_u64, false);
         for (turn, step) in steps.into_iter().enumerate() {
             now = now.saturating_add_signed(step);
-            // From a jump back by more than a second, time may have begun anew anywhere; before, only what is newer than
-            // all that was counts.
+            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a new maximum
+            // counts.
             has_jumped |= now + 1_000 < newest;
             if turn > 0 {
                 forward += if has_jumped { step.max(0) as u64 } else { now.saturating_sub(newest) };
@@ -481,13 +481,13 @@ proptest! {
             prop_assert_eq!(granted, of_key);
             prop_assert!(granted <= 5 + forward / 100, "{granted} granted in {forward} ms");
         }
-        // Wherever it stands now, the rate goes on.
+        // From the current reading on, the limiter grants at its rate.
         let later = (1..=20).filter(|step| limiter.check(at(now + step * 100)).is_ok()).count();
         prop_assert!(later >= 9, "{later} in two seconds");
     }
 
     #[test]
-    fn keys_do_what_limiters_of_their_own_do(
+    fn keys_behave_like_separate_limiters(
         steps in prop::collection::vec((0_u64..400, 0_u64..6, 0_u32..4), 1..300),
     ) {
         let keyed = KeyedLimiter::new(quota(5, 3), 100, 3).expect("the number is in range");

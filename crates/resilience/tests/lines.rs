@@ -1,5 +1,4 @@
-//! Stages in which calls wait for their turn: who comes first, who is told that it is too late, and what is left when
-//! whoever waits goes away.
+//! Stages with wait queues: their order, their deadlines, and cleanup when a waiter leaves.
 
 use std::future::{pending, ready};
 use std::pin::{Pin, pin};
@@ -32,11 +31,11 @@ fn shed_line(at_once: u32) -> Arc<ShedLine> {
     Arc::new(ShedLine::new(at_once, config).expect("the configuration is right"))
 }
 
-/// Calls that are polled only when they are woken, so that one that nobody wakes waits for ever.
+/// Calls that are polled only when woken, so that a missed wake-up hangs the test.
 struct Tasks<'a> {
     clock: ManualClock,
     tasks: Vec<(Option<Task<'a>>, Arc<Flag>)>,
-    /// Which ended when, in milliseconds from the start, and how.
+    /// Each finished call, its end time in milliseconds, and its result.
     ended: Vec<(usize, u64, Option<RejectedBy>)>,
 }
 
@@ -116,7 +115,7 @@ fn calls_wait_for_a_bulkhead_in_turn_and_not_past_their_deadline() {
 }
 
 #[test]
-fn what_another_partition_is_owed_is_waited_for_no_longer_than_it_is() {
+fn a_call_waits_for_a_reserved_permit_only_until_the_reservation_ends() {
     let clock = clock();
     let config = BulkheadConfig { limit: 2, weights: vec![1, 1], ..BulkheadConfig::default() };
     let bulkhead = Arc::new(Bulkhead::new(config).expect("the configuration is right"));
@@ -146,12 +145,12 @@ fn calls_wait_for_a_throttle_fairly_by_tenant() {
 }
 
 #[test]
-fn one_that_is_never_polled_again_keeps_nobody_at_a_throttle() {
+fn an_unpolled_call_blocks_no_other_at_a_throttle() {
     let clock = clock();
     let throttle = throttle(&clock);
     let policy = pipeline(&clock, Stages::new().throttle(throttle.clone()));
     assert!(run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).is_ok());
-    // It joins the queue, and whoever has it does something else.
+    // The call joins the queue and is then no longer polled.
     let mut tasks = Tasks::new(&clock);
     tasks.spawn(&policy, tenant(1), 0, Deadline::NEVER);
     let mut idle = pin!(policy.call(|_| ready(Ok::<_, ()>(()))).on_behalf_of(tenant(2)));
@@ -200,7 +199,7 @@ fn a_queue_learns_how_long_calls_take_and_begins_none_that_cannot_end() {
 }
 
 #[test]
-fn a_server_that_has_recovered_is_soon_found_out() {
+fn a_recovered_server_is_soon_detected() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().shedding(shed_line(1)));
     for _ in 0..40 {
@@ -216,7 +215,7 @@ fn a_server_that_has_recovered_is_soon_found_out() {
 }
 
 #[test]
-fn hung_calls_keep_nobody_in_a_queue_for_longer_than_anybody_waits() {
+fn hung_calls_do_not_extend_the_maximum_queue_wait() {
     let clock = clock();
     let line = shed_line(1);
     let policy = pipeline(&clock, Stages::new().shedding(line.clone()));
@@ -230,7 +229,7 @@ fn hung_calls_keep_nobody_in_a_queue_for_longer_than_anybody_waits() {
     assert!(run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).is_ok());
 }
 
-/// Adds the line of that number, and says what shows that nobody is in it.
+/// Adds the queueing stage with this number, and returns a check that its queue is empty.
 fn with_line(stages: Stages, number: usize, clock: &ManualClock) -> (Stages, Box<dyn Fn() -> bool>) {
     match number {
         0 => {
@@ -251,10 +250,10 @@ fn with_line(stages: Stages, number: usize, clock: &ManualClock) -> (Stages, Box
 }
 
 #[test]
-fn whoever_goes_away_from_a_line_at_any_point_leaves_nothing() {
+fn leaving_a_queue_at_any_point_leaks_nothing() {
     for (line, steps) in (0..3).flat_map(|line| (0..8).map(move |steps| (line, steps))) {
         let clock = clock();
-        // A gate on each side, which must be left as well.
+        // An admission policy on each side, whose permits must be released too.
         let (outer, inner) = (bulkhead(2, 0), bulkhead(2, 0));
         let stages = Stages::new().bulkhead(outer.clone()).timeout(9 * SECOND);
         let (stages, is_left) = with_line(stages.retry(retries(2, budget(100, 100))), line, &clock);
@@ -278,7 +277,7 @@ fn whoever_goes_away_from_a_line_at_any_point_leaves_nothing() {
 }
 
 #[test]
-fn time_in_a_line_is_no_time_of_the_callee_and_counts_for_limits_outside() {
+fn queue_time_counts_for_outer_limits_and_not_for_the_callee() {
     for line in 0..3 {
         let clock = clock();
         let config = BreakerConfig { slow_after: millis(60), minimum_calls: 1, ..BreakerConfig::default() };
@@ -321,7 +320,7 @@ async fn futures_like_join<A: Future, B: Future>(first: Pin<&mut A>, second: B) 
 }
 
 #[test]
-fn a_hedge_waits_in_no_line() {
+fn a_hedge_never_queues() {
     let clock = clock();
     let config = HedgeConfig { most: millis(10), ..HedgeConfig::default() };
     let hedge = Arc::new(HedgePolicy::new(config, budget(100, 100)).expect("it is right"));
@@ -333,7 +332,7 @@ fn a_hedge_waits_in_no_line() {
 }
 
 #[test]
-fn a_blocking_call_waits_in_line_too() {
+fn a_blocking_call_queues_too() {
     let clock = clock();
     let bulkhead = bulkhead(1, 3);
     let policy = pipeline(&clock, Stages::new().timeout(SECOND).bulkhead_line(bulkhead.clone()));
@@ -373,7 +372,7 @@ fn a_permit_of_a_call_that_waited_and_was_refused_is_given_back() {
 }
 
 #[test]
-fn the_same_bulkhead_is_known_with_and_without_its_line() {
+fn a_bulkhead_is_recognized_with_and_without_its_queue() {
     let bulkhead = bulkhead(1, 3);
     let stages = Stages::new().bulkhead(bulkhead.clone()).bulkhead_line(bulkhead);
     let fault = Pipeline::new("test", clock(), stages).expect_err("it would wait for itself");
@@ -381,7 +380,7 @@ fn the_same_bulkhead_is_known_with_and_without_its_line() {
 }
 
 #[test]
-fn a_callee_that_says_it_is_too_fast_is_sent_less() {
+fn a_throttling_callee_is_sent_less() {
     let clock = clock();
     let limiter = Arc::new(CubicLimiter::new(clock.now(), millis(500)));
     let policy = pipeline(&clock, Stages::new().cubic(limiter.clone()));
@@ -403,14 +402,14 @@ fn a_callee_that_says_it_is_too_fast_is_sent_less() {
     let begun = clock.now();
     (0..20).for_each(|_| assert!(call(Ok(())).is_ok()));
     assert!(clock.now().since(begun) > SECOND, "twenty at once were held back");
-    // Beyond the patience they are refused, and what they took is given back.
+    // Calls beyond the maximum wait are rejected, and their permits are returned.
     let mut waiting: Vec<_> = (0..50).map(|_| Box::pin(policy.call(|_| ready(Ok::<_, &str>(()))))).collect();
     let refused = waiting.iter_mut().map(|call| u32::from(poll(call.as_mut()).is_ready())).sum::<u32>();
     assert!(refused > 30, "{refused}");
 }
 
 #[test]
-fn a_paced_limiter_and_a_line_hold_back_one_after_the_other() {
+fn a_paced_limiter_and_a_queue_delay_a_call_in_turn() {
     let clock = clock();
     let limiter = RateLimiter::new(Quota::per_second(10, 1).expect("it is right")).with_reservations(SECOND);
     let paced = PacedLimiter::new(Arc::new(limiter), SECOND);

@@ -1,4 +1,4 @@
-//! A pipeline inside another, which judges by what it says: what follows is the same as if all stages stood in one.
+//! Nested pipelines behave as if all their stages were in one.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use quorate_resilience::{
 
 type Answer = Result<(), &'static str>;
 
-/// Calls `op`, for callers who have `allowed`, through `stages`; with a pipeline without any inside, or without.
+/// Calls `op` through `stages` with the deadline `allowed`, with or without an empty inner pipeline.
 fn call(
     clock: &ManualClock,
     (stages, is_nested): (&Stages, bool),
@@ -36,7 +36,7 @@ fn call(
 }
 
 #[test]
-fn what_a_judge_inside_says_of_retrying_holds_outside() {
+fn an_inner_classifiers_retry_decision_applies_outside() {
     let not_done = Failure::new(Outcome::NotDone);
     for (failure, calls, reason) in [
         (not_done, 3, NoRetry::Attempts),
@@ -61,7 +61,7 @@ fn what_a_judge_inside_says_of_retrying_holds_outside() {
 }
 
 #[test]
-fn refusals_for_load_are_told_outside() {
+fn overload_rejections_propagate_to_the_outer_pipeline() {
     let limits = [false, true].map(|is_nested| {
         let clock = clock();
         let limiter = Arc::new(AdaptiveLimiter::new(Aimd::new(AimdConfig::default()).expect("it is right")));
@@ -91,7 +91,7 @@ fn breaker_after(is_nested: bool, verdict: Verdict) -> (BreakerState, u64) {
 }
 
 #[test]
-fn a_callers_short_deadline_that_is_kept_inside_opens_no_breaker_outside() {
+fn a_short_deadline_honoured_inside_opens_no_outer_breaker() {
     let timeout = Verdict::Failure(Failure::timeout());
     assert_eq!(
         [false, true].map(|is_nested| breaker_after(is_nested, timeout)),
@@ -100,13 +100,13 @@ fn a_callers_short_deadline_that_is_kept_inside_opens_no_breaker_outside() {
 }
 
 #[test]
-fn errors_that_say_nothing_about_the_callee_say_nothing_outside() {
+fn errors_ignored_inside_are_ignored_outside() {
     let seen = [false, true].map(|is_nested| breaker_after(is_nested, Verdict::Neither));
     assert_eq!(seen, [(BreakerState::Closed, 0); 2]);
 }
 
 #[test]
-fn a_refusal_after_what_may_have_been_done_is_no_mere_refusal() {
+fn a_rejection_after_an_unknown_attempt_stays_unknown() {
     let clock = clock();
     let config = BreakerConfig { minimum_calls: 1, ..BreakerConfig::default() };
     let breaker = Arc::new(Breaker::new(config).expect("it is right"));

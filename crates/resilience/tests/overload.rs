@@ -1,4 +1,4 @@
-//! The laboratory shows what it is said to show, and its drawings are those in the docs.
+//! The overload example has its documented results, and its pictures are those in the docs.
 
 #[path = "../examples/overload/chart.rs"]
 mod chart;

@@ -1,4 +1,4 @@
-//! Pipelines: what they refuse to be made of, what they do, and what is left when their futures are dropped.
+//! Pipelines: invalid stages, behaviour, and cleanup when their futures are dropped.
 
 use std::future::{pending, ready};
 use std::pin::pin;
@@ -34,7 +34,7 @@ fn fault(stages: Stages) -> StageError {
 }
 
 #[test]
-fn nonsense_is_refused_by_name() {
+fn invalid_stages_are_refused_by_name() {
     let idempotent = || Stages::new().idempotent();
     assert_eq!(fault(Stages::new().retry(retry(2)).retry(retry(2))), StageError::TwoRetries);
     assert_eq!(fault(idempotent().hedge(hedge()).hedge(hedge())), StageError::TwoHedges);
@@ -63,7 +63,7 @@ fn nonsense_is_refused_by_name() {
 }
 
 #[test]
-fn what_is_doubtful_is_a_warning() {
+fn questionable_stages_give_a_warning() {
     let stages = Stages::new().timeout(SECOND).breaker(breaker()).retry(retry(2));
     let warnings = pipeline(&clock(), stages).warnings();
     assert_eq!(warnings, [StageWarning::BreakerOutsideRetry, StageWarning::NoAttemptTimeout]);
@@ -94,7 +94,7 @@ fn a_failure_is_tried_again_after_its_pause() {
 }
 
 #[test]
-fn what_may_have_been_done_is_not_tried_again_unless_idempotent() {
+fn an_unknown_outcome_is_retried_only_if_idempotent() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().retry(retry(3)));
     let error = run(&clock, policy.call(|_| ready(Err::<(), _>("lost")))).expect_err("it fails");
@@ -106,7 +106,7 @@ fn what_may_have_been_done_is_not_tried_again_unless_idempotent() {
 }
 
 #[test]
-fn calls_that_are_said_to_be_idempotent_need_no_judge_to_be_tried_again() {
+fn idempotent_calls_are_retried_without_a_classifier() {
     let clock = clock();
     let stages = || Stages::new().timeout(9 * SECOND).retry(crate::fixture::retries(3, budget(100, 100)));
     for (stages, attempts) in [(stages(), 1), (stages().idempotent(), 3)] {
@@ -128,7 +128,7 @@ fn a_refusal_does_not_undo_what_an_earlier_attempt_may_have_done() {
 }
 
 #[test]
-fn refusals_of_ones_own_neither_retry_nor_feed_the_breaker() {
+fn local_rejections_are_neither_retried_nor_counted_by_the_breaker() {
     let clock = clock();
     let (breaker, inner) = (breaker(), breaker());
     inner.force_open(clock.now());
@@ -157,7 +157,7 @@ fn an_answer_that_is_no_success_counts_for_nothing() {
 }
 
 #[test]
-fn an_attempt_is_cut_off_and_the_breaker_learns_it() {
+fn an_attempt_times_out_and_the_breaker_counts_it() {
     let clock = clock();
     let breaker = breaker();
     let stages = Stages::new().timeout(SECOND).breaker(breaker.clone()).timeout(millis(100));
@@ -200,7 +200,7 @@ fn a_deadline_goes_with_the_call_and_shortens_it() {
 }
 
 #[test]
-fn a_slow_call_is_hedged_and_the_loser_has_no_vote() {
+fn a_slow_call_is_hedged_and_the_loser_is_not_counted() {
     let clock = clock();
     let breaker = breaker();
     let recorder = Recorder::new(10);
@@ -248,7 +248,7 @@ fn a_hedge_that_is_not_covered_is_not_made() {
 }
 
 #[test]
-fn one_that_fails_waits_for_the_others() {
+fn a_failed_attempt_waits_for_its_hedges() {
     let clock = clock();
     let stages = Stages::new().idempotent().timeout(SECOND).hedge(hedge());
     let policy = pipeline(&clock, stages);
@@ -318,7 +318,7 @@ fn futures_dropped_at_any_point_leave_nothing() {
 }
 
 #[test]
-fn three_dropped_probes_leave_three_places() {
+fn three_dropped_probes_free_three_slots() {
     let clock = clock();
     let breaker =
         Arc::new(Breaker::new(BreakerConfig { probes: 3, ..BreakerConfig::default() }).expect("right"));
@@ -352,7 +352,7 @@ fn a_pause_can_be_dropped() {
 }
 
 #[test]
-fn what_the_operation_said_is_known_though_its_retry_is_refused() {
+fn the_operations_error_is_kept_when_its_retry_is_rejected() {
     let clock = clock();
     let config = BreakerConfig { window: Window::Calls(1), minimum_calls: 1, ..BreakerConfig::default() };
     let breaker = Arc::new(Breaker::new(config).expect("it is right"));
@@ -366,7 +366,7 @@ fn what_the_operation_said_is_known_though_its_retry_is_refused() {
 }
 
 #[test]
-fn a_paced_limiter_holds_back_and_gives_back() {
+fn a_paced_limiter_delays_calls_and_refunds_cancelled_ones() {
     let clock = clock();
     let quota = Quota::per_second(10, 1).expect("it is right");
     let limiter = Arc::new(RateLimiter::new(quota).with_reservations(SECOND));
@@ -423,7 +423,7 @@ fn a_permit_of_a_call_that_a_later_gate_refuses_is_given_back() {
 }
 
 #[test]
-fn stages_are_replaced_for_those_who_come_after() {
+fn new_stages_apply_to_later_calls() {
     let clock = clock();
     let breaker = breaker();
     let policy = pipeline(&clock, Stages::new().breaker(breaker.clone()));
@@ -495,13 +495,13 @@ fn a_timeout_follows_what_calls_take_and_does_not_get_stuck() {
     };
     (0..100).for_each(|_| assert!(call(millis(20)).is_ok()));
     assert!(adaptive.get(clock.now()) < millis(42));
-    // All has become slower: at first all is cut off, and then the timeout follows.
+    // The callee has become slower. Calls time out at first, and then the timeout adapts.
     let cut = (0..500).take_while(|_| call(millis(200)).is_err()).count();
     assert!(cut < 400, "{cut} were cut off");
 }
 
 #[test]
-fn a_blocking_call_waits_as_it_is_told() {
+fn a_blocking_call_waits_for_the_requested_delays() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().timeout(SECOND).retry(retry(3)));
     let op =
@@ -539,7 +539,7 @@ fn pauses_of_two_calls_differ() {
 }
 
 #[test]
-fn a_gate_of_ones_own_is_left_once_for_each_pass() {
+fn a_custom_gate_is_released_once_per_admission() {
     #[derive(Default)]
     struct Counted(AtomicU32, AtomicU32);
     impl Gate for Counted {

@@ -1,4 +1,4 @@
-//! What time does to pipelines: what is held back, cut off, late, or dropped while it waits, and who learns of it.
+//! Timing in pipelines: calls that are delayed, timed out, late or dropped, and which stages record that.
 
 use std::future::{pending, ready};
 use std::pin::pin;
@@ -17,7 +17,7 @@ use quorate_resilience::{
     Recorder, RejectedBy, Stages, TimeoutConfig, Timer, Verdict, Window,
 };
 
-/// A limiter that lets so many through a second, one at once, and holds the others back.
+/// A limiter with this rate per second and a burst of one, which delays excess calls.
 fn limiter(per_second: u32) -> Arc<RateLimiter> {
     let quota = Quota::per_second(per_second, 1).expect("it is right");
     Arc::new(RateLimiter::new(quota).with_reservations(Duration::from_secs(10)))
@@ -36,7 +36,7 @@ fn slow_breaker() -> Arc<Breaker> {
 }
 
 #[test]
-fn what_a_limiter_of_ones_own_held_back_is_not_slow() {
+fn a_local_limiters_delay_does_not_count_as_slow() {
     let clock = clock();
     let (outside, inside, around) = (slow_breaker(), slow_breaker(), slow_breaker());
     for stages in [
@@ -56,21 +56,21 @@ fn what_a_limiter_of_ones_own_held_back_is_not_slow() {
 }
 
 #[test]
-fn a_timeout_inside_of_a_pace_begins_after_it_and_one_outside_before() {
+fn an_inner_timeout_starts_after_pacing_and_an_outer_one_before() {
     let clock = clock();
     let paced = || PacedLimiter::new(limiter(10), millis(500));
     let inside = pipeline(&clock, Stages::new().paced(paced()).timeout(millis(90)));
     let outside = pipeline(&clock, Stages::new().timeout(millis(150)).paced(paced()));
     for (policy, is_good) in [(inside, true), (outside, false)] {
         assert!(run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).is_ok());
-        // It is held back for 100 ms, and takes 80.
+        // The call is delayed for 100 ms, and takes 80.
         let held = run(&clock, policy.call(|_| taking(&clock, millis(80))));
         assert_eq!(held.is_ok(), is_good, "{held:?}");
     }
 }
 
 #[test]
-fn hedges_and_timeouts_learn_nothing_from_a_pace() {
+fn hedges_and_timeouts_do_not_sample_pacing_delays() {
     let clock = clock();
     let config = HedgeConfig { least: millis(1), most: millis(400), ..HedgeConfig::default() };
     let hedge = Arc::new(HedgePolicy::new(config, budget(100, 100)).expect("it is right"));
@@ -99,7 +99,7 @@ fn a_reservation_of_a_second_attempt_that_is_dropped_is_given_back() {
 }
 
 #[test]
-fn calls_that_are_refused_here_pay_for_no_retries() {
+fn locally_rejected_calls_deposit_nothing_in_the_budget() {
     let clock = clock();
     let shared = budget(20, 0);
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("it is right"));
@@ -144,7 +144,7 @@ fn no_attempt_starts_at_its_deadline_however_late_the_timer_is() {
     };
     assert_eq!(error.rejected().map(|rejected| rejected.reason), Some(RejectedBy::TooLate));
     assert_eq!(made, 1);
-    // The same where whoever waits oversleeps.
+    // The same holds if the timer fires late.
     let mut made = 0;
     let op = |_| {
         made += 1;
@@ -156,7 +156,7 @@ fn no_attempt_starts_at_its_deadline_however_late_the_timer_is() {
 }
 
 #[test]
-fn what_a_pace_held_back_beyond_its_deadline_does_not_start() {
+fn a_call_paced_beyond_its_deadline_does_not_start() {
     let clock = clock();
     let paced = PacedLimiter::new(limiter(10), millis(500));
     let policy = pipeline(&clock, Stages::new().paced(paced));
@@ -213,7 +213,7 @@ fn an_attempt_that_the_total_left_little_time_counts_against_no_callee() {
     assert!(run(&clock, call).expect_err("the total is over").is_timeout());
     let counts = breaker.counts(clock.now());
     assert_eq!((counts.total, counts.failed), (1, 1), "the first alone");
-    // Where nothing else limits an attempt, the total does, or a callee that hangs would never be found out.
+    // Without an attempt timeout, the total applies. Otherwise a hung callee would never be detected.
     let breaker = slow_breaker();
     let policy = pipeline(&clock, Stages::new().timeout(millis(100)).breaker(breaker.clone()));
     (0..4).for_each(|_| assert!(run(&clock, policy.call(|_| pending::<Result<(), ()>>())).is_err()));
@@ -232,7 +232,8 @@ fn a_limit_behind_a_pace_runs_on_while_attempts_are_refused() {
     let policy = pipeline(&clock, stages);
     limiter.check(clock.now()).expect("it is the first");
     let error = run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).expect_err("it is refused");
-    // It is held back for 100 ms, tried then and after 50 ms, and not after 100 more, when its time is over.
+    // The call is delayed for 100 ms, attempted then and 50 ms later, but not after 100 more, which is past its
+    // deadline.
     assert_eq!(error.attempts(), 2);
 }
 
@@ -271,7 +272,7 @@ fn an_attempt_that_is_cut_counts_once_however_many_raced() {
 }
 
 #[test]
-fn a_refused_call_is_told_once_and_no_attempt_of_it() {
+fn a_rejected_call_is_reported_once_and_without_attempts() {
     let clock = clock();
     let recorder = Recorder::new(10);
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("it is right"));
@@ -284,7 +285,7 @@ fn a_refused_call_is_told_once_and_no_attempt_of_it() {
 }
 
 #[test]
-fn hedges_without_number_are_refused() {
+fn unlimited_hedges_are_refused() {
     let fault = |config| HedgePolicy::without_budget(config).expect_err("it is out of range").field;
     assert_eq!(fault(HedgeConfig { hedges: 9, ..HedgeConfig::default() }), "hedges");
     assert_eq!(fault(HedgeConfig { hedges: 0, ..HedgeConfig::default() }), "hedges");
@@ -293,8 +294,8 @@ fn hedges_without_number_are_refused() {
 }
 
 #[test]
-fn a_judge_and_an_observer_may_use_the_pipeline_that_calls_them() {
-    // Nothing is held, nor pinned, while others' code runs: it may ask, call, and replace the stages.
+fn a_classifier_and_an_observer_may_reenter_the_pipeline() {
+    // No lock or guard is held while user code runs, so it may query, call and reconfigure the pipeline.
     struct Nosy(std::sync::OnceLock<Arc<Pipeline<ManualClock>>>, Arc<Breaker>);
     impl quorate_resilience::Observer for Nosy {
         fn observe(&self, event: &quorate_resilience::Event<'_>) {
@@ -323,7 +324,7 @@ fn a_judge_and_an_observer_may_use_the_pipeline_that_calls_them() {
 }
 
 #[test]
-fn answers_that_say_nothing_about_the_callee_set_no_timeout() {
+fn ignored_results_do_not_affect_the_adaptive_timeout() {
     let clock = clock();
     let timeout = Arc::new(AdaptiveTimeout::new(TimeoutConfig::default()).expect("the defaults are right"));
     let policy = pipeline(&clock, Stages::new().adaptive_timeout(timeout.clone()));
@@ -340,7 +341,7 @@ fn answers_that_say_nothing_about_the_callee_set_no_timeout() {
 }
 
 #[test]
-fn a_breaker_that_is_told_to_look_for_slow_calls_sees_those_of_now() {
+fn enabling_slow_call_detection_applies_immediately() {
     let clock = clock();
     let config = BreakerConfig { window: Window::Calls(4), minimum_calls: 4, ..BreakerConfig::default() };
     let state_after = |call: &dyn Fn(&Pipeline<ManualClock>) -> bool| {

@@ -1,4 +1,4 @@
-//! How a breaker comes back where there is little traffic, and how breaks differ.
+//! How a breaker recovers under low traffic, and the jitter of its open periods.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,14 +29,14 @@ fn open(config: BreakerConfig) -> Breaker {
 }
 
 #[test]
-fn a_callee_that_is_well_and_seldom_called_closes_its_breaker() {
+fn a_healthy_rarely_called_callee_closes_its_breaker() {
     let breaker = open(config());
     breaker.acquire(at(10)).expect("the break is over").success(at(11));
     assert_eq!(breaker.state(at(69)), BreakerState::HalfOpen, "one of five");
     assert_eq!(breaker.state(at(70)), BreakerState::Closed, "the one that there was went well");
     assert!(breaker.would_admit(at(75)));
     breaker.acquire(at(75)).expect("it is closed").success(at(76));
-    // A call that is under way when the time is up, and ends well soon after, has not hung.
+    // A call that is in flight when the time is up, and succeeds soon after, has not hung.
     let breaker = open(config());
     let late = breaker.acquire(at(10)).expect("the break is over");
     drop(breaker.acquire(at(11)));
@@ -47,7 +47,7 @@ fn a_callee_that_is_well_and_seldom_called_closes_its_breaker() {
 }
 
 #[test]
-fn a_callee_that_is_seldom_called_and_fails_does_not() {
+fn a_failing_rarely_called_callee_does_not_close_its_breaker() {
     let breaker = open(config());
     breaker.acquire(at(10)).expect("the break is over").failure(at(11));
     assert_eq!(breaker.state(at(70)), BreakerState::Open);
@@ -57,7 +57,7 @@ fn a_callee_that_is_seldom_called_and_fails_does_not() {
 }
 
 #[test]
-fn a_break_after_a_failed_probing_ends_though_nobody_called() {
+fn an_open_period_after_failed_probing_ends_without_calls() {
     for seed in 0..100 {
         let config = BreakerConfig { jitter: Rate::percent(50), seed, ..config() };
         let heard = Arc::new(Mutex::new(Vec::new()));
@@ -70,7 +70,7 @@ fn a_break_after_a_failed_probing_ends_though_nobody_called() {
         let breaker = failed_a_probe().with_listener(move |event| {
             listener.lock().expect("nobody panicked").push((event.to, event.at));
         });
-        // Whoever asks first finds the same break, whether it is over or not.
+        // The first caller sees the same open period, whether or not it has ended.
         let until =
             at(70) + failed_a_probe().acquire(at(70)).expect_err("it is open").retry_after.expect("it ends");
         assert!(at(75) <= until && until <= at(85), "seed {seed}: {until}");
@@ -85,7 +85,7 @@ fn a_break_after_a_failed_probing_ends_though_nobody_called() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_while_it_probes_shuts_nobody_out() {
+fn a_backward_clock_step_during_probing_causes_no_lockout() {
     for is_well in [false, true] {
         let breaker = open(config());
         let probe = breaker.acquire(at(10)).expect("the break is over");
@@ -114,7 +114,7 @@ fn probes_that_hang_have_failed_when_the_time_is_up() {
         assert_eq!(breaker.acquire(at(70)).is_ok(), state == BreakerState::Closed);
         hangs.into_iter().for_each(|permit| permit.failure(at(71)));
         assert_eq!(breaker.state(at(71)), state, "what they say later counts for nothing");
-        // If nobody asks meanwhile, it is the one that hung who finds out, and that it ends well is no excuse.
+        // Without other calls, the hung probe itself detects the timeout, even if it succeeds.
         let breaker = open(BreakerConfig { probes: 1, ..config() });
         breaker.acquire(at(10)).expect("the break is over").success(at(70));
         assert_eq!(breaker.state(at(70)), BreakerState::Open);
@@ -122,7 +122,7 @@ fn probes_that_hang_have_failed_when_the_time_is_up() {
 }
 
 #[test]
-fn answers_that_say_nothing_keep_it_probing() {
+fn ignored_results_keep_the_breaker_half_open() {
     let breaker = open(config());
     for minute in 0..10 {
         breaker.acquire(at(10 + 60 * minute)).expect("there is always a place").ignore();
@@ -131,7 +131,7 @@ fn answers_that_say_nothing_keep_it_probing() {
 }
 
 #[test]
-fn the_longest_breaks_differ_too() {
+fn maximum_open_periods_are_jittered_too() {
     let mut breaks: Vec<Duration> = (0..1_000)
         .map(|seed| {
             let config = BreakerConfig { open_for: 60 * SECOND, jitter: Rate::percent(10), seed, ..config() };

@@ -20,7 +20,7 @@ fn the_past_is_forgotten() {
 }
 
 #[test]
-fn a_few_are_not_enough() {
+fn too_few_samples_give_no_quantile() {
     let p99 = p(99);
     (0..19).for_each(|_| p99.record(Time::ZERO, Duration::from_millis(5)));
     assert_eq!(p99.get(Time::ZERO), None);
@@ -40,7 +40,7 @@ fn time_that_goes_back_is_no_panic() {
 
 proptest! {
     #[test]
-    fn it_is_the_exact_one_or_a_little_above(
+    fn the_estimate_is_at_or_slightly_above_the_exact_quantile(
         percent in 1_u32..=100,
         micros in prop::collection::vec(1_u64..100_000_000, 20..300),
     ) {
@@ -50,7 +50,7 @@ proptest! {
         sorted.sort();
         let rank = (sorted.len() * percent as usize).div_ceil(100).max(1);
         let exact = Duration::from_micros(sorted[rank - 1]);
-        // It is worked out anew after a sixteenth of the span, at the latest.
+        // The value is recomputed within a sixteenth of the span.
         let value = quantile.get(Time::from_millis(700)).expect("20 are enough");
         prop_assert!(exact <= value && value <= exact + exact / 32 + Duration::from_micros(1), "{exact:?} {value:?}");
     }

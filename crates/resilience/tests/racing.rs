@@ -1,4 +1,4 @@
-//! What hedges learn from each other, and what callees say to all who race.
+//! Hedged attempts: their timing, and the retry hints that they share.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ fn a_hedge_pushes_nobody_out_of_a_queue() {
     let plain = pipeline(&clock, stages().shedding(line.clone()));
     let batch = quorate_resilience::Caller::default().with_priority(quorate_resilience::Priority::Sheddable);
     let slow = || taking(&clock, millis(50));
-    // Two run, one of no importance waits, and the hedge of one that matters comes.
+    // Two calls run, a low-priority one waits, and the hedge of a high-priority one arrives.
     let (mut first, mut second) = (Box::pin(hedged.call(|_| slow())), Box::pin(plain.call(|_| slow())));
     assert!(
         crate::fixture::poll(first.as_mut()).is_pending()
@@ -65,7 +65,7 @@ fn a_hedge_pushes_nobody_out_of_a_queue() {
     assert_eq!(run(&clock, waits), Ok(()));
 }
 
-/// One of two that race fails with a hint at once, the other later without.
+/// One of two concurrent attempts fails immediately with a hint, and the other later without one.
 fn race(clock: &ManualClock, hint: Hint) -> (u32, Duration, Option<NoRetry>) {
     let config = HedgeConfig { most: millis(10), hedges: 2, ..HedgeConfig::default() };
     let stages = Stages::new().idempotent().retry(retries(2, budget(100, 100))).hedge(hedges(config));
@@ -89,7 +89,7 @@ fn race(clock: &ManualClock, hint: Hint) -> (u32, Duration, Option<NoRetry>) {
 }
 
 #[test]
-fn what_one_callee_says_of_retrying_holds_for_all_who_race() {
+fn one_attempts_retry_hint_applies_to_its_hedges() {
     let clock = clock();
     assert_eq!(
         race(&clock, Hint::Stop),

@@ -18,7 +18,7 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number)
 }
 
-/// So many endpoints that aren't asked.
+/// This many endpoints, without active checks.
 fn passive(endpoints: u64, slow_start: Duration) -> Health {
     let config = HealthConfig {
         checks: None,
@@ -53,7 +53,7 @@ fn a_follower_sees_the_newest_and_the_end() {
     assert_eq!((other.current(), other.take_change()), (3, Some(3)));
 }
 
-/// A value that looks at whom it belongs to whenever it is cloned, compared or dropped.
+/// A value that accesses its channel whenever it is cloned, compared or dropped.
 #[derive(Debug)]
 struct Nosy(u32, std::sync::Arc<std::sync::OnceLock<Readiness<Nosy>>>);
 
@@ -89,7 +89,7 @@ impl Drop for Nosy {
 }
 
 #[test]
-fn values_are_compared_cloned_and_dropped_with_nothing_held() {
+fn values_are_compared_cloned_and_dropped_outside_the_lock() {
     let place = std::sync::Arc::new(std::sync::OnceLock::new());
     let (publisher, mut follower) = readiness(Nosy(0, place.clone()));
     assert!(place.set(publisher.follow()).is_ok());
@@ -99,7 +99,7 @@ fn values_are_compared_cloned_and_dropped_with_nothing_held() {
 }
 
 #[test]
-fn a_load_balancer_is_told_who_comes_and_goes() {
+fn a_load_balancer_gets_added_and_removed_endpoints() {
     let mut health = passive(2, Duration::ZERO);
     let (publisher, follower) = readiness(health.view(at(0)));
     let mut changes = EndpointChanges::new(follower);
@@ -113,7 +113,7 @@ fn a_load_balancer_is_told_who_comes_and_goes() {
     assert!(health.insert(at(1), node(3)));
     publisher.publish(health.view(at(1)));
     assert_eq!([next(), next(), next()], [insert(3), Some(EndpointChange::Remove(node(2))), None]);
-    // What came and went meanwhile is left out.
+    // Intermediate changes are skipped.
     publisher.publish(health.view(at(31_000)));
     health.remove(node(2));
     publisher.publish(health.view(at(31_001)));
@@ -132,7 +132,7 @@ fn readiness_is_a_stream_that_a_balancer_of_tower_takes() {
     use tower::discover::Change;
     use tower::load::Load;
 
-    /// An endpoint with the calls that are under way to it, which are what the `Arc` is cloned for.
+    /// An endpoint whose calls in flight are counted by the clones of its `Arc`.
     struct Connection {
         node: NodeId,
         running: Arc<()>,
@@ -186,7 +186,7 @@ fn readiness_is_a_stream_that_a_balancer_of_tower_takes() {
             other => panic!("{other:?}"),
         }
     };
-    // Calls that stay under way, and to whom.
+    // The calls that stay in flight, and their endpoints.
     let mut running: Vec<_> = (0..50).map(|_| ask()).collect();
     let count = |running: &[(NodeId, _)], of| running.iter().filter(|(node, _)| *node == of).count();
     assert_eq!((count(&running, node(1)), count(&running, node(2))), (25, 25));

@@ -31,7 +31,7 @@ const NOT_DONE: Failure = Failure::new(Outcome::NotDone);
 const UNKNOWN: Failure = Failure::new(Outcome::Unknown);
 
 #[test]
-fn only_what_was_not_done_or_is_idempotent_is_tried_again() {
+fn only_calls_that_were_not_done_or_are_idempotent_are_retried() {
     let (policy, idempotent) = (policy(9), policy(9).idempotent());
     let decide = |policy: &RetryPolicy, failure| policy.begin(at(0), Time::MAX, rng()).retry(at(0), failure);
     assert!(decide(&policy, NOT_DONE).is_ok());
@@ -73,7 +73,7 @@ fn the_total_counts_the_calls_and_not_only_the_pauses() {
 }
 
 #[test]
-fn the_callee_decides_how_long_and_whether() {
+fn the_callees_hint_sets_the_delay_or_stops_retries() {
     let policy = policy(9);
     let mut attempts = policy.begin(at(0), Time::MAX, rng());
     assert_eq!(attempts.retry(at(0), NOT_DONE.with_pushback_millis(700)), Ok(Duration::from_millis(700)));
@@ -88,7 +88,7 @@ fn the_callee_decides_how_long_and_whether() {
 }
 
 #[test]
-fn a_refusal_of_ones_own_is_final_unless_wanted() {
+fn a_local_rejection_is_final_by_default() {
     let breaker = Breaker::new(BreakerConfig::default()).expect("the configuration is right");
     breaker.force_open(at(0));
     let refused = Failure::own_rejection(&breaker.acquire(at(0)).expect_err("it is held open"));
@@ -109,7 +109,7 @@ fn a_call_deposits_once_and_each_retry_is_charged() {
 }
 
 #[test]
-fn what_is_refused_for_another_reason_is_not_charged() {
+fn a_retry_refused_for_another_reason_is_not_charged() {
     let budget = budget(100);
     let policy = policy(2).with_budget(budget.clone());
     let mut attempts = policy.begin(at(1), at(10), rng());
@@ -120,7 +120,7 @@ fn what_is_refused_for_another_reason_is_not_charged() {
 
 #[test]
 fn nested_layers_multiply_without_budgets_and_not_with_them() {
-    /// The calls that reach the bottom through so many layers, when all fail.
+    /// The calls that reach the callee through this many retry layers, when all fail.
     fn calls(layers: &[RetryPolicy]) -> u64 {
         let Some((outer, inner)) = layers.split_first() else { return 1 };
         let mut attempts = outer.begin(at(1), Time::MAX, rng());
@@ -140,7 +140,7 @@ fn nested_layers_multiply_without_budgets_and_not_with_them() {
 }
 
 #[test]
-fn each_call_draws_its_own_pauses() {
+fn each_call_gets_its_own_jitter() {
     let policy = RetryPolicy::new(RetryConfig::default()).expect("the configuration is right");
     let pause = |seed| policy.begin(at(0), Time::MAX, Rng::from_seed(seed)).retry(at(0), NOT_DONE);
     assert_ne!(pause(1), pause(2));
@@ -177,7 +177,7 @@ fn each_jitter_has_the_bounds_that_it_is_known_for() {
 }
 
 #[test]
-fn no_pause_is_above_the_longest_for_any_chance() {
+fn no_backoff_exceeds_the_maximum_for_any_jitter() {
     for jitter in [Jitter::None, Jitter::Full, Jitter::Equal, Jitter::Decorrelated] {
         let longest = Duration::from_secs(4);
         let mut backoff = Backoff::new(Duration::from_secs(1), longest, jitter, rng());
@@ -189,7 +189,7 @@ fn no_pause_is_above_the_longest_for_any_chance() {
 }
 
 #[test]
-fn those_who_are_told_the_same_do_not_come_back_at_once() {
+fn callers_with_the_same_hint_do_not_retry_together() {
     let config = RetryConfig { first_pause: Duration::from_secs(1), ..RetryConfig::default() };
     let policy = RetryPolicy::new(config).expect("the configuration is right");
     let told = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! The serving side in pipelines and tasks: who calls is known to the gates, and nobody waits past a deadline.
+//! Server-side stages: admission policies know the caller, and no call waits past its deadline.
 
 use std::future::{Future, ready};
 use std::pin::{Pin, pin};
@@ -17,7 +17,7 @@ fn poll<F: Future>(future: F) -> Poll<F::Output> {
     pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Why a call on somebody's behalf is refused, if it is.
+/// Why this caller's call is rejected, if it is.
 fn refusal(pipeline: &Pipeline<ManualClock>, caller: Caller) -> Option<RejectedBy> {
     let call = pipeline.call(|ctx| ready(Ok::<_, ()>(ctx.caller))).on_behalf_of(caller);
     match poll(call) {
@@ -108,11 +108,11 @@ fn an_operation_waits_for_a_bulkhead_up_to_the_deadline_of_its_context() {
 
 type Task = Option<Pin<Box<Admit<ManualClock>>>>;
 
-/// Tasks that are polled only when they are woken, so that one that nobody wakes waits for ever.
+/// Tasks that are polled only when woken, so that a missed wake-up hangs the test.
 struct Tasks {
     clock: ManualClock,
     tasks: Vec<(Task, Arc<Flag>)>,
-    /// Which ended when, in milliseconds, and whether it was let go.
+    /// Each finished task, its end time in milliseconds, and whether it was admitted.
     ended: Vec<(usize, u64, bool)>,
 }
 
@@ -167,7 +167,7 @@ fn throttle(clock: &ManualClock, burst: u32) -> Arc<SharedThrottle<ManualClock>>
 }
 
 #[test]
-fn tasks_are_let_go_at_the_rate_and_fairly_by_tenant() {
+fn tasks_are_admitted_at_the_rate_and_fairly_by_tenant() {
     let clock = ManualClock::new();
     let (throttle, mut tasks) = (throttle(&clock, 1), Tasks::new(clock.clone()));
     for tenant in [1, 1, 1, 2, 2] {
@@ -181,12 +181,12 @@ fn tasks_are_let_go_at_the_rate_and_fairly_by_tenant() {
 }
 
 #[test]
-fn no_task_waits_past_its_deadline_whoever_else_goes() {
+fn no_task_waits_past_its_deadline_when_others_leave() {
     let clock = ManualClock::new();
     let (throttle, mut tasks) = (throttle(&clock, 1), Tasks::new(clock.clone()));
     let deadline = |millis| Deadline::at(Time::from_millis(millis));
     tasks.spawn(throttle.admit(1, 1, Deadline::NEVER));
-    // The first of those who wait sleeps for all, and goes away; so does the next.
+    // The first waiter holds the timer for all, and leaves. So does the next.
     tasks.spawn(throttle.admit(1, 1, Deadline::NEVER));
     tasks.spawn(throttle.admit(1, 1, Deadline::NEVER));
     tasks.spawn(throttle.admit(1, 1, deadline(40)));
@@ -206,7 +206,7 @@ fn no_task_waits_past_its_deadline_whoever_else_goes() {
 }
 
 #[test]
-fn a_faster_quota_is_felt_by_those_who_wait() {
+fn a_faster_quota_applies_to_waiting_tasks() {
     let clock = ManualClock::new();
     let (throttle, mut tasks) = (throttle(&clock, 1), Tasks::new(clock.clone()));
     (0..3).for_each(|_| tasks.spawn(throttle.admit(1, 1, Deadline::NEVER)));

@@ -57,7 +57,7 @@ fn codel_under_a_clock_that_goes_back_drops_nothing() {
     assert!(!codel.should_drop(at(1_000), long));
     assert!(codel.should_drop(at(1_100), long));
     assert!((1_000..1_100).all(|millis| !codel.should_drop(at(millis), long)), "the next is due at 1,200");
-    // It stays where it is: the next drop is an interval away, not as far as the clock went back.
+    // The next drop is one interval away, however far the clock went back.
     let mut far = codel.clone();
     assert!((0..100).all(|millis| !far.should_drop(at(millis), long)));
     assert!(far.should_drop(at(100), long));
@@ -146,7 +146,7 @@ fn higher_priorities_come_first_and_lower_ones_give_way() {
 }
 
 #[test]
-fn what_cannot_end_in_time_is_not_begun() {
+fn a_call_that_cannot_finish_in_time_is_not_started() {
     let mut queue = queue(10);
     queue.set_service_time(Duration::from_millis(10));
     let early = queue.push(at(0), 1, Priority::Critical, at(9)).expect_err("it takes 10 ms");
@@ -171,7 +171,7 @@ fn chance(rule: AdmissionRule, asked: u32, accepted: u32) -> f64 {
 }
 
 #[test]
-fn the_client_throttle_has_the_known_chances() {
+fn the_client_throttle_has_the_reference_probabilities() {
     let known = [
         (200, 1, 0, 0.5),
         (200, 10, 0, 0.909091),
@@ -192,7 +192,7 @@ fn the_client_throttle_has_the_known_chances() {
 }
 
 #[test]
-fn envoy_admission_has_the_known_chances() {
+fn envoy_admission_has_the_reference_probabilities() {
     let rule = |aggression| AdmissionRule::SuccessRate {
         threshold: Rate::percent(95),
         aggression,
@@ -210,7 +210,7 @@ fn envoy_admission_has_the_known_chances() {
 }
 
 #[test]
-fn a_pipelines_failures_are_refusals_only_where_they_are_for_load() {
+fn the_client_throttle_counts_only_overload_and_timeouts() {
     use quorate_resilience::{Ended, Gate};
     let refusing = |rule, ended| {
         let admission = admission(rule);
@@ -225,7 +225,7 @@ fn a_pipelines_failures_are_refusals_only_where_they_are_for_load() {
 }
 
 #[test]
-fn what_is_refused_here_counts_as_asked_for() {
+fn local_rejections_count_as_requests() {
     let admission = admission(AdmissionRule::Throttle { percent: 200 });
     (0..100).for_each(|call| admission.record(at(0), call < 10));
     let before = admission.refusing(at(0));
@@ -317,7 +317,7 @@ fn costly_tenants_that_are_gone_keep_nobody_out() {
 }
 
 #[test]
-fn a_call_behind_the_head_is_late_when_it_is_late() {
+fn a_call_behind_the_head_of_the_queue_expires_on_time() {
     let quota = Quota::new(1, Duration::from_secs(24 * 3600), 1).expect("the quota is right");
     let bounds = FairQueueConfig { entries_per_tenant: 2, ..FairQueueConfig::default() };
     let mut throttle = Throttle::new(quota, bounds).expect("the bounds are right");
@@ -339,7 +339,7 @@ fn a_call_behind_the_head_is_late_when_it_is_late() {
 }
 
 #[test]
-fn what_was_too_late_is_not_held_against_its_tenant() {
+fn an_expired_call_is_not_charged_to_its_tenant() {
     let quota = Quota::per_second(1, 1).expect("the quota is right");
     let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("the bounds are right");
     throttle.push(at(0), 9, 1, Time::MAX, "first").expect("there is room");
@@ -354,7 +354,7 @@ fn what_was_too_late_is_not_held_against_its_tenant() {
 }
 
 #[test]
-fn dagor_opens_step_by_step_to_callers_who_know_what_is_shed() {
+fn dagor_recovers_gradually_when_callers_shed_locally() {
     let dagor =
         Dagor::new(DagorConfig { window_calls: 1_000_000, ..DagorConfig::default() }).expect("in range");
     let mut served = Vec::new();
@@ -406,7 +406,7 @@ fn a_throttle_delays_and_keeps_its_rate() {
     assert_eq!(throttle.push(at(5), 1, 1, at(5), 1).expect_err("it is over").1.reason, RejectedBy::TooLate);
     assert_eq!(throttle.push(at(5), 1, 2, Time::MAX, 1).expect_err("never").1.reason, RejectedBy::AboveBurst);
     let mut went = Vec::new();
-    // Nobody looks but when it says so.
+    // Poll only at the times that the queue asks for.
     let mut now = Some(at(0));
     while let Some(due) = now {
         while let Some(released) = throttle.poll(due) {
@@ -455,7 +455,7 @@ proptest! {
     }
 
     #[test]
-    fn two_tenants_who_always_have_something_differ_by_one_entry_each(
+    fn two_backlogged_tenants_differ_by_at_most_one_entry_each(
         weights in (1_u32..8, 1_u32..8),
         costs in prop::collection::vec((1_u32..10, 1_u32..10), 50),
         from in 0_usize..30,
@@ -498,20 +498,20 @@ proptest! {
     }
 
     #[test]
-    fn an_admission_counts_what_a_list_counts(
+    fn admission_counts_agree_with_a_naive_list(
         steps in prop::collection::vec((prop_oneof![6 => 0_i64..900, 1 => -3_000_i64..0], any::<bool>()), 1..300),
     ) {
         let admission = admission(AdmissionRule::Throttle { percent: 100 });
         let mut calls = Vec::new();
         let (mut now, mut clock) = (0_u64, 50_000_u64);
         for (step, accepted) in steps {
-            // It goes back by less than the span, and stands still then.
+            // The clock goes back by less than the span, which counts as no time.
             clock = clock.saturating_add_signed(step);
             now = now.max(clock);
             admission.record(at(clock.max(now - 9_000)), accepted);
             clock = clock.max(now - 9_000);
             calls.push((now, accepted));
-            // Fifteen whole slices of 625 ms, and the one that runs.
+            // Fifteen whole slices of 625 ms, and the current one.
             let from = (now / 625).saturating_sub(15) * 625;
             let recent: Vec<_> = calls.iter().filter(|(moment, _)| *moment >= from).collect();
             let accepted = recent.iter().filter(|(_, accepted)| *accepted).count();
@@ -522,7 +522,7 @@ proptest! {
     }
 
     #[test]
-    fn a_throttle_lets_go_at_its_rate_and_everybody_out_under_any_clock(
+    fn a_throttle_keeps_its_rate_and_drains_under_any_clock(
         steps in prop::collection::vec(
             (prop_oneof![6 => 0_i64..200, 1 => -300_i64..0], 0_u64..4, 1_u32..3, 1_u64..1_500), 1..150),
     ) {
@@ -534,8 +534,8 @@ proptest! {
         let mut permits = 0;
         for (number, (step, tenant, cost, patience)) in steps.into_iter().enumerate() {
             now = now.saturating_add_signed(step);
-            // From a jump back by more than a second, time may have begun anew anywhere; before, only what is newer than
-            // all that was counts.
+            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a new maximum
+            // counts.
             has_jumped |= now + 1_000 < newest;
             if number > 0 {
                 forward += if has_jumped { step.max(0) as u64 } else { now.saturating_sub(newest) };
@@ -558,7 +558,7 @@ proptest! {
             prop_assert_eq!(throttle.len(), inside.len());
             prop_assert!(inside.values().all(|(deadline, _)| *deadline > now));
         }
-        // Nobody pushes any more; whoever only looks when told to gets all of them out.
+        // With no more pushes, polling only at the requested times drains all entries.
         let mut now = at(now);
         while let Some(due) = throttle.deadline() {
             now = now.max(due);

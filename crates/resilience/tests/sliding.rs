@@ -60,7 +60,7 @@ fn limits_out_of_range_and_requests_above_them_are_refused() {
 }
 
 #[test]
-fn a_window_at_the_end_of_time_is_no_panic() {
+fn a_window_at_the_maximum_time_causes_no_panic() {
     let counter = SlidingCounter::new(1, SECOND).expect("the limit is in range");
     assert!(counter.check(Time::MAX).is_ok() && counter.check(Time::MAX).is_err());
     let log = SlidingLog::new(1, SECOND).expect("the limit is in range");
@@ -68,7 +68,7 @@ fn a_window_at_the_end_of_time_is_no_panic() {
 }
 
 #[test]
-fn a_clock_far_back_goes_on_from_there_and_grants_nothing_for_it() {
+fn time_resumes_after_a_large_backward_step_without_extra_permits() {
     let counter = SlidingCounter::new(10, SECOND).expect("the limit is in range");
     let log = SlidingLog::new(10, SECOND).expect("the limit is in range");
     assert!(counter.check_n(at(3_600_000), 10).is_ok());
@@ -109,7 +109,7 @@ fn the_largest_limit_in_the_longest_window_is_kept() {
     assert_eq!((granted, counter.remaining(at(0))), (200_000, 0));
 }
 
-/// Steps of a clock: mostly on, sometimes not at all, far, or back.
+/// Clock steps: mostly forward, and sometimes zero, far ahead or back.
 fn steps() -> impl Strategy<Value = Vec<i64>> {
     let step = prop_oneof![5 => 0_i64..300, 2 => Just(0), 1 => 900_i64..2_500, 1 => -400_i64..0];
     prop::collection::vec(step, 1..300)
@@ -117,13 +117,13 @@ fn steps() -> impl Strategy<Value = Vec<i64>> {
 
 proptest! {
     #[test]
-    fn a_log_does_what_a_list_of_moments_does(limit in 1_u32..20, steps in steps()) {
+    fn a_sliding_log_agrees_with_a_naive_list(limit in 1_u32..20, steps in steps()) {
         let log = SlidingLog::new(limit, SECOND).expect("the limit is in range");
         let (mut clock, mut gone_back, mut newest) = (10_000_u64, 0, 0);
         let mut granted: VecDeque<u64> = VecDeque::new();
         for step in steps {
             clock = clock.saturating_add_signed(step);
-            // From more than a second back, it goes on from there.
+            // After a backward step of over a second, time resumes from the new value.
             if newest > clock + gone_back + 1_000 {
                 gone_back = newest - clock;
             }
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn a_counter_does_what_two_exact_counts_do(
+    fn a_sliding_counter_agrees_with_two_exact_counts(
         limit in 1_u32..50,
         steps in steps(),
         wanted in prop::collection::vec(0_u32..5, 300),
@@ -156,7 +156,7 @@ proptest! {
         let (mut number, mut before, mut current) = (0_u64, 0_u64, 0_u64);
         for (step, wanted) in steps.into_iter().zip(wanted) {
             clock = clock.saturating_add_signed(step);
-            // From more than eight windows back, it goes on from there.
+            // After a backward step of over eight windows, time resumes from the new value.
             if number * 1_000 > clock + gone_back + 8_000 {
                 gone_back = number * 1_000 - clock;
             }
@@ -177,7 +177,7 @@ proptest! {
                 Ok(()) if wanted > 0 => (number, before, current) = (to, was, is + u64::from(wanted)),
                 Ok(()) => {}
                 Err(rejected) => if let Some(wait) = rejected.retry_after.filter(|_| elapsed == now % 1_000) {
-                    // Nobody else takes anything, so the wait is exact: enough, and not a nanosecond less.
+                    // There is no other caller, so the wait is exact to the nanosecond.
                     let fits = |moment: Time| {
                         let copy = SlidingCounter::new(limit, SECOND).expect("the limit is in range");
                         let first = to.saturating_sub(1) * 1_000;

@@ -1,4 +1,4 @@
-//! The other budgets, smooth pauses and what callees say, by the figures of those who invented them.
+//! Token budgets, smoothed backoff and server hints, checked against the figures of their original designs.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ fn aws_covers_a_hundred_retries_and_half_as_many_after_timeouts() {
 }
 
 #[test]
-fn cubic_comes_back_as_its_curve_says() {
+fn cubic_recovers_along_its_curve() {
     let wanted = [7.0, 9.648936, 10.000031, 10.453285, 13.408697, 21.266268];
     for (second, wanted) in (0..).zip(wanted) {
         let rate = CubicRate::curve(10.0, Duration::from_secs(second));
@@ -60,7 +60,7 @@ fn cubic_comes_back_as_its_curve_says() {
     }
 }
 
-/// A client that sends so many requests in each half second from zero to `until`, and is told so.
+/// A client that sends this many requests in each half second until `until`, and records their responses.
 fn sending(in_a_half_second: u64, until: u64) -> CubicRate {
     let mut rate = CubicRate::new(Time::ZERO);
     let all = until * in_a_half_second / 500;
@@ -132,7 +132,7 @@ fn a_shortfall_below_a_nanosecond_is_waited_for() {
 }
 
 #[test]
-fn smooth_pauses_are_those_of_their_inventors() {
+fn smoothed_backoff_matches_its_reference() {
     let pauses = |share: f64| {
         let longest = Duration::from_secs(3600);
         let mut backoff = SmoothBackoff::new(Duration::from_secs(1), longest, Rng::from_seed(1));
@@ -203,7 +203,7 @@ fn retry_after_accepts_dates_that_a_strict_parser_rejects() {
 }
 
 #[test]
-fn deadlines_cross_the_wire_as_what_is_left() {
+fn deadlines_are_sent_as_the_remaining_time() {
     let now = Time::from_millis(5_000);
     for (left, header) in [
         (Duration::from_nanos(99_999_999), "99999999n"),

@@ -71,14 +71,14 @@ proptest! {
                 9 => now += 10 * step,
                 _ => now = now.saturating_sub(5 * step),
             }
-            // Time that goes back stands still, and from farther back than a span it goes on from there.
+            // A backward step counts as no time. After one longer than a span, time resumes from the new value.
             let behind = (newest / SPAN * SPAN).saturating_sub(now + gone_back);
             gone_back += if behind > SPAN { behind } else { 0 };
             newest = newest.max(now + gone_back);
             quantile.record(Time::from_millis(now), Duration::from_micros(micros));
             kept.push((newest / SPAN, micros));
             if kind == 11 {
-                // It is worked out anew after a sixteenth of the span, at the latest.
+                // The value is recomputed within a sixteenth of the span.
                 newest += SPAN / 16 + 1;
                 now = newest - gone_back;
                 let value = quantile.get(Time::from_millis(now));

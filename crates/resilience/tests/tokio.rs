@@ -39,7 +39,7 @@ async fn timeouts_and_pauses_are_those_of_the_paused_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pipelines_made_a_minute_apart_share_what_they_share() {
+async fn pipelines_created_a_minute_apart_share_one_time_base() {
     let quota = Quota::per_second(10, 10).expect("it is in range");
     let limiter = Arc::new(RateLimiter::new(quota));
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("the defaults are right"));
@@ -60,7 +60,7 @@ async fn pipelines_made_a_minute_apart_share_what_they_share() {
         }
     }
     assert_eq!(passed, 10, "one burst");
-    // A deadline of one is one for the other, too.
+    // One pipeline's deadline is valid in the other.
     tokio::time::advance(SECOND).await;
     let nested = other.call(|ctx| one.call(|_| ready(Ok::<_, ()>(()))).until(ctx.deadline));
     assert_eq!(nested.await, Ok(()));
@@ -75,7 +75,7 @@ async fn pipelines_made_a_minute_apart_share_what_they_share() {
 }
 
 #[test]
-fn a_clock_that_was_paused_before_the_systems_was_read_goes_on() {
+fn a_clock_paused_before_its_first_read_still_advances() {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_time().start_paused(true).build().expect("it can be made");
     let clock = TokioClock::new();

@@ -15,7 +15,7 @@ use quorate_resilience::{
 use tower_layer::Layer;
 use tower_service::Service;
 
-/// Fails so often, and insists on being ready before it is called. Clones are not ready.
+/// Fails this many times, and requires readiness before each call. Clones are not ready.
 struct Strict {
     is_ready: bool,
     failures: Arc<AtomicU32>,

@@ -46,7 +46,7 @@ fn write(context: &CallContext, request: &mut Request) {
 }
 
 #[test]
-fn gates_know_whose_request_it_is_and_services_until_when() {
+fn gates_get_the_caller_and_services_get_the_deadline() {
     let clock = clock();
     let quota = Quota::per_second(1, 1).expect("it is right");
     let keyed = Arc::new(KeyedLimiter::new(quota, 100, 1).expect("in range"));
@@ -101,7 +101,7 @@ fn a_service_that_keeps_to_the_deadline_of_its_request_is_not_to_blame() {
 }
 
 #[test]
-fn a_call_that_waits_or_was_refused_keeps_no_place_inside() {
+fn a_waiting_or_rejected_call_holds_no_inner_capacity() {
     let clock = clock();
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("the defaults are right"));
     breaker.force_open(clock.now());
@@ -118,7 +118,7 @@ fn a_call_that_waits_or_was_refused_keeps_no_place_inside() {
     assert!(answer.as_mut().poll(&mut context()).is_pending());
     assert!(other.poll_ready(&mut context()).is_ready(), "the only place is free");
     drop(answer);
-    // Held back, also where a request can be made only once; it goes on when there is a place again.
+    // A delayed call, even with a request that cannot be cloned, continues when there is capacity again.
     let paced = || {
         let quota = Quota::per_second(10, 1).expect("it is right");
         let limiter = RateLimiter::new(quota).with_reservations(Duration::from_secs(1));

@@ -56,13 +56,13 @@ fn probing(clock: &ManualClock) -> Arc<Breaker> {
     Arc::new(breaker)
 }
 
-/// Goes on to where it waits for.
+/// Polls the future until it waits.
 fn go_on(clock: &ManualClock) {
     clock.set(clock.next_due().expect("it waits for the clock"));
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn it_is_ready_when_what_it_wraps_is() {
+async fn the_service_is_ready_when_its_inner_service_is() {
     let (mut service, mut handle) = mock::spawn_layer::<u32, u32, _>(layer(&clock(), retries()));
     handle.allow(0);
     assert_pending!(service.poll_ready());
@@ -124,7 +124,7 @@ async fn a_retry_whose_service_never_becomes_ready_can_be_cut_off_and_dropped() 
         if is_dropped {
             drop(answer);
         } else {
-            // Cut off, a pause, a third, and cut off again.
+            // The sequence is a timeout, a backoff, a third attempt and another timeout.
             for _ in 0..3 {
                 go_on(&clock);
                 let _ = answer.poll();
@@ -153,7 +153,7 @@ async fn a_timeout_cuts_off_and_drops_the_request() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn what_is_answered_in_time_is_not_cut_off() {
+async fn a_timely_response_is_not_timed_out() {
     let clock = clock();
     let stages = Stages::new().timeout(millis(10));
     let (mut service, mut handle) = mock::spawn_layer::<u32, u32, _>(layer(&clock, stages));
@@ -185,7 +185,7 @@ async fn a_hedge_goes_to_a_clone_that_is_ready_and_the_loser_is_dropped() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn permits_are_taken_in_call_and_never_by_who_is_only_ready() {
+async fn permits_are_taken_in_call_and_not_in_poll_ready() {
     let clock = clock();
     let breaker = probing(&clock);
     let stages = Stages::new().breaker(breaker.clone());
@@ -236,7 +236,7 @@ async fn a_call_that_is_held_back_is_made_once_its_turn_comes() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn it_stands_anywhere_among_towers_layers() {
+async fn the_layer_works_at_any_position_in_a_tower_stack() {
     fn is_an_error_for_tower<S: Service<u32>>(service: S) -> S
     where
         S::Error: Into<Boxed>,
@@ -299,7 +299,7 @@ fn an_error_keeps_the_sources_of_what_is_in_the_box() {
     assert!(error.expect_err("it fails").cause().is_some_and(|cause| cause.source().is_some()));
 }
 
-/// A body that can't be had twice.
+/// A body that cannot be cloned.
 struct Streamed(u32);
 
 #[tokio::test(flavor = "current_thread")]
@@ -322,7 +322,7 @@ async fn requests_that_can_be_made_only_once_pass_all_but_retries_and_hedges() {
     assert_pending!(answer.poll(), "it is held back");
     go_on(&clock);
     assert_eq!(assert_ready_ok!(answer.poll()), 10);
-    // Stages that come later make them once all the same.
+    // Stages that are added later still send such requests only once.
     pipeline.reconfigure(retries()).expect("it makes sense");
     let fails = tower::service_fn(|_: Streamed| ready(Err::<(), Boxed>("no".into())));
     let once =
@@ -334,7 +334,7 @@ async fn requests_that_can_be_made_only_once_pass_all_but_retries_and_hedges() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn stages_that_come_later_do_not_repeat_what_is_made_once() {
+async fn later_stages_do_not_repeat_a_single_use_request() {
     let clock = clock();
     let pipeline = Arc::new(Pipeline::new("test", clock.clone(), Stages::new()).expect("it makes sense"));
     let once = PipelineLayer::new(pipeline.clone()).once().expect("it doesn't repeat");
@@ -372,7 +372,7 @@ async fn a_fallback_answers_for_a_service_and_may_take_its_time() {
     go_on(&clock);
     assert_eq!(assert_ready_ok!(answer.poll()), 99);
     assert_eq!(recorder.take().last(), Some(&EventKind::FellBack));
-    // It may decline, and what succeeds is not its business.
+    // The fallback may decline, and does not see successes.
     for is_good in [true, false] {
         assert_ready_ok!(service.poll_ready());
         let mut answer = task::spawn(service.call(2));
@@ -396,7 +396,7 @@ async fn a_fallback_answers_for_a_service_and_may_take_its_time() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn judges_see_responses() {
+async fn classifiers_see_responses() {
     let clock = clock();
     let judge = |result: &Result<u32, Boxed>| match result {
         Ok(503) => Verdict::Failure(Failure::new(Outcome::NotDone)),

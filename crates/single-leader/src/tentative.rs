@@ -31,7 +31,7 @@ pub(crate) struct Visibility {
 pub(crate) struct Tentative {
     /// The last entry that has changed each key.
     keys: BTreeMap<Bytes, Need>,
-    /// The same in the order of the log.
+    /// The same keys, in log order.
     order: VecDeque<(u64, Bytes)>,
     bytes: usize,
     /// The last index when this node started or became the leader. It is unknown which of those entries were

@@ -92,8 +92,8 @@ impl Outbox {
     }
 
     /// Suspends pacing while pongs cannot be read.
-    pub(crate) fn set_reading_pongs(&mut self, is_so: bool) {
-        self.is_paced = is_so;
+    pub(crate) fn set_reading_pongs(&mut self, is_reading: bool) {
+        self.is_paced = is_reading;
     }
 
     /// The current limit on the bytes passed to the writer.

@@ -231,7 +231,7 @@ impl Clients {
         let client = &self.clients[place];
         let name = Key::new(options.keyspace, key.to_string());
         let operation = Operation { key: name, action, deadline: Time::MAX, session: client.session.clone() };
-        if !world.task(node, Duration::ZERO, Task::Operate { id, operation, within: PATIENCE }) {
+        if !world.task(node, Duration::ZERO, Task::Operate { id, operation, within: OPERATION_TIMEOUT }) {
             return false;
         }
         let what = match (options.keyspace == CARTS || options.keyspace == LATEST && !options.sessions, reads)
@@ -247,7 +247,7 @@ impl Clients {
         };
         let client = &mut self.clients[place];
         client.asked = Some(Asked { key, what });
-        client.next = world.now() + PATIENCE + Duration::from_millis(200);
+        client.next = world.now() + OPERATION_TIMEOUT + Duration::from_millis(200);
         self.open.insert(id, place);
         true
     }
@@ -345,4 +345,4 @@ fn number(value: Option<i64>) -> Value {
 /// The number of operations in a burst.
 const BURST_OPERATIONS: u64 = 16;
 /// How long an operation may take.
-const PATIENCE: Duration = Duration::from_millis(800);
+const OPERATION_TIMEOUT: Duration = Duration::from_millis(800);

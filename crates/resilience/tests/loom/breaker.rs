@@ -21,7 +21,7 @@ fn config(window: Window) -> BreakerConfig {
     }
 }
 
-/// A breaker and the number of times that it has told of opening.
+/// A breaker and the number of times that it has reported opening.
 fn counted(window: Window) -> (std::sync::Arc<Breaker>, Arc<AtomicUsize>) {
     let opened = Arc::new(AtomicUsize::new(0));
     let tells = opened.clone();
@@ -89,7 +89,7 @@ fn one_probe_passes_and_its_drop_makes_room() {
 }
 
 #[test]
-fn a_probing_that_is_over_is_decided_once() {
+fn an_expired_probing_period_is_decided_once() {
     loom::model(|| {
         let (breaker, opened) = counted(Window::Calls(2));
         (0..2).for_each(|_| fail(&breaker, at(0)));
@@ -136,7 +136,7 @@ fn two_slices_that_begin_at_once_lose_no_result() {
 
 type Probes = Vec<BreakerPermit<std::sync::Arc<Breaker>>>;
 
-/// A breaker whose break is over, and permits of so many probes.
+/// A breaker whose open period has ended, and the permits of this many probes.
 fn probing(probes: u32) -> (std::sync::Arc<Breaker>, Arc<AtomicUsize>, Probes) {
     let opened = Arc::new(AtomicUsize::new(0));
     let tells = opened.clone();

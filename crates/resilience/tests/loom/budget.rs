@@ -22,7 +22,7 @@ fn two_threads_throttle_to_the_token() {
         budget.failure();
         budget.success();
         other.join().expect("it doesn't panic");
-        // A success while all tokens are there is none; here one was gone by then.
+        // A success adds nothing to a full budget. Here a token had already been taken.
         assert_eq!((budget.tokens(), budget.allows()), (500, false));
     });
 }
@@ -39,7 +39,7 @@ fn a_quantile_forgets_the_past_whoever_clears_it() {
         };
         quantile.record(at(5_000), Duration::from_micros(1));
         other.join().expect("it doesn't panic");
-        // A record while another clears may be lost, and then too little is known.
+        // A sample may be lost to a concurrent clear, which leaves too few samples.
         let value = quantile.get(at(5_500));
         assert!(value.is_none() || value == Some(Duration::from_micros(1)), "{value:?}");
     });
@@ -106,7 +106,7 @@ fn deposits_that_expired_long_ago_pay_for_nothing_while_threads_find_that_out() 
 }
 
 #[test]
-fn a_deposit_of_a_new_slice_survives_whoever_is_late_to_begin_it() {
+fn a_deposit_in_a_new_slice_survives_a_late_rotation() {
     loom::model(|| {
         let budget = ten_deposits();
         let other = {

@@ -124,7 +124,7 @@ fn a_deadline_races_a_permit_that_comes_back() {
 }
 
 #[test]
-fn what_is_owed_races_a_waiter_and_nobody_is_forgotten() {
+fn a_reservation_races_a_waiter_and_no_wake_up_is_lost() {
     loom::model(|| {
         let config = BulkheadConfig { limit: 2, weights: vec![1, 1], ..BulkheadConfig::default() };
         let bulkhead = std::sync::Arc::new(Bulkhead::new(config).expect("the configuration is right"));
@@ -138,7 +138,7 @@ fn what_is_owed_races_a_waiter_and_nobody_is_forgotten() {
         drop(lent);
         other.join().expect("it doesn't panic");
         drop(held);
-        // It is below its share now, so that nothing can be held back from it.
+        // The partition is below its share now, so no permit can be withheld from it.
         assert!(loom::future::block_on(entering).is_ok());
         assert_eq!((bulkhead.in_use(), bulkhead.queued()), (0, 0));
     });

@@ -22,7 +22,7 @@ fn two_threads_never_get_more_than_the_burst() {
 }
 
 #[test]
-fn two_threads_with_a_new_key_share_one_place() {
+fn two_threads_with_a_new_key_share_one_slot() {
     loom::model(|| {
         let quota = Quota::per_second(1, 1).expect("the quota is right");
         let limiter = Arc::new(KeyedLimiter::new(quota, 1, 1).expect("the number is in range"));
@@ -36,11 +36,11 @@ fn two_threads_with_a_new_key_share_one_place() {
 }
 
 #[test]
-fn a_place_changes_hands_without_forgiving_anything() {
+fn reusing_a_slot_forgives_no_debt() {
     loom::model(|| {
         let quota = Quota::per_second(1, 1).expect("the quota is right");
         let limiter = Arc::new(KeyedLimiter::new(quota, 1, 1).expect("the number is in range"));
-        // All places are taken, by keys that are as good as new after a second.
+        // All slots hold keys whose burst refills within a second.
         (1..=limiter.places() as u64).for_each(|key| assert!(limiter.check(at(0), &key).is_ok()));
         let other = {
             let limiter = limiter.clone();
@@ -102,7 +102,7 @@ fn two_new_keys_with_one_free_place_get_it_once() {
     loom::model(|| {
         let quota = Quota::per_second(1, 1).expect("the quota is right");
         let limiter = Arc::new(KeyedLimiter::new(quota, 1, 1).expect("the number is in range"));
-        // One of the two places is held; the other is the second choice of one new key and the first of the other.
+        // One of the two slots is taken. The other is one new key's second choice and the other's first.
         assert!(limiter.check(at(0), &7_u64).is_ok());
         let other = {
             let limiter = limiter.clone();
@@ -122,7 +122,7 @@ fn a_key_that_comes_back_races_the_key_that_takes_its_place() {
         let quota = Quota::per_second(1, 1).expect("the quota is right");
         let limiter = Arc::new(KeyedLimiter::new(quota, 1, 1).expect("the number is in range"));
         assert!(limiter.check(at(0), &7_u64).is_ok() && limiter.check(at(1_500), &8_u64).is_ok());
-        // The place of the first is as good as new, that of the other isn't.
+        // The first key has refilled, so its slot can be evicted. The other has not.
         let other = {
             let limiter = limiter.clone();
             thread::spawn(move || limiter.check(at(2_000), &7_u64).is_ok())
@@ -130,7 +130,7 @@ fn a_key_that_comes_back_races_the_key_that_takes_its_place() {
         let here = limiter.check(at(2_000), &9_u64).is_ok();
         let there = other.join().expect("it doesn't panic");
         assert!(here || there, "one of them has the place");
-        // Whoever was granted is charged: nobody gets a second permit.
+        // Each grant is charged, so no key gets a second permit.
         let (one, two) = (limiter.check(at(2_000), &7_u64).is_ok(), limiter.check(at(2_000), &9_u64).is_ok());
         assert!(!(there && one) && !(here && two), "a permit is forgotten");
         assert!(u32::from(here) + u32::from(there) + u32::from(one) + u32::from(two) <= 1, "one place");
@@ -138,7 +138,7 @@ fn a_key_that_comes_back_races_the_key_that_takes_its_place() {
 }
 
 #[test]
-fn a_reservation_is_given_back_once_whoever_takes_meanwhile() {
+fn a_reservation_is_refunded_once_despite_a_concurrent_acquire() {
     loom::model(|| {
         let quota = Quota::per_second(10, 1).expect("the quota is right");
         let limiter = Arc::new(RateLimiter::new(quota).with_reservations(Duration::from_secs(1)));

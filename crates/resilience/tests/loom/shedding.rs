@@ -22,7 +22,7 @@ fn an_adaptive_limit_is_never_exceeded_and_no_drop_is_lost() {
         };
         limiter.acquire(at(0)).expect("there is room").dropped(at(1));
         other.join().expect("it doesn't panic");
-        // One that was told at the same time counts when the next call ends.
+        // A result that was reported concurrently counts when the next call ends.
         limiter.acquire(at(1)).expect("there is room").success(at(2));
         assert_eq!((limiter.limit(), limiter.in_flight()), (8, 0), "ten, nine, eight");
     });
@@ -66,7 +66,8 @@ fn an_admission_goes_to_the_next_slice_once() {
         };
         admission.record(at(1_500), false);
         other.join().expect("it doesn't panic");
-        // All three are within the span; of two who begin a slice at once, one may count as of the slice before.
+        // All three are within the span. Of two calls that start a slice concurrently, one may count in the previous
+        // slice.
         assert_eq!(admission.refusing(at(1_500)).get(), 750_000);
     });
 }
@@ -95,7 +96,7 @@ fn a_full_adaptive_limit_lets_one_more_in_only_when_one_has_ended() {
     });
 }
 
-/// Closes the window of an overload control from two threads at once, where it is over by its time or by its calls.
+/// Two threads close an overload-control window concurrently, when it has ended by time or by count.
 fn a_window_is_closed_once(window_calls: u64, moment: u64) {
     loom::model(move || {
         let config = DagorConfig { window_calls, less_percent: 100, ..DagorConfig::default() };

@@ -111,7 +111,7 @@ fn owners(reader: &mut Reader<'_>, count: usize, nodes: usize) -> Result<Vec<u32
     Ok(owners)
 }
 
-/// The number of a node, or [`VACANT`].
+/// Reads a node index, or [`VACANT`].
 fn number(reader: &mut Reader<'_>, nodes: usize) -> Result<u32, Error> {
     match reader.number_u32()? {
         number if number as usize <= nodes => Ok(number.wrapping_sub(1)),

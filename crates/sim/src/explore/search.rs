@@ -170,7 +170,7 @@ where
         }
     }
 
-    /// Takes a step. Returns false if its only effect is to use itself up.
+    /// Takes a step. Returns false if it changes nothing except consuming its pending item.
     fn take(&mut self, state: &mut State, choice: Choice) -> Result<bool, Violation> {
         let Choice { slot, cause, item, crash_after } = choice;
         let (before, history) = (state.nodes()[slot], state.history());
