@@ -1,10 +1,12 @@
-//! What an [`Embedded`](crate::Embedded) broker and a [`RunningWorker`] report through [`Handle`].
+//! What a broker and a [`RunningWorker`] report through [`Handle`].
 
 pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
 use quorate_driver::handle::{Observer, Task};
 pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig, Outcome};
 
 use crate::Error;
+#[cfg(feature = "jetstream")]
+pub use crate::jetstream::{JetStreamEvent, JetStreamStatus};
 
 /// The state of an [`Embedded`](crate::Embedded) broker.
 #[derive(Clone, Debug, Default)]

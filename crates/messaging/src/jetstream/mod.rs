@@ -6,6 +6,7 @@ mod consumer;
 mod dead_letters;
 mod format;
 mod group;
+mod handle;
 mod lanes;
 mod retention;
 mod session;
@@ -22,6 +23,8 @@ use quorate_core::{Checkable, InvalidConfig};
 
 use self::dead_letters::DeadLetters;
 use self::group::RemoteGroup;
+use self::handle::Lifecycle;
+pub use self::handle::{JetStreamEvent, JetStreamStatus};
 use self::session::RemoteSession;
 use self::topic::RemoteTopic;
 use crate::broker::{Due, Resolution, Session};
@@ -37,6 +40,8 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicCon
 /// A publish returns once a majority of the topic's replicas have written the message. It is synced to disk first only
 /// if the servers have `sync_interval: always`. Calls retry through leader elections, except a publish without an
 /// [`id`](Message::id) whose outcome is unknown.
+///
+/// As a [`Handle`](crate::Handle), it is healthy while it is connected to a server.
 ///
 /// ```no_run
 /// use std::sync::Arc;
@@ -55,6 +60,7 @@ pub struct JetStream {
     api: Arc<Api>,
     config: JetStreamConfig,
     topics: Arc<Mutex<BTreeMap<String, Arc<RemoteTopic>>>>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 /// Settings of a [`JetStream`] broker.
@@ -136,7 +142,7 @@ impl JetStream {
         config.check_ranges().map_err(OutOfRange::into_error)?;
         let api = Arc::new(Api::new(connection.into(), config.request_timeout, config.retry_timeout));
         ensure(api.payload_max() > 0, "client", || "it has not connected yet".to_owned())?;
-        Ok(Self { api, config, topics: Arc::default() })
+        Ok(Self { api, config, topics: Arc::default(), lifecycle: Arc::new(Lifecycle::new()) })
     }
 
     fn topic(&self, name: &str) -> Result<Arc<RemoteTopic>> {
@@ -144,6 +150,8 @@ impl JetStream {
         if let Some(topic) = topics.get(name) {
             return Ok(Arc::clone(topic));
         }
+        // A shutdown empties the cache, so each later call gets here.
+        self.lifecycle.check_open()?;
         check_name("topic", name).map_err(|_| Error::NotFound { what: topic_label(name) })?;
         let topic = Arc::new(RemoteTopic::new(Arc::clone(&self.api), &self.config, name));
         topics.insert(name.to_owned(), Arc::clone(&topic));

@@ -95,6 +95,15 @@ impl Link for Failover {
         self.0.borrow().is_connected()
     }
 
+    /// A closed client is silent, so it is replaced.
+    fn is_closed(&self) -> bool {
+        false
+    }
+
+    async fn flush(&self) -> Result<(), BoxError> {
+        Link::flush(&*self.current()).await
+    }
+
     fn server(&self) -> Server {
         self.0.borrow().server()
     }

@@ -3,13 +3,14 @@
 use std::any::Any;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use async_nats::{HeaderMap, Message};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use futures_util::{SinkExt, StreamExt};
 
 use super::Connection;
 use crate::error::BoxError;
@@ -28,6 +29,12 @@ pub(super) trait Link: Debug + Send + Sync + 'static {
     fn inbox(&self) -> String;
 
     fn is_connected(&self) -> bool;
+
+    /// Whether the client was drained or has given up reconnecting. It may still count as connected.
+    fn is_closed(&self) -> bool;
+
+    /// Waits until what is queued has been written to the socket.
+    async fn flush(&self) -> Result<(), BoxError>;
 
     fn server(&self) -> Server;
 
@@ -83,6 +90,16 @@ macro_rules! link {
 
             fn is_connected(&self) -> bool {
                 self.connection_state() == $nats::connection::State::Connected
+            }
+
+            // A command would tell too, but each one delays the client's next ping.
+            fn is_closed(&self) -> bool {
+                let room = self.clone().poll_ready_unpin(&mut Context::from_waker(Waker::noop()));
+                matches!(room, Poll::Ready(Err(_)))
+            }
+
+            async fn flush(&self) -> Result<(), BoxError> {
+                Ok($nats::Client::flush(self).await?)
             }
 
             fn server(&self) -> Server {

@@ -3,6 +3,7 @@
 mod access;
 mod cluster;
 mod delays;
+mod handle;
 mod limits;
 mod pulls;
 mod settings;

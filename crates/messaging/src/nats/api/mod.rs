@@ -306,6 +306,23 @@ impl Api {
         self.enqueue(self.connection.link.send(subject, reply, body)).await
     }
 
+    pub(crate) fn is_connected(&self) -> bool {
+        self.connection.link.is_connected()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.connection.link.is_closed()
+    }
+
+    /// Waits up to the request timeout until what the client has queued is written to the socket.
+    pub(crate) async fn flush(&self) -> Result<()> {
+        let flushed = async {
+            self.check_connected()?;
+            self.enqueue(self.connection.link.flush()).await
+        };
+        flushed.await.map_err(|failure| Failure { outcome: Outcome::Unknown, ..failure })
+    }
+
     pub(crate) fn inbox(&self) -> String {
         self.connection.link.inbox()
     }
