@@ -4,14 +4,15 @@ use crate::stage::SLOT;
 use crate::stream::{Bounds, Place};
 use crate::{Disk, Error, Log, StreamId};
 
-/// How far the oldest segment has been emptied.
+/// The progress of compacting the oldest segment.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
     segment: u32,
-    /// Records before this place, and states and bounds of streams before this one, have been moved.
+    /// Cursors: the records before this offset, and the states and bounds of the streams before this one, have been
+    /// moved.
     offset: u32,
     stream: StreamId,
-    /// Why records could not be moved; nothing is, from then on.
+    /// Why records could not be moved. Compaction stops from then on.
     blocked: Option<(String, u64)>,
 }
 
@@ -36,7 +37,7 @@ impl Cleaner {
 
 /// Compaction. The [design](crate::manual::design) gives the rules and their reasons.
 impl<D: Disk> Log<D> {
-    /// Moves up to about `budget` bytes, behind the records that are staged. A group must be staged.
+    /// Copies up to about `budget` bytes, after the staged records. A group must be staged.
     pub(crate) fn clean(&mut self, mut budget: usize) {
         while let Some(segment) = self.oldest() {
             if self.segment(segment).live() == 0 {
@@ -110,14 +111,14 @@ impl<D: Disk> Log<D> {
         self.oldest().is_some_and(|oldest| self.segment(oldest).live() == 0 || self.may_empty(oldest))
     }
 
-    /// Whether it pays to copy what is live in a segment.
+    /// Whether copying a segment's live data is worth its cost.
     fn may_empty(&self, segment: u32) -> bool {
         let oldest = self.segment(segment);
         let few = oldest.live_records == 0 && 2 * oldest.live_slots <= u64::from(oldest.end - SEGMENT_HEADER);
         self.cleaner.blocked.is_none() && (few || self.is_crowded())
     }
 
-    /// The oldest segment that is neither written to nor on its way out.
+    /// The oldest segment that is neither being written nor retiring.
     fn oldest(&self) -> Option<u32> {
         Some(self.first_unretired()).filter(|oldest| *oldest < self.head)
     }
@@ -134,10 +135,10 @@ impl<D: Disk> Log<D> {
         used.saturating_sub(live) > live.max(2 * u64::from(self.config.segment_bytes))
     }
 
-    /// Writes states and bounds that lie in `segment` again, from the stream where it stopped the last time:
-    /// no stream comes to lie in an old segment later. Returns the cost.
+    /// Rewrites the states and bounds that are in `segment`, and returns the cost. It can resume at the last stream,
+    /// because no stream is ever added to an old segment.
     ///
-    /// Looking at a stream counts for [`LOOK`] bytes, so that a million of them are not gone through at once.
+    /// Checking a stream costs [`LOOK`] bytes, so that a million streams are not scanned in one call.
     fn move_slots(&mut self, segment: u32, budget: usize) -> Result<usize, Error> {
         let mut cost = 0;
         let mut next = Some(self.cleaner.stream);
@@ -170,9 +171,9 @@ impl<D: Disk> Log<D> {
         Ok(cost)
     }
 
-    /// Copies the live records of `segment`, from where it stopped the last time. Returns the cost.
+    /// Copies the live records of `segment`, resuming at the last offset. Returns the cost.
     ///
-    /// Reading counts for a sixteenth, so that a segment with a few live records is not read in one go.
+    /// Bytes read cost a sixteenth, so that a segment with few live records is not read in one call.
     fn move_records(&mut self, segment: u32, budget: usize) -> Result<usize, Error> {
         let mut cost = 0;
         while cost < budget && self.cleaner.offset < self.segment(segment).end {
@@ -205,7 +206,7 @@ impl<D: Disk> Log<D> {
         }
         let source = self.segment(segment);
         if self.cleaner.offset >= source.end && source.live_records > 0 {
-            // Every record was looked at: the count and the index disagree, which is a bug, not damage.
+            // All records were scanned, so the count and the index disagree. That is a bug, not corruption.
             debug_assert!(false, "segment {segment} has live records that are not in it");
             return Err(Error::damaged(source.name(), source.end.into(), "live records are not in it"));
         }
@@ -224,5 +225,5 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What it counts to look at a stream that may lie in a segment.
+/// The cost, in bytes, of checking whether a stream is in a segment.
 const LOOK: usize = 4;

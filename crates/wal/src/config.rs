@@ -121,12 +121,12 @@ impl Config {
         at_least("sealed_bytes_max", self.sealed_bytes_max, 1)
     }
 
-    /// The length of the segment with this number: new logs start small, so that opening one is quick.
+    /// The length of the segment with this number. A new log starts with small segments, so that it opens quickly.
     pub(crate) fn segment_length(&self, sequence: u32, record: usize) -> u32 {
         let steps = sequence.saturating_sub(1).min(5);
         let ladder = (FIRST_SEGMENT << (2 * steps)).min(self.segment_bytes);
         let needed = (record + RECORD_OVERHEAD).next_multiple_of(512) as u32;
-        // A record from a time when segments were larger may be over today's size, and moves nevertheless.
+        // A record written under a larger segment size may exceed the current one, and must still be movable.
         if needed > ladder { self.segment_bytes.max(needed) } else { ladder }
     }
 }
@@ -146,7 +146,7 @@ impl Default for Config {
     }
 }
 
-/// What a record takes of a segment besides its payload, when it is alone there, rounded up.
+/// The overhead of a record that is alone in a segment, rounded up.
 const RECORD_OVERHEAD: usize = SEGMENT_HEADER as usize + GROUP_HEADER + RECORD_HEADER + 12;
 
 pub(crate) const FIRST_SEGMENT: u32 = 1 << 20;

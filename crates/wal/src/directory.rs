@@ -38,7 +38,7 @@ struct Inner {
     directory: platform::Handle,
     inventory: Mutex<Inventory>,
     _lock: platform::Lock,
-    /// Whether a log of this process is open here: the lock can't tell clones apart.
+    /// Whether this process has a log open here. The file lock cannot distinguish clones.
     claimed: Arc<AtomicBool>,
 }
 

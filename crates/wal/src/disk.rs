@@ -133,7 +133,7 @@ pub enum Open {
     Empty,
 }
 
-/// Reads `buffer` full from `offset`; the count is short only at the end of the file.
+/// Fills `buffer` from `offset`. The count is short only at the end of the file.
 pub(crate) fn read_full(file: &impl File, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut done = 0;
     while done < buffer.len() {

@@ -311,7 +311,7 @@ impl Error {
     }
 }
 
-/// Whether an operation found no room, on the disk or in a quota: nothing failed then.
+/// Whether the disk or a quota is full, which is not an I/O failure.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

@@ -6,10 +6,10 @@ use quorate_core::StoreId;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
     pub(crate) store: StoreId,
-    /// Which segment the file is now; zero for a spare.
+    /// The file's current segment number, or zero for a spare.
     pub(crate) sequence: u32,
     pub(crate) length: u32,
-    /// The number of the first group in it. All groups before were durable when this was written.
+    /// The number of its first group. All earlier groups were durable when this was written.
     pub(crate) first_group: u64,
     /// The oldest segment that held live records then.
     pub(crate) first_live: u32,
@@ -18,7 +18,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) chain: u32,
 }
 
-/// What the first bytes of a segment file turned out to be.
+/// The result of reading a segment header.
 #[derive(Debug)]
 pub(crate) enum HeaderRead {
     Valid(SegmentHeader),
@@ -78,22 +78,22 @@ impl SegmentHeader {
     }
 }
 
-/// The start of a group: what one write brings to disk.
+/// The header of a group, which is the unit of one write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct GroupHeader {
     /// Counts groups from 1 over the whole life of the log.
     pub(crate) sequence: u64,
     /// Every group up to this one was durable when this one was written.
     pub(crate) synced: u64,
-    /// Which opening of the log wrote it.
+    /// The epoch of the writer. Each opening of the log starts a new one.
     pub(crate) epoch: u64,
     /// Segments before this one hold nothing that is still needed.
     pub(crate) first_live: u32,
     /// The chain value of the group before.
     pub(crate) previous: u32,
-    /// Bytes of records behind the header.
+    /// The length of the records after the header, in bytes.
     pub(crate) length: u32,
-    /// Records behind the header. None marks the opening of a log, or only carries `synced` further.
+    /// The number of records. An empty group marks an opening of the log, or only advances `synced`.
     pub(crate) count: u32,
     /// The crc32c over the records' own checksums in order.
     pub(crate) digest: u32,
@@ -144,17 +144,17 @@ pub(crate) enum Kind {
     Append = 1,
     /// A record that was appended before, copied from a segment that is about to be recycled.
     Moved = 2,
-    /// Everything from the index on is gone.
+    /// Removes the records from the index on.
     Truncate = 3,
-    /// Everything before the index is gone.
+    /// Removes the records before the index.
     RemovePrefix = 4,
     /// The payload is the stream's state.
     State = 5,
-    /// The stream is empty and continues with the index.
+    /// Empties the stream, which continues at the index.
     Reset = 6,
-    /// The stream holds from the index to the number in the payload, copied when segments are recycled.
+    /// The stream's bounds, from the index to the number in the payload. Written when segments are recycled.
     Bounds = 7,
-    /// The stream is gone, and its state.
+    /// Removes the stream and its state.
     Remove = 8,
 }
 
@@ -174,7 +174,7 @@ impl Kind {
     }
 }
 
-/// A record as it lies in a group.
+/// A record as stored in a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'a> {
     pub(crate) kind: Kind,
@@ -185,7 +185,7 @@ pub(crate) struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// The record at the start of `bytes`, if it is whole and its checksum holds.
+    /// The record at the start of `bytes`, if it is complete and its checksum is valid.
     pub(crate) fn decode(bytes: &'a [u8], salt: u32) -> Option<Self> {
         if bytes.len() < RECORD_HEADER || bytes[5..8] != [0; 3] {
             return None;
@@ -206,8 +206,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Puts a record behind `out` and answers its checksum. The caller has checked that the payload's length
-/// fits 32 bits.
+/// Appends a record to `out` and returns its checksum. The caller has checked that the payload's length fits in 32
+/// bits.
 pub(crate) fn encode_record(
     out: &mut Vec<u8>,
     salt: u32,
@@ -233,13 +233,13 @@ pub(crate) fn encode_record(
     crc
 }
 
-/// The number every checksum in a segment starts from, so that bytes of another store, or of the file's
-/// earlier life as another segment, never pass for records of this one.
+/// The seed of all checksums in a segment. It keeps the bytes of another store, or of the file's previous use, from
+/// passing as this segment's records.
 pub(crate) fn salt(store: StoreId, sequence: u32) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&store.get().to_le_bytes()), &sequence.to_le_bytes())
 }
 
-/// Bytes a group takes of its segment: groups start at multiples of eight.
+/// The bytes that a group occupies in its segment. Groups are aligned to eight bytes.
 pub(crate) fn footprint(records: usize) -> usize {
     (GROUP_HEADER + records).next_multiple_of(GROUP_ALIGN)
 }

@@ -64,15 +64,15 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     /// The last group that is written, and the last that is durable.
     pub(crate) written: u64,
     pub(crate) durable: u64,
-    /// Whether a group with records was written behind the last that says what is durable.
+    /// Whether a group with records was written after the last durability marker.
     pub(crate) unmarked: bool,
-    /// The oldest segment that is still needed, as durable groups have it.
+    /// The oldest segment that is still needed, according to the durable groups.
     pub(crate) first_live: u32,
-    /// Segments that nothing live is in any more, each with the group that makes it so.
+    /// Segments without live data, each with the group that must be durable before it retires.
     pub(crate) retiring: VecDeque<(u32, u64)>,
     pub(crate) cleaner: Cleaner,
     pub(crate) ended: Ended,
-    /// Given back last, when no thread of this log writes any more.
+    /// Dropped last, after all of this log's threads have stopped writing.
     pub(crate) _claim: Claim,
 }
 
@@ -82,7 +82,7 @@ pub(crate) struct Segment<F> {
     pub(crate) sequence: u32,
     pub(crate) length: u32,
     pub(crate) salt: u32,
-    /// Where the next group in it starts, staged ones counted.
+    /// The offset of its next group, including staged groups.
     pub(crate) end: u32,
     /// Bytes of live records, and of live states and bounds.
     pub(crate) live_records: u64,
@@ -260,8 +260,8 @@ impl<D: Disk> Log<D> {
         Ok(found)
     }
 
-    /// How many of the places can be read at once: same segment, rising, nothing but group headers in
-    /// between, and all in the file or all in one staged group.
+    /// How many of these records one read can fetch. They must ascend within one segment, be separated only by group
+    /// headers, and be all in the file or all in one staged group.
     fn run_length(&self, places: &[(u64, Place)]) -> usize {
         let near = |pair: &[(u64, Place)]| {
             let (before, after) = (pair[0].1, pair[1].1);

@@ -10,7 +10,7 @@ use crate::format::SegmentHeader;
 use crate::names::{TEMPORARY, segment_name};
 use crate::{Disk, File, Open};
 
-/// A file that is written full, durable under its name, and free to become a segment.
+/// A zero-filled file with a durable name, ready to become a segment.
 #[derive(Debug)]
 pub(crate) struct Spare<F> {
     pub(crate) name: String,
@@ -20,10 +20,10 @@ pub(crate) struct Spare<F> {
 
 type Preparing<F> = JoinHandle<io::Result<Spare<F>>>;
 
-/// Writes files full of zeros before they are needed.
+/// Preallocates zero-filled files before they are needed.
 ///
-/// Overwriting blocks that were written before needs no allocation, so that a sync waits for the device
-/// alone; on a busy machine a growing file was measured at up to fifty times the latency.
+/// Overwriting written blocks needs no allocation, so a sync waits only for the device. On a busy machine, a growing
+/// file was measured at up to fifty times the latency.
 #[derive(Debug)]
 pub(crate) struct Preparer<D: Disk> {
     disk: D,
@@ -35,7 +35,7 @@ pub(crate) struct Preparer<D: Disk> {
     closing: Vec<JoinHandle<()>>,
     /// Whether the last attempt found the disk full. Background attempts would only fill it again after each sync.
     full: bool,
-    /// Why the last file could not be prepared, if that was not for want of room: it ends the log.
+    /// Why the last preparation failed, unless the disk was full. Such a failure stops the log.
     failure: Option<io::Error>,
 }
 
@@ -68,17 +68,17 @@ impl<D: Disk> Preparer<D> {
         if self.running.is_some() || self.full {
             return;
         }
-        // Where no name is left, the segment that needs one says so.
+        // If no slot is free, the error is reported when a segment needs one.
         let Ok(slot) = self.slot() else { return };
         let (disk, store, stop) = (self.disk.clone(), self.store, self.stop.clone());
         let work = move || prepare(&disk, store, slot, length, &stop);
-        // A thread that can't be started now is no loss: the file is then prepared when it is needed.
+        // If the thread cannot start, the file is prepared when it is needed.
         if let Ok(handle) = Builder::new().name("wal-prepare".to_owned()).spawn(work) {
             self.running = Some(handle);
         }
     }
 
-    /// The file that was started, if it is finished.
+    /// The file from the background thread, if it is finished.
     pub(crate) fn reap(&mut self) -> Option<Spare<D::File>> {
         if !self.running.as_ref()?.is_finished() {
             return None;
@@ -86,13 +86,13 @@ impl<D: Disk> Preparer<D> {
         self.finish()
     }
 
-    /// Why a file could not be prepared on another thread: told once.
+    /// Takes the background thread's error, if it has one.
     pub(crate) fn failure(&mut self) -> Option<io::Error> {
         self.failure.take()
     }
 
-    /// The file that was started, waiting for it: it takes as long as writing it does. `None` if there is
-    /// none, for want of room or by a [failure](Self::failure).
+    /// Waits for the background thread's file. `None` if there is none, because the disk is full or after a
+    /// [failure](Self::failure).
     pub(crate) fn finish(&mut self) -> Option<Spare<D::File>> {
         let handle = self.running.take()?;
         match handle.join() {
@@ -173,7 +173,7 @@ fn write_zeros<D: Disk>(
         let count = zeros.len().min(length as usize - offset);
         file.write_at(&zeros[..count], offset as u64)?;
         offset += count;
-        // In small steps, so that a commit meanwhile does not wait for the whole file.
+        // Sync in small steps, so that a concurrent commit does not wait for the whole file.
         if offset % SYNC_STEP == 0 && offset < length as usize {
             file.sync()?;
         }

@@ -12,7 +12,7 @@ use crate::log::Segment;
 use crate::names::{STORE, TEMPORARY, is_temporary, sealed_name, segment_slot};
 use crate::newest::recorded;
 use crate::prepare::{Preparer, Spare};
-use crate::rewrite::write_again;
+use crate::rewrite::rewrite_tail;
 use crate::scan::{End, NUMBER_END, Walker, Window, proof_of_damage, records};
 use crate::sealed::{seal, unseal};
 use crate::stage::{SLOT, Stage};
@@ -28,22 +28,22 @@ struct Found<F> {
     header: Option<SegmentHeader>,
 }
 
-/// What the live segments hold together.
+/// The combined contents of the live segments.
 struct Replay {
     streams: BTreeMap<StreamId, Stream>,
-    /// Behind the last group of each segment.
+    /// The end of each segment's last group.
     ends: Vec<End>,
 }
 
-/// Opens a log, or makes one. Nothing on disk is changed before all that is there was read and found good.
+/// Opens or creates a log. Nothing on disk changes until all of it has been read and verified.
 pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
     config.validate()?;
     let claim = disk.claim().map_err(|error| match error.kind() {
         io::ErrorKind::WouldBlock => Error::Locked,
         _ => Error::read("claim", "the directory", error),
     })?;
-    // A process that was killed between a renaming and its sync leaves a name which the next loss of power
-    // may take back: no name is trusted before it is durable.
+    // A process that was killed between a rename and its sync leaves a name that a power failure can undo. So make all
+    // names durable before trusting them.
     disk.sync_directory().map_err(|error| Error::write("sync", "the directory", error))?;
     let list = || disk.list().map_err(|error| Error::read("list", "the directory", error));
     let mut names = list()?;
@@ -77,8 +77,7 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
     start_log(disk, config, store, needed, surplus, replay, &names, claim)
 }
 
-/// Makes a new log: one segment, then the file that names the store, so that a directory with that file has
-/// a segment.
+/// Creates a log: first a segment, then the store file, so that a directory with that file always has a segment.
 fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreId, Error> {
     let leftovers: Vec<&String> = names.iter().filter(|name| segment_slot(name).is_some()).collect();
     let empty = leftovers.iter().map(|name| is_empty_segment(disk, name)).collect::<Result<Vec<_>, _>>()?;
@@ -106,7 +105,7 @@ fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreI
     Ok(store)
 }
 
-/// Whether a segment file, left by a creation that was cut short, has never held a group.
+/// Whether a segment file from an interrupted creation has never held a group.
 fn is_empty_segment<D: Disk>(disk: &D, name: &str) -> Result<bool, Error> {
     let read = |error| Error::read("read", name, error);
     let file = disk.open(name, Open::Existing).map_err(read)?;
@@ -164,7 +163,7 @@ fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::Fil
         HeaderRead::OtherVersion(found) => return Err(Error::Version { file: name.to_owned(), found }),
         HeaderRead::Invalid => None,
     };
-    // Files get their name only when they are written full: a short one was shortened since.
+    // A file gets its name only after it is fully written, so a short one was truncated later.
     let expected = header.map_or(found.max(SEGMENT_HEADER.into()), |header| header.length.into());
     match u32::try_from(found) {
         Ok(length) if found == expected => {
@@ -179,7 +178,7 @@ fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::Fil
     }
 }
 
-/// Whether a log could have written this header: its checksum holds, but anybody can compute that.
+/// Whether a log could have written this header. A valid checksum is not enough, because anyone can compute one.
 fn is_possible(header: &SegmentHeader) -> bool {
     let length = is_possible_length(header.length);
     let numbers = (1..NUMBER_END).contains(&header.first_group) && header.epoch < NUMBER_END;
@@ -203,7 +202,7 @@ fn start(header: &SegmentHeader) -> End {
     }
 }
 
-/// Visits the groups of a segment as far as they hold: the offset of each one's records, and the records.
+/// Visits a segment's valid groups, each with the offset of its records.
 fn walk<F: File>(
     found: &Found<F>,
     store: StoreId,
@@ -219,8 +218,8 @@ fn walk<F: File>(
     Ok(walker.end)
 }
 
-/// Refuses if the place where the newest segment ends was durable once: that is damage, not a torn tail.
-/// Files whose header is invalid are searched too, since one of them may have been the segment after.
+/// Fails if the data at the end of the newest segment was once durable, which means corruption and not a torn tail. It
+/// also searches files with an invalid header, because one may have been the next segment.
 fn prove_tail<F: File>(
     top: &Found<F>,
     others: &[Found<F>],
@@ -295,7 +294,7 @@ fn start_log<D: Disk>(
 ) -> Result<Log<D>, Error> {
     if let Some((top, end)) = needed.values().next_back().zip(replay.ends.last()) {
         if let Some(header) = &top.header {
-            write_again(&top.file, &top.name, header, end)?;
+            rewrite_tail(&top.file, &top.name, header, end)?;
         }
     }
     let ended = Ended::default();
@@ -342,8 +341,8 @@ fn start_log<D: Disk>(
     if log.reserve.is_none() {
         log.fill_reserve()?;
     }
-    // The cut: a group of a new epoch, durable before anything else is written. Whatever lies behind it
-    // from before is of an older epoch and never parses again. On a full disk it may stay staged.
+    // Cut the tail with a group of a new epoch, which is durable before anything else is written. Older bytes after it
+    // have an older epoch and never parse again. On a full disk it may stay staged.
     log.stage_group(0)?;
     log.write_groups()?;
     Ok(log)
@@ -364,8 +363,8 @@ fn count_live<D: Disk>(log: &mut Log<D>) {
     }
 }
 
-/// Keeps emptied and prepared files to be written again, as many as configured, and removes what is left
-/// over. A removal that fails is no loss: the file is found again at the next opening.
+/// Keeps the configured number of unused files as spares, and removes the rest. If a removal fails, the next opening
+/// finds the file again.
 fn keep_spares<D: Disk>(
     log: &mut Log<D>,
     surplus: Vec<Found<D::File>>,

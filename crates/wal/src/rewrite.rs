@@ -4,12 +4,12 @@ use crate::format::{GROUP_HEADER, SEGMENT_HEADER, SegmentHeader, footprint, salt
 use crate::scan::{End, Window, verified};
 use crate::{Error, File};
 
-/// Makes what was found in the newest segment durable; those before it were, when its header was written.
+/// Makes the newest segment's recovered data durable. Earlier segments were durable when its header was written.
 ///
-/// It may have been read from the page cache alone. If a sync failed there, the system counts the pages as
-/// clean and another sync would do nothing, so all that nothing proves durable is written once more. The
-/// bytes are the same, so a tear between the two does no harm.
-pub(crate) fn write_again<F: File>(
+/// The data may exist only in the page cache. After a failed sync the kernel marks the pages as clean, so another sync
+/// would do nothing. This therefore rewrites everything not proved durable. The bytes are identical, so a torn write is
+/// harmless.
+pub(crate) fn rewrite_tail<F: File>(
     file: &F,
     name: &str,
     header: &SegmentHeader,

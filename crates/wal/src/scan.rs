@@ -15,12 +15,12 @@ pub(crate) struct Window<'f, F> {
 }
 
 impl<'f, F: File> Window<'f, F> {
-    /// For reading on and on.
+    /// A window for sequential reading, with read-ahead.
     pub(crate) fn new(file: &'f F) -> Self {
         Self { file, start: 0, bytes: Vec::new(), chunk: CHUNK }
     }
 
-    /// For reading one group: no more than asked for.
+    /// A window for reading one group, without read-ahead.
     pub(crate) fn exact(file: &'f F) -> Self {
         Self { file, start: 0, bytes: Vec::new(), chunk: 4096 }
     }
@@ -44,7 +44,7 @@ impl<'f, F: File> Window<'f, F> {
     }
 }
 
-/// The group at `offset`, header and records, if every checksum in it holds.
+/// The header and records of the group at `offset`, if all its checksums are valid.
 pub(crate) fn verified<'w, F: File>(
     window: &'w mut Window<'_, F>,
     offset: u32,
@@ -68,8 +68,7 @@ pub(crate) fn verified<'w, F: File>(
     Ok(whole.then_some((header, body)))
 }
 
-/// The records of a group that starts, behind its header, at `offset`, each with its own offset; up to the
-/// first that does not hold.
+/// The records of a group with their offsets, from `offset` up to the first invalid one.
 pub(crate) fn records(
     mut body: &[u8],
     mut offset: u32,
@@ -84,19 +83,19 @@ pub(crate) fn records(
     })
 }
 
-/// Goes from group to group of a segment, as far as each is the one that must follow.
+/// Iterates over a segment's groups while each is the expected successor.
 #[derive(Debug)]
 pub(crate) struct Walker<'f, F> {
     window: Window<'f, F>,
     length: u32,
     salt: u32,
-    /// The number and place of each group that no later one says was durable; the segment's header stands in
-    /// front, under the number of its first group.
+    /// The number and offset of each group that no later one proves durable. The segment's header comes first, under
+    /// the number of its first group.
     unproven: VecDeque<(u64, u32)>,
     pub(crate) end: End,
 }
 
-/// Where a walk stands: behind a group that holds.
+/// A walk's position, after a valid group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct End {
     pub(crate) offset: u32,
@@ -106,7 +105,7 @@ pub(crate) struct End {
     pub(crate) first_live: u32,
     /// Whether the last group had records.
     pub(crate) unmarked: bool,
-    /// Where that begins of which nothing says that it was durable; zero if the header is part of it.
+    /// The offset from which nothing is proved durable. Zero if that includes the header.
     pub(crate) unproven: u32,
 }
 
@@ -122,14 +121,14 @@ impl<'f, F: File> Walker<'f, F> {
         let Some((header, body)) = verified(&mut self.window, at, self.length, self.salt)? else {
             return Ok(None);
         };
-        // A group without records opens a new epoch: whatever an earlier opening left behind it is stale.
+        // An empty group starts a new epoch, which makes any later bytes from an earlier opening stale.
         let epoch = header.epoch == self.end.epoch
             || (header.count == 0 && Some(header.epoch) == self.end.epoch.checked_add(1));
         let follows = header.sequence == self.end.next_group
             && header.previous == self.end.chain
             && header.synced < header.sequence
             && header.first_live >= self.end.first_live;
-        // No log comes near the last number, so that counting on is safe.
+        // No real log gets near the maximum number, so rejecting it keeps increments from overflowing.
         if !epoch || !follows || header.sequence >= NUMBER_END {
             return Ok(None);
         }
@@ -150,9 +149,8 @@ impl<'f, F: File> Walker<'f, F> {
     }
 }
 
-/// Looks behind the place where a walk ended for a group which says that group `expected` was durable. If
-/// there is one, the walk ended at damage, otherwise at a torn tail: the next group is only written, and
-/// says so, after the sync of the one before.
+/// Searches past the end of a walk for a group that records group `expected` as durable. If there is one, the walk
+/// ended at corruption, and otherwise at a torn tail. A group records this only after the earlier one's sync.
 pub(crate) fn proof_of_damage<F: File>(
     file: &F,
     from: u32,

@@ -139,7 +139,7 @@ pub(crate) fn seal<D: Disk>(
         for (chunk, bytes) in contents.chunks(CHUNK).enumerate() {
             target.write_at(bytes, (HEADER + chunk * CHUNK) as u64)?;
         }
-        // One that found no room has said so: the file is thrown away, and nothing else was in doubt.
+        // A full disk does not stop the log: the file is discarded, and no other data is in doubt.
         target.sync().inspect_err(|error| {
             if !is_full(error) {
                 ended.set()

@@ -246,7 +246,7 @@ impl SimulatedDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic in a test leaves the state whole: every change to it is a single call.
+        // Each update is a single call, so a poisoned lock still holds consistent data.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,7 +8,7 @@ use crate::log::Segment;
 use crate::stream::{Bounds, Place, Stream};
 use crate::{Disk, Error, Log, StreamId};
 
-/// What is staged: groups whose places on disk are settled, but which are not written yet.
+/// The staged groups, which have their disk positions but are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Stage {
     pub(crate) groups: VecDeque<Group>,
@@ -36,12 +36,12 @@ pub(crate) struct Group {
 }
 
 impl Stage {
-    /// The number of the staged group that a place lies in; `None` if it is written.
+    /// The number of the staged group that holds a position. `None` if it is written.
     pub(crate) fn group_of(&self, place: Place) -> Option<u64> {
         Some(self.group(place)?.sequence)
     }
 
-    /// `length` bytes from a place on, if it is staged.
+    /// `length` bytes from a position, if it is staged.
     pub(crate) fn bytes(&self, place: Place, length: usize) -> Option<&[u8]> {
         let group = self.group(place)?;
         let at = (place.offset - group.offset) as usize;
@@ -218,7 +218,7 @@ impl<D: Disk> Log<D> {
         self.stage.size
     }
 
-    /// Notes where the stream's bounds are stated.
+    /// Records which segment holds the stream's bounds.
     pub(crate) fn set_bounds(&mut self, stream: StreamId, bounds: Bounds) {
         self.segment_mut(bounds.segment).live_slots += SLOT;
         let known = self.streams.entry(stream).or_default();

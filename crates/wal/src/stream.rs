@@ -57,7 +57,7 @@ impl fmt::Debug for StreamId {
     }
 }
 
-/// Where a record lies. Twelve bytes, since there is one for each record of the log in memory.
+/// A record's location. It takes only twelve bytes, because each record of the log has one in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Place {
     pub(crate) segment: u32,
@@ -73,11 +73,11 @@ impl Place {
     }
 }
 
-/// What the log knows of a stream.
+/// A stream's in-memory index.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    /// The first index, and the segment of the last record that states the stream's bounds outright; `None`
-    /// for a stream that has a state only.
+    /// The first index, and the segment of the last record that gives the stream's bounds explicitly. `None` for a
+    /// stream that has only a state.
     pub(crate) bounds: Option<Bounds>,
     pub(crate) records: VecDeque<Place>,
     pub(crate) state: Option<(Bytes, Place)>,
@@ -97,7 +97,7 @@ impl Stream {
         }
     }
 
-    /// Gives memory back once three quarters of it are unused: what that costs was removed before.
+    /// Shrinks the allocation once three quarters are unused. The earlier removals amortise the cost.
     pub(crate) fn shrink(&mut self) {
         let length = self.records.len();
         if self.records.capacity() > 4 * length.max(16) {
@@ -111,8 +111,8 @@ impl Stream {
     }
 }
 
-/// A stream while its records are read back. Unlike a [`Stream`] it may know a part only: the records before
-/// the oldest segment are gone, and what was still live of them comes later, as copies.
+/// A stream during replay. Unlike a [`Stream`], it may be incomplete: the records before the oldest segment are gone,
+/// and the live ones among them arrive later as copies.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     first: Option<u64>,
@@ -127,7 +127,7 @@ pub(crate) struct Replayed {
 }
 
 impl Replayed {
-    /// Takes the next record in; the reason if it can't follow what came before.
+    /// Applies the next record. Fails with a reason if it cannot follow the earlier ones.
     pub(crate) fn apply(&mut self, record: &Record<'_>, place: Place) -> Result<(), &'static str> {
         let index = record.index;
         match record.kind {
@@ -153,12 +153,12 @@ impl Replayed {
         }
     }
 
-    /// Whether nothing is left of it.
+    /// Whether the stream has been removed entirely.
     pub(crate) fn is_gone(&self) -> bool {
         self.first.is_none() && self.next.is_none() && self.moved.is_empty() && self.state.is_none()
     }
 
-    /// The stream, once all records are in; the reason if something of it is missing.
+    /// Finishes the replay. Fails with a reason if part of the stream is missing.
     pub(crate) fn finish(self) -> Result<Stream, &'static str> {
         let (Some(first), Some(next)) = (self.first, self.next) else {
             let untouched = self.next.is_none() && self.moved.is_empty() && self.first.is_none();

@@ -223,7 +223,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Ends the log if a write or sync failed.
+    /// Stops the log if a write or sync failed.
     fn finally(&mut self, action: &'static str, segment: u32, result: io::Result<()>) -> Result<(), Error> {
         result.map_err(|error| {
             self.ended.set();
@@ -232,7 +232,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What a write may move out of old segments besides what is staged, at least.
+/// The minimum compaction budget of a write, beyond what is staged.
 const CLEAN_BYTES: usize = 64 << 10;
 const MAINTAIN_BYTES: usize = 4 << 20;
 const BUFFER_KEPT: usize = 4 << 20;

@@ -8,7 +8,7 @@ fn config() -> Config {
     Config { spare_segments: 1, ..Config::with_segment_bytes(4096) }
 }
 
-/// What happened up to the moment the disk stopped.
+/// The history of a run until the disk stopped.
 struct Run {
     /// The model before the first change and after each.
     history: Vec<Model>,
@@ -93,7 +93,7 @@ fn drive(disk: &SimulatedDisk, seed: u64, rounds: usize, run: &mut Run) -> Resul
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn every_write_boundary_and_fate_leaves_a_synced_prefix() {
+fn a_crash_at_any_write_leaves_a_synced_prefix() {
     for seed in [1, 2] {
         let whole = SimulatedDisk::new(seed);
         assert!(run(&whole, seed, ROUNDS).finished);
@@ -128,7 +128,7 @@ fn check_fate(disk: &SimulatedDisk, run: &Run, fate: u64, context: &str) {
     let stream = model.entry(77).or_default();
     (stream.first, stream.records) = (Some(5), vec![b"short".to_vec()]);
     let mut found = contents(&log).expect("it opens");
-    // The end of a segment may have come in between, and with it a sync.
+    // A segment switch may have come in between, which syncs.
     found.remove(&unsynced.get());
     assert_eq!(found, model, "{context}, again");
 }
@@ -144,7 +144,7 @@ fn newest_segment(disk: &SimulatedDisk) -> u32 {
 }
 
 #[test]
-fn power_that_fails_while_a_crash_is_repaired_changes_nothing() {
+fn a_power_failure_during_recovery_changes_nothing() {
     let disk = SimulatedDisk::new(3);
     disk.stop_after(150);
     let run = run(&disk, 3, ROUNDS);
@@ -178,7 +178,7 @@ fn many_seeds_survive_random_crashes_one_after_another() {
 }
 
 #[test]
-fn a_log_that_forgets_its_sync_is_found_out() {
+fn a_log_that_skips_its_sync_is_caught() {
     let lost = (0..20).any(|seed| {
         let disk = SimulatedDisk::new(seed);
         let mut log = Log::with_disk(disk.clone(), config()).expect("a new log");
@@ -199,8 +199,8 @@ fn a_log_that_forgets_its_sync_is_found_out() {
 
 #[test]
 fn stale_bytes_behind_a_torn_group_never_come_back() {
-    // Groups a (torn) and b (whole) are unsynced. After the cut, a group as long as a is written in its
-    // place: b then stands where the next group would be.
+    // Groups a (torn) and b (intact) are unsynced. After recovery, a group of a's length replaces it, so b is exactly
+    // where the next group would be.
     let stream = StreamId::new(1);
     for fate in 0..200 {
         let disk = SimulatedDisk::new(fate);
@@ -236,5 +236,5 @@ fn same_seed_gives_the_same_disk() {
 }
 
 const ROUNDS: usize = 120;
-/// A stream whose records nobody removes, so that they move from segment to segment.
+/// A stream whose records are never removed, so that compaction keeps moving them.
 const LAGGARD: u64 = 50;

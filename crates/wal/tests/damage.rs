@@ -1,4 +1,4 @@
-//! What a damaged, foreign, full or failing disk leads to: a typed error, and never a wrong answer.
+//! A corrupt, foreign, full or failing disk gives a typed error, and never wrong data.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use crate::oracle::{Change, Model, contents};
@@ -42,7 +42,7 @@ fn filled(seed: u64, changes: usize) -> (SimulatedDisk, Log<SimulatedDisk>, Vec<
     (disk, log, history)
 }
 
-/// Opens a damaged disk and answers what it holds; on refusal, nothing may have been changed.
+/// Opens a corrupt disk and returns its contents. A refusal must leave the disk unchanged.
 fn open_damaged(disk: &SimulatedDisk) -> Option<Model> {
     let before = image(disk);
     match open(disk) {
@@ -57,7 +57,7 @@ fn open_damaged(disk: &SimulatedDisk) -> Option<Model> {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-fn a_flipped_bit_in_a_closed_log_is_found_or_harmless() {
+fn a_flipped_bit_in_a_closed_log_is_detected_or_harmless() {
     let (disk, log, history) = filled(5, 60);
     log.close().unwrap();
     let mut rng = Rng::from_seed(1);
@@ -120,7 +120,7 @@ fn newest(disk: &SimulatedDisk) -> (String, String) {
 }
 
 #[test]
-fn missing_double_and_foreign_files_are_refused() {
+fn missing_duplicate_and_foreign_files_are_refused() {
     use quorate_wal::Disk;
     let (disk, log, _) = filled(5, 60);
     log.close().unwrap();
@@ -195,7 +195,7 @@ fn a_failed_write_is_final() {
 }
 
 #[test]
-fn a_full_disk_keeps_what_is_staged_until_there_is_room() {
+fn a_full_disk_keeps_staged_records_until_there_is_room() {
     let disk = SimulatedDisk::new(1);
     disk.set_capacity(Some(3 * 4096 + 100));
     let mut log = open(&disk).unwrap();
@@ -236,7 +236,7 @@ fn stale_bytes_of_a_recycled_segment_never_parse() {
         let mut log = open(&disk).unwrap();
         let mut synced = 0;
         for index in 1..60 + fate {
-            // Records of one length put the groups of a segment's lives in the same places.
+            // Records of equal length put the groups at the same offsets each time a segment is reused.
             log.append(A, index, &[index as u8; 172]).unwrap();
             log.remove_prefix(A, index).unwrap();
             log.write().unwrap();

@@ -1,4 +1,4 @@
-//! Files whose checksums hold, although no log wrote them: a typed error or a log that works, never a panic.
+//! Files with valid checksums that no log wrote give a typed error or a working log, and never a panic.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use proptest::prelude::*;
@@ -50,7 +50,7 @@ fn seal_header(bytes: &mut [u8]) {
     put(bytes, 8, crc.into(), 4);
 }
 
-/// Computes the checksums of the record at `at` and of the group around it anew.
+/// Recomputes the checksums of the record at `at` and of its group.
 fn seal_group(bytes: &mut [u8], group: usize) {
     let salt = crc32c::crc32c_append(crc32c::crc32c(&STORE.to_le_bytes()), &bytes[32..36]);
     let end = (group + 52).saturating_add(word(bytes, group + 40) as usize).min(bytes.len());

@@ -9,7 +9,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn log_equals_the_naive_one(
+    fn the_log_agrees_with_a_naive_model(
         seed in any::<u64>(),
         steps in proptest::collection::vec(0u8..20, 1..400),
         streams in 1u64..6,
@@ -46,7 +46,7 @@ proptest! {
     }
 
     #[test]
-    fn space_is_bounded_by_what_is_live(seed in any::<u64>(), live in 1u64..200) {
+    fn space_is_bounded_by_the_live_data(seed in any::<u64>(), live in 1u64..200) {
         let config = Config::with_segment_bytes(4096);
         let mut log = Log::with_disk(SimulatedDisk::new(seed), config)?;
         let mut rng = Rng::from_seed(seed);

@@ -35,7 +35,7 @@ fn one_commit_of_many_streams_is_one_write_and_one_sync() {
 }
 
 #[test]
-fn staged_and_unsynced_records_are_read_at_once() {
+fn staged_and_unsynced_records_are_readable_immediately() {
     let (_, mut log) = log();
     log.append(A, 7, b"staged").unwrap();
     assert_eq!(&log.read(A, 7, 8, 0).unwrap()[0].1[..], b"staged");
@@ -180,7 +180,7 @@ fn the_largest_record_fits_a_segment_of_its_own() {
 }
 
 #[test]
-fn space_returns_although_a_laggard_keeps_its_records() {
+fn space_is_reclaimed_although_a_lagging_stream_keeps_its_records() {
     let (disk, mut log) = log();
     for index in 1..4 {
         log.append(B, index, &[9; 200]).unwrap();
@@ -202,7 +202,7 @@ fn space_returns_although_a_laggard_keeps_its_records() {
 }
 
 #[test]
-fn space_returns_under_a_full_live_segment_in_front() {
+fn space_is_reclaimed_behind_a_fully_live_segment() {
     let (disk, mut log) = log();
     for index in 1..100 {
         log.append(B, index, &[9; 200]).unwrap();
@@ -213,7 +213,7 @@ fn space_returns_under_a_full_live_segment_in_front() {
         log.remove_prefix(A, index).unwrap();
         log.commit().unwrap();
     }
-    // 99 records of 228 bytes are six segments; twice that and four are the promise.
+    // 99 records of 228 bytes fill six segments. The guaranteed bound is twice that, plus four.
     assert!(log.disk_bytes() <= 17 * 4096, "{}", log.disk_bytes());
     drop(log);
     let log = Log::with_disk(disk, small()).unwrap();

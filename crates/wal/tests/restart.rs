@@ -1,4 +1,4 @@
-//! What a process that was killed, or a sync that failed, leaves behind: it can be read, but is not durable.
+//! After a kill or a failed sync, data can be readable without being durable.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
@@ -13,7 +13,7 @@ fn open(disk: &SimulatedDisk) -> Result<Log<SimulatedDisk>, Error> {
     Log::with_disk(disk.clone(), config())
 }
 
-/// Appends records up to index `to` and commits each; answers the index behind the last acknowledged.
+/// Appends and commits each record up to index `to`. Returns the index after the last acknowledged one.
 fn append_to(log: &mut Log<SimulatedDisk>, to: u64) -> u64 {
     let mut next = log.range(A).end.max(1);
     while next < to && log.append(A, next, &[next as u8; 200]).and_then(|()| log.commit()).is_ok() {
@@ -29,7 +29,7 @@ fn lose_all(disk: &SimulatedDisk, seed: u64) -> SimulatedDisk {
 }
 
 #[test]
-fn what_is_acknowledged_after_a_kill_survives_a_loss_of_power() {
+fn commits_after_a_kill_survive_a_power_failure() {
     let whole = SimulatedDisk::new(1);
     append_to(&mut open(&whole).unwrap(), 60);
     for killed_after in 0..whole.operations() {
@@ -75,7 +75,7 @@ fn a_sealed_file_that_is_read_after_a_kill_survives_a_loss_of_power() {
 }
 
 #[test]
-fn a_log_opened_after_a_failed_sync_makes_durable_what_it_found() {
+fn a_log_opened_after_a_failed_sync_makes_its_data_durable() {
     for seed in 0..50 {
         for synced in [1, 10, 30] {
             let disk = SimulatedDisk::new(seed);
@@ -100,7 +100,7 @@ fn a_log_opened_after_a_failed_sync_makes_durable_what_it_found() {
 }
 
 #[test]
-fn an_opening_whose_sync_fails_is_made_good_by_the_next() {
+fn a_failed_sync_during_opening_is_repaired_by_the_next_opening() {
     for seed in 0..50 {
         let disk = SimulatedDisk::new(seed);
         let mut log = open(&disk).unwrap();
@@ -120,7 +120,7 @@ fn an_opening_whose_sync_fails_is_made_good_by_the_next() {
 }
 
 #[test]
-fn no_segment_is_recycled_on_the_word_of_a_group_that_is_not_durable() {
+fn no_segment_is_recycled_before_the_retiring_group_is_durable() {
     for seed in 0..60 {
         let disk = SimulatedDisk::new(seed);
         let mut log = open(&disk).unwrap();
@@ -135,7 +135,7 @@ fn no_segment_is_recycled_on_the_word_of_a_group_that_is_not_durable() {
 }
 
 #[test]
-fn every_kill_and_failure_leaves_what_was_synced() {
+fn synced_data_survives_every_kill_and_failure() {
     for seed in 0..300 {
         let disk = SimulatedDisk::new(seed);
         let (mut synced, mut life) = (1, 0);
@@ -222,7 +222,7 @@ fn two_logs_on_clones_of_one_disk_are_refused() {
 }
 
 #[test]
-fn a_marked_log_takes_damage_to_its_last_commit_for_damage() {
+fn a_marked_log_reports_corruption_of_its_last_commit() {
     let disk = SimulatedDisk::new(1);
     let mut log = open(&disk).unwrap();
     append_to(&mut log, 4);

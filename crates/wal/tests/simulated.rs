@@ -1,4 +1,4 @@
-//! The simulated disk's own faults: each does what it says once, and the log finds it out where a log can.
+//! The simulated disk's faults: each has its documented effect once, and the log detects it where that is possible.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use quorate_wal::{Chances, Config, CrashFates, Disk, Error, File, Log, Open, SimulatedDisk, StreamId};
@@ -24,7 +24,7 @@ fn distance(a: &[u8], b: &[u8]) -> u32 {
 }
 
 #[test]
-fn rot_flips_one_bit_of_a_named_file_for_good() {
+fn bit_rot_permanently_flips_one_bit_of_a_named_file() {
     for seed in 0..50 {
         let disk = SimulatedDisk::new(seed);
         disk.put("a", &[0x5a; 700]);
@@ -41,7 +41,7 @@ fn rot_flips_one_bit_of_a_named_file_for_good() {
 }
 
 #[test]
-fn rot_reaches_every_file_and_follows_from_the_seed() {
+fn bit_rot_reaches_every_file_and_is_determined_by_the_seed() {
     let places = |seed| {
         let disk = SimulatedDisk::new(seed);
         disk.put("a", &[0; 100]);
@@ -56,7 +56,7 @@ fn rot_reaches_every_file_and_follows_from_the_seed() {
 }
 
 #[test]
-fn nothing_rots_where_there_are_no_bytes() {
+fn bit_rot_needs_a_non_empty_file() {
     let disk = SimulatedDisk::new(1);
     assert_eq!(disk.rot(|_| true), None);
     disk.put("empty", &[]);
@@ -67,7 +67,7 @@ fn nothing_rots_where_there_are_no_bytes() {
 }
 
 #[test]
-fn a_log_never_reads_rotten_records_as_true() {
+fn a_log_never_returns_corrupt_records() {
     let payload = |index: u64| vec![index as u8; 200];
     let mut refused = 0;
     for seed in 0..200 {
@@ -112,7 +112,7 @@ fn a_misdirected_write_lands_sectors_away_once() {
 }
 
 #[test]
-fn a_write_that_has_nowhere_else_to_land_lands_where_it_should() {
+fn a_misdirected_write_without_another_target_lands_correctly() {
     let disk = SimulatedDisk::new(1);
     disk.put("short", &[0; 600]);
     let file = disk.open("short", Open::Existing).unwrap();
@@ -124,7 +124,7 @@ fn a_write_that_has_nowhere_else_to_land_lands_where_it_should() {
 }
 
 #[test]
-fn a_log_never_shows_what_a_misdirected_write_destroyed_as_true() {
+fn a_log_never_returns_data_that_a_misdirected_write_destroyed() {
     let payload = |index: u64| vec![index as u8; 150];
     for seed in 0..200 {
         let disk = SimulatedDisk::new(seed);
@@ -138,7 +138,7 @@ fn a_log_never_shows_what_a_misdirected_write_destroyed_as_true() {
         }
         drop(log);
         disk.crash(CrashFates::KeepAll);
-        // It may refuse, or end before the hole: what it does show was written so.
+        // The log may refuse to open or end before the hole, but the records that it returns must be correct.
         if let Ok(log) = open(&disk) {
             for (index, bytes) in records(&log) {
                 assert_eq!(bytes, payload(index), "seed {seed}, {index}");
@@ -148,7 +148,7 @@ fn a_log_never_shows_what_a_misdirected_write_destroyed_as_true() {
 }
 
 #[test]
-fn a_sync_lies_once_and_the_next_makes_it_good() {
+fn a_skipped_sync_is_made_up_for_by_the_next() {
     let disk = SimulatedDisk::new(1);
     let file = disk.open("file", Open::Empty).unwrap();
     disk.sync_directory().unwrap();
@@ -170,7 +170,7 @@ fn a_sync_lies_once_and_the_next_makes_it_good() {
 }
 
 #[test]
-fn a_sync_that_lied_costs_a_log_what_it_acknowledged() {
+fn a_skipped_sync_loses_acknowledged_records() {
     let disk = SimulatedDisk::new(1);
     let mut log = open(&disk).unwrap();
     log.append(A, 1, b"kept").unwrap();
@@ -184,7 +184,7 @@ fn a_sync_that_lied_costs_a_log_what_it_acknowledged() {
 }
 
 #[test]
-fn sure_chances_strike_every_operation_and_none_strike_nothing() {
+fn full_probabilities_fail_every_operation_and_zero_ones_none() {
     let failing = |chances| {
         let disk = SimulatedDisk::new(3);
         let file = disk.open("a", Open::Empty).unwrap();
@@ -207,7 +207,7 @@ fn sure_chances_strike_every_operation_and_none_strike_nothing() {
 }
 
 #[test]
-fn a_write_that_takes_no_space_is_not_refused_for_want_of_it() {
+fn an_overwrite_succeeds_on_a_full_disk() {
     let disk = SimulatedDisk::new(3);
     let file = disk.open("a", Open::Empty).unwrap();
     file.write_at(&[7; 600], 0).unwrap();
@@ -216,9 +216,9 @@ fn a_write_that_takes_no_space_is_not_refused_for_want_of_it() {
     assert!(file.write_at(&[9; 1], 600).is_err());
 }
 
-/// What was committed before survives, whichever operations fail: the log says that it has failed, and no more.
+/// Earlier commits survive any failed operation, and the log reports the failure.
 #[test]
-fn a_log_on_a_disk_that_fails_by_chance_keeps_what_it_acknowledged() {
+fn acknowledged_records_survive_random_disk_failures() {
     let mut failed = 0;
     for seed in 0..200 {
         let disk = SimulatedDisk::new(seed);

@@ -1,4 +1,4 @@
-//! What the log copies, keeps and prepares: never more than it gives back.
+//! Bounds on the space that the log copies, keeps and preallocates.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use std::io;
@@ -44,7 +44,7 @@ fn states_that_fill_segments_are_not_copied_for_ever() {
 }
 
 #[test]
-fn a_few_states_in_front_leave_at_once() {
+fn a_few_states_do_not_pin_the_oldest_segment() {
     let disk = SimulatedDisk::new(1);
     let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
     for stream in 100..120 {
@@ -62,7 +62,7 @@ fn a_few_states_in_front_leave_at_once() {
 }
 
 #[test]
-fn removing_a_prefix_costs_what_is_removed() {
+fn removing_a_prefix_takes_time_in_proportion_to_the_removed_records() {
     // With a cost that grows with what stays, this would copy a hundred gigabytes.
     let records = 150_000;
     let mut log = Log::with_disk(SimulatedDisk::new(1), Config::default()).unwrap();
@@ -79,7 +79,7 @@ fn removing_a_prefix_costs_what_is_removed() {
 }
 
 #[test]
-fn a_commit_repeated_on_a_full_disk_adds_nothing_to_what_is_staged() {
+fn retrying_a_commit_on_a_full_disk_stages_nothing_more() {
     let disk = SimulatedDisk::new(1);
     let config = Config { spare_segments: 0, ..Config::with_segment_bytes(64 << 10) };
     let mut log = Log::with_disk(disk.clone(), config.clone()).unwrap();
@@ -152,7 +152,7 @@ impl Disk for Concurrent {
     }
 }
 
-/// Syncs, which looks after the preparing thread, until `done`.
+/// Syncs until `done` holds. Each sync polls the preparing thread.
 fn sync_until(log: &mut Log<Concurrent>, mut done: impl FnMut() -> bool) {
     for _ in 0..3_000_000 {
         log.sync().unwrap();
@@ -171,12 +171,13 @@ fn segments_mib(disk: &SimulatedDisk) -> Option<u64> {
 }
 
 #[test]
-fn preparing_goes_on_after_a_record_with_a_segment_of_its_own() {
+fn preparation_continues_after_a_record_with_its_own_segment() {
     const RESERVE: u64 = 16;
     let disk = SimulatedDisk::new(1);
     let config = Config { segment_bytes: 16 << 20, record_bytes_max: 10 << 20, ..Config::default() };
     let mut log = Log::with_disk(Concurrent(disk.clone()), config).unwrap();
-    // More than half of the first segment: the second, of 4 MiB, is begun. The next record does not fit it.
+    // Filling over half of the first segment starts the preparation of the second, of 4 MiB. The next record does not
+    // fit in that.
     log.append(A, 1, &vec![1; 600 << 10]).unwrap();
     log.commit().unwrap();
     log.append(A, 2, &vec![2; 5 << 20]).unwrap();
@@ -194,7 +195,7 @@ fn preparing_goes_on_after_a_record_with_a_segment_of_its_own() {
 }
 
 #[test]
-fn a_preparing_thread_whose_sync_fails_ends_the_log_with_the_next_write() {
+fn a_failed_sync_in_the_preparing_thread_stops_the_log_at_the_next_write() {
     let disk = SimulatedDisk::new(1);
     let mut log = Log::with_disk(Concurrent(disk.clone()), Config::default()).unwrap();
     log.append(A, 1, &vec![1; 600 << 10]).unwrap();

@@ -8,7 +8,7 @@ use quorate_core::Rng;
 use super::{Chances, CrashFates, Tear};
 use crate::Open;
 
-/// The disk: what is durable, and what is not yet.
+/// The disk's durable state and its unsynced changes.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) rng: Rng,
@@ -27,7 +27,7 @@ pub(super) struct State {
     pub(super) lie_once: bool,
     pub(super) misdirect_next_write: bool,
     pub(super) chances: Chances,
-    /// Whether a log of this boot is open.
+    /// Whether a log has been opened since the last crash and is still open.
     pub(super) claimed: Arc<AtomicBool>,
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
@@ -139,7 +139,7 @@ impl State {
         if !self.lie {
             self.pending_names.clear();
             self.durable_names = self.names.clone();
-            self.forget_unnamed();
+            self.drop_unlinked();
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl State {
         }
         let mut offset = offset as usize;
         if std::mem::take(&mut self.misdirect_next_write) || self.strikes(self.chances.misdirected_writes) {
-            offset = self.astray(offset, bytes.len(), length as usize);
+            offset = self.misdirect(offset, bytes.len(), length as usize);
         }
         let inode = self.inodes.get_mut(&id).ok_or(io::ErrorKind::NotFound)?;
         let write = Write { offset, bytes: bytes.to_vec() };
@@ -237,7 +237,7 @@ impl State {
         }
         self.names = names.clone();
         self.durable_names = names;
-        self.forget_unnamed();
+        self.drop_unlinked();
     }
 
     pub(super) fn damage(&mut self, name: &str, damage: impl Fn(&mut Vec<u8>) -> bool) -> bool {
@@ -274,8 +274,9 @@ impl State {
         None
     }
 
-    /// Another place for a write, whole sectors away and within the file; the same if there is none.
-    fn astray(&mut self, offset: usize, bytes: usize, length: usize) -> usize {
+    /// The offset of a misdirected write: whole sectors away and within the file, or unchanged if there is no such
+    /// offset.
+    fn misdirect(&mut self, offset: usize, bytes: usize, length: usize) -> usize {
         let places = (length.saturating_sub(bytes) / SECTOR) + 1;
         if length < bytes || places < 2 {
             return offset;
@@ -292,7 +293,7 @@ impl State {
         Ok(())
     }
 
-    /// Draws only where there is something to draw: what is not set costs no fate.
+    /// Consumes a random number only if the probability is set, so that unused faults do not change a seed's run.
     fn strikes(&mut self, chance: u32) -> bool {
         chance > 0 && self.rng.chance(chance)
     }
@@ -311,7 +312,7 @@ impl State {
     }
 
     /// Drops the bytes of files that no name leads to, now or after a crash.
-    fn forget_unnamed(&mut self) {
+    fn drop_unlinked(&mut self) {
         let named =
             |id: &u64| self.names.values().chain(self.durable_names.values()).any(|named| named == id);
         let gone: Vec<u64> = self.inodes.keys().filter(|id| !named(id)).copied().collect();

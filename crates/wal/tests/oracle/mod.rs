@@ -41,7 +41,7 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// A change that `model` allows.
+    /// Generates a random change that is valid for `model`.
     pub(crate) fn draw(rng: &mut Rng, model: &Model, streams: u64, bytes_max: usize) -> Self {
         let id = rng.range(0..streams);
         let empty = Stream::default();
