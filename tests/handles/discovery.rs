@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_discovery::provider::{Lease, Publisher, Renewal};
-use quorate_discovery::registry::{Config, Memory, Server};
+use quorate_discovery::registry::{Client, Config, Memory, Server};
 use quorate_discovery::{Discovery, Error, Instance, Provider};
-use quorate_driver::handle::Stop;
+use quorate_driver::handle::{Handle, Stop};
 use quorate_transport::MemoryNetwork;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -63,6 +63,25 @@ async fn a_closed_transport_needs_a_restart() {
     let config = Config::new(1).members([(1, "memory:1")]);
     let server = Server::start(config, Memory::new(1), Arc::new(network.join(1.into()))).await.unwrap();
     check_closed_transport(&server, async || network.crash(1.into())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_registry_client_stops_with_its_transport_or_its_local_server() {
+    let (network, servers) = (MemoryNetwork::new(1.into()), [(1, "memory:1")]);
+    let config = Config::new(1).members(servers);
+    let server = Server::start(config, Memory::new(1), Arc::new(network.join(1.into()))).await.unwrap();
+    let remote =
+        |node: u64| Discovery::new(Client::new(Arc::new(network.join(node.into())), servers).unwrap());
+
+    let watch = remote(2).watch("s").unwrap();
+    assert!(matches!(check_stop(&watch, async || network.crash(2.into())).await, Stop::Failed(_)));
+    let registration = remote(3).register("s", instance("a"), TTL).await.unwrap();
+    assert!(matches!(check_stop(&registration, async || network.crash(3.into())).await, Stop::Failed(_)));
+
+    let (local, other) = (Discovery::new(server.client()).watch("s").unwrap(), remote(4).watch("s").unwrap());
+    let stop_the_server = async || drop(Handle::shutdown(&server).await);
+    assert!(matches!(check_stop(&local, stop_the_server).await, Stop::Failed(_)));
+    assert_eq!(other.health(), Ok(()), "a remote server may come back");
 }
 
 #[tokio::test(start_paused = true)]

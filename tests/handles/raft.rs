@@ -119,6 +119,11 @@ async fn a_transport_that_closes_during_a_shutdown_is_not_the_reason() {
     assert!(Handle::shutdown(&node).now_or_never().is_none());
     network.crash(1.into());
     assert!(matches!(Handle::stopped(&node).await, Stop::Shutdown));
+
+    // This node drops the last reference to its transport.
+    let node = alone(Config::new(1), LockTable::default()).await;
+    node.shutdown().await;
+    assert_eq!(node.health().unwrap_err().to_string(), "the node was shut down");
 }
 
 #[derive(serde::Serialize, serde::Deserialize)]

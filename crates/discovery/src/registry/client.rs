@@ -4,7 +4,8 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, CallError, Message, Transport};
+use quorate_transport::{AddressError, CallError, Message, Reason, Transport};
+use tokio::sync::watch;
 
 use super::message::{Request, Response};
 use super::server::Replica;
@@ -16,7 +17,14 @@ use crate::{Error, wire};
 ///
 /// It stays with one server, and moves to the next when a call fails or takes more than a second. A renewal waits at
 /// most a quarter of its TTL.
-pub struct Client(Route);
+///
+/// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
+/// that its [local server](super::Server::client) has stopped.
+pub struct Client {
+    route: Route,
+    /// The first error that no retry can fix.
+    stopped: watch::Sender<Option<Error>>,
+}
 
 enum Route {
     Local(Weak<Replica>),
@@ -55,28 +63,47 @@ impl Client {
         }
         // Clients start at different servers.
         let current = AtomicUsize::new((local.get() % ids.len() as u64) as usize);
-        Ok(Self(Route::Remote { transport, servers: ids, current }))
+        Ok(Self {
+            route: Route::Remote { transport, servers: ids, current },
+            stopped: watch::Sender::new(None),
+        })
     }
 
     pub(super) fn local(replica: Weak<Replica>) -> Self {
-        Self(Route::Local(replica))
+        Self { route: Route::Local(replica), stopped: watch::Sender::new(None) }
     }
 
     async fn request(&self, request: Request) -> Result<Response, Error> {
-        let response = match &self.0 {
-            Route::Local(replica) => Replica::handle(replica, request).await?,
+        let response = match &self.route {
+            Route::Local(replica) => Replica::handle(replica, request).await,
             Route::Remote { transport, servers, current } => {
                 let at = current.load(Ordering::Relaxed);
                 call(&**transport, servers[at], &request).await.inspect_err(|_| {
                     // Concurrent calls that fail on one server advance only once.
                     let next = (at + 1) % servers.len();
                     let _ = current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
-                })?
+                })
             }
         };
-        match response {
+        match response.inspect_err(|error| self.note_failure(error))? {
             Response::Refused(reason) => Err(Error::Refused(reason)),
             response => Ok(response),
+        }
+    }
+
+    fn note_failure(&self, error: &Error) {
+        let is_permanent = match (&self.route, error) {
+            (Route::Local(replica), _) => replica.upgrade().is_none_or(|replica| replica.is_stopped()),
+            (Route::Remote { .. }, Error::Unavailable(cause)) => {
+                matches!(
+                    cause.downcast_ref(),
+                    Some(Unanswered { cause: CallError::NotSent(Reason::Closed), .. })
+                )
+            }
+            _ => false,
+        };
+        if is_permanent {
+            self.stopped.send_if_modified(|first| first.is_none() && first.replace(error.clone()).is_none());
         }
     }
 }
@@ -110,6 +137,12 @@ impl Provider for Client {
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         self.request(Request::Revoke(lease.clone())).await.map(drop)
+    }
+
+    async fn source_stopped(&self) -> Error {
+        let error =
+            self.stopped.subscribe().wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
+        error.expect("the client holds the sender")
     }
 }
 

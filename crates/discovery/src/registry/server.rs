@@ -176,6 +176,10 @@ impl fmt::Debug for Server {
 }
 
 impl Replica {
+    pub(super) fn is_stopped(&self) -> bool {
+        self.raft.health().is_err_and(|why| why.is_stopped())
+    }
+
     pub(super) async fn handle(replica: &Weak<Self>, request: Request) -> Result<Response, Error> {
         let replica =
             replica.upgrade().ok_or_else(|| Error::unavailable("the registry server has stopped"))?;
