@@ -57,10 +57,12 @@ impl Etcd {
         Self { client, prefix: "/quorate/services".to_owned() }
     }
 
-    /// Connection options with which a client notices a dead member, or one that is cut off from the leader.
+    /// Connection options with which a client notices a dead member, or one that is cut off from the leader. With a
+    /// user name, the client also logs in again when its token has expired or etcd has restarted.
     pub fn options() -> ConnectOptions {
         ConnectOptions::new()
             .with_require_leader(true)
+            .with_auto_token_refresh(true)
             .with_connect_timeout(CALL_MAX)
             .with_keep_alive(Duration::from_secs(10), CALL_MAX)
             .with_keep_alive_while_idle(false)
@@ -119,7 +121,9 @@ impl Provider for Etcd {
         publisher.publish(instances.values().flatten().cloned());
 
         let revision = listed.header().map_or(0, |header| header.revision());
-        let options = &WatchOptions::new().with_prefix().with_start_revision(revision + 1);
+        // Newer servers answer no progress request while a watch starts above the store's revision. Replaying the
+        // listed revision changes nothing.
+        let options = &WatchOptions::new().with_prefix().with_start_revision(revision);
         let mut stream =
             self.call(|mut client| async move { client.watch(prefix, Some(options.clone())).await }).await?;
         loop {
