@@ -33,6 +33,9 @@ pub enum BrokerEvent {
 /// As a [`Handle`], it is healthy while it is joined to its group. A handler's failure or panic concerns only its
 /// message. An error of the broker that is not [transient](Error::is_transient) stops the worker. A shutdown waits for
 /// the running handlers, up to the [`shutdown_timeout`](crate::Worker::shutdown_timeout).
+///
+/// On JetStream, a fetch fails only after the broker's `retry_timeout`, 30 s by default. Check the broker's health too,
+/// which shows a lost connection without that delay.
 #[derive(Debug)]
 #[must_use = "the worker stops when this is dropped"]
 pub struct RunningWorker {

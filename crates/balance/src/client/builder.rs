@@ -154,6 +154,9 @@ impl Builder {
     /// Requests wait for the first list for up to [`ClientConfig::attempt_timeout`]. An invalid address is logged and
     /// left out. See [`Balancer::follow`] for the rest.
     ///
+    /// The client stays healthy on its last list if the stream's source stops. To learn of that, pass a clone of the
+    /// discovery watch, and supervise the original with [`Handle::stopped`](crate::Handle::stopped).
+    ///
     /// # Errors
     ///
     /// [`Error::Config`] for an invalid setting, and the errors of [`Balancer::new`].
