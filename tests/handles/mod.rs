@@ -16,3 +16,4 @@ mod quorum;
 mod raft;
 mod recorder;
 mod runtime;
+mod stalls;

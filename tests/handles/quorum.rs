@@ -59,6 +59,23 @@ async fn a_store_is_unhealthy_while_catching_up_misconfigured_or_removed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_cluster_reports_no_replaced_storage() {
+    let (network, mut nodes) = (MemoryNetwork::new(ClusterId::new(1)), Vec::new());
+    for node in 1..=3 {
+        let store = start(&network, node, view(3), Start::Found).await;
+        nodes.push((Handle::events(&store), store));
+    }
+    sleep(Duration::from_secs(10)).await;
+    for (mut events, store) in nodes {
+        assert_eq!(store.health(), Ok(()));
+        store.shutdown().await;
+        while let Some(event) = events.next().await {
+            assert!(!matches!(event, Ok(quorate_quorum::status::Event::Replaced { .. })), "{event:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_clears_the_gauges() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     check_gauges_cleared("quorate_quorum_caught_up", start(&network, 1, view(1), Start::Found)).await;

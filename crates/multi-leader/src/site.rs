@@ -31,6 +31,8 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 /// last clone is dropped. The [crate page](crate) shows how to link sites. [`Handle`] adds a readiness check and
 /// streams of the status and of events.
 ///
+/// Reads and writes wait only for the local storage, and set no timeout. To limit them, use `tokio::time::timeout`.
+///
 /// ```
 /// # use quorate_multi_leader::{Config, Conflicts, Site};
 /// # use quorate_multi_leader::storage::MemoryStorage;
@@ -249,7 +251,7 @@ impl Site {
         self.0.until(reached).await
     }
 
-    /// Stops the site and waits for its storage to be released.
+    /// Stops the site and waits up to 10 s for its storage to be released.
     ///
     /// # Cancel safety
     ///
@@ -283,8 +285,8 @@ impl Handle for Site {
         self.0.events()
     }
 
-    /// Fails while the site loads or rebuilds its indexes, because requests wait meanwhile. The result can be 100 ms
-    /// old.
+    /// Fails while the site loads or rebuilds its indexes, or its storage has not responded for 5 s, because requests
+    /// wait meanwhile. The result can be 100 ms old.
     ///
     /// A site serves without its peers, so their state has no effect. After a restore, wait for
     /// [`catch_up_with`](Site::catch_up_with) too.

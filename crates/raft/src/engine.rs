@@ -421,6 +421,7 @@ impl Engine {
         self.flush_membership();
         let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
         self.readiness.update(&mut self.state, has_calls);
+        self.readiness.track_applied(&self.state, self.applying.applied());
         if self.proposals.poll(self.state.now) {
             self.flush_proposals();
         }

@@ -5,6 +5,7 @@ mod on_disk;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use quorate_raft::status::Availability;
 use quorate_raft::{
     Bytes, Config, ProposeError, ReadError, RestoreError, SnapshotWriter, StartError, StateMachine, Storage,
     StorageError,
@@ -237,8 +238,10 @@ async fn calls_time_out_behind_a_slow_snapshot_or_apply() {
         let expected = (Err(ProposeError::TimedOut), Err(ReadError::TimedOut), Err(ReadError::TimedOut));
         assert_eq!(advancing(calls).await, expected);
         assert_eq!(start.elapsed().as_secs(), 5);
+        advancing(node.wait(|status| status.availability == Availability::CatchingUp)).await.unwrap();
         drop(gate);
         assert_eq!(node.read(|register| register.value.clone()).await.unwrap(), "late");
+        node.wait(|status| status.availability == Availability::Ready).await.unwrap();
     }
 }
 

@@ -239,7 +239,7 @@ impl Replica {
         self.host.until(reached).await
     }
 
-    /// Stops the node and waits for its storage to be released.
+    /// Stops the node and waits up to 10 s for its storage to be released.
     ///
     /// # Cancel safety
     ///
@@ -271,7 +271,8 @@ impl Handle for Replica {
 
     /// Fails until the node has [caught up](Status::is_full). A follower also fails it if its data is staler than five
     /// times the sum of [`Config::idle`] and [`Config::resend_after`]. The leader fails it if, for that long, it has
-    /// heard from fewer followers than a write needs. The result can be 100 ms old.
+    /// heard from fewer followers than a write needs. Any node fails it while its storage has not responded for 5 s.
+    /// The result can be 100 ms old.
     ///
     /// So the loss of the leader makes all nodes unready. To keep serving stale reads then, check
     /// [`Status::is_full`] instead.

@@ -82,8 +82,11 @@ impl Node {
         if !roster::check_registration(&mut self.cx, from, epoch, generation) {
             return;
         }
+        let had_store = self.cx.roster.known(from).is_some();
         if self.cx.roster.note(from, generation, store) {
-            self.cx.event(Event::Replaced { node: from, store });
+            if had_store {
+                self.cx.event(Event::Replaced { node: from, store });
+            }
             self.roster_changed();
         }
         self.cx.send_roster(from);

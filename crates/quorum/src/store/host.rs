@@ -257,7 +257,7 @@ impl Host for StoreHost {
         // The counts of work in flight change in each turn, so they wait for a tick.
         if awaited != self.published || ticked {
             self.published = awaited;
-            let unfit = cx.core().unfit();
+            let unfit = self.health.responsive(cx.now()).err().or(cx.core().unfit());
             // A change of health wakes the watchers too.
             let has_health_changed = self.unfit.send_replace(unfit) != unfit;
             self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);

@@ -28,6 +28,8 @@ pub(super) struct Readiness {
     keeps_up: bool,
     /// Whether to ask for `leader_commit` even if no call waits. Heartbeats do not carry it.
     pub(super) is_monitored: bool,
+    /// A commit index that the state machine has not reached, and when that was first seen.
+    unapplied: Option<(Index, Time)>,
 }
 
 /// The bytes received of a leader's snapshot and the total, if one is arriving.
@@ -44,12 +46,19 @@ struct Gap {
 impl Readiness {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
-            *self = Self { is_monitored: self.is_monitored, ..Self::default() };
+            *self = Self { is_monitored: self.is_monitored, unapplied: self.unapplied, ..Self::default() };
         }
     }
 
     pub(super) fn leader_has_committed(&mut self, index: Index) {
         self.leader_commit = self.leader_commit.max(Some(index));
+    }
+
+    /// Tracks how long committed entries wait for the state machine.
+    pub(super) fn track_applied(&mut self, state: &State, applied: Index) {
+        if self.unapplied.is_none_or(|(index, _)| index <= applied) {
+            self.unapplied = (applied < state.log.commit()).then_some((state.log.commit(), state.now));
+        }
     }
 
     /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership is unknown.
@@ -111,7 +120,10 @@ impl Readiness {
     }
 
     pub(super) fn availability(&self, state: &State, download: Download, is_asleep: bool) -> Availability {
-        let is_loading = state.log.last() == 0 || state.attachment.replaying.is_some();
+        let is_overdue = |(_, since)| state.now.since(since) >= state.config.proposal_timeout;
+        let is_loading = state.log.last() == 0
+            || state.attachment.replaying.is_some()
+            || self.unapplied.is_some_and(is_overdue);
         if self.is_removed(state) {
             Availability::NotMember
         } else if state.leader().is_none() {

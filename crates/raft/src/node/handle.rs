@@ -35,7 +35,7 @@ impl<S: StateMachine> Handle for Node<S> {
         Err(Unhealthy::new(match Node::status(self).availability {
             Availability::Ready => return Ok(()),
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
-            Availability::CatchingUp => "this node is catching up with the log",
+            Availability::CatchingUp => "this node or its state machine is catching up with the log",
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))
     }

@@ -34,7 +34,7 @@ fn staged_writes_of_all_groups_take_one_write_and_one_sync() {
 }
 
 #[test]
-fn one_groups_staged_entries_leave_room_for_anothers_vote() {
+fn one_groups_staged_entries_leave_room_for_the_vote_of_another() {
     let mut config = Config::with_segment_bytes(16 << 10);
     config.stage_bytes_max = config.record_bytes_max + 1024;
     for bytes in [1, 40, 900] {

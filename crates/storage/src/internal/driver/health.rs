@@ -24,6 +24,12 @@ impl HealthChecks {
             HealthCheck { _outstanding: Arc::clone(&self.outstanding) }
         })
     }
+
+    /// Fails while a check has been queued for too long, which means that an earlier job is stuck.
+    pub fn responsive(&self, now: Time) -> Result<(), &'static str> {
+        let is_stalled = Arc::strong_count(&self.outstanding) > 1 && now.since(self.last) >= STALL_MIN;
+        if is_stalled { Err("the storage has not responded for 5 s; check the disk") } else { Ok(()) }
+    }
 }
 
 impl HealthCheck {
@@ -33,3 +39,4 @@ impl HealthCheck {
 }
 
 const INTERVAL: Duration = Duration::from_secs(2);
+const STALL_MIN: Duration = Duration::from_secs(5);

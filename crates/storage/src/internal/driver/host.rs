@@ -195,8 +195,12 @@ struct WorkHost<C: Hosted> {
 }
 
 impl<C: Hosted> WorkHost<C> {
+    fn check(&self, core: &C, now: Time) -> Result<(), Unhealthy> {
+        self.health.responsive(now).map_err(Unhealthy::new).and_then(|()| core.health(now))
+    }
+
     fn publish(&mut self, core: &C, now: Time) {
-        let (status, health) = (core.status(), core.health(now));
+        let (status, health) = (core.status(), self.check(core, now));
         // A change of health alone wakes the watchers too, so that they can wait for it.
         let has_changed = self.readiness.send_replace(health.clone()) != health;
         self.publisher
@@ -206,7 +210,7 @@ impl<C: Hosted> WorkHost<C> {
     /// Reports once per tick, to keep the cost off the path of requests.
     fn report(&mut self, core: &C, now: Time) {
         C::gauges(&core.status(), &self.telemetry);
-        let is_healthy = core.health(now).is_ok() && !self.network.is_closed();
+        let is_healthy = self.check(core, now).is_ok() && !self.network.is_closed();
         self.telemetry.gauge("healthy", None, is_healthy.into());
         self.telemetry
             .requests(self.requests - std::mem::replace(&mut self.requests_reported, self.requests));
