@@ -126,6 +126,27 @@ async fn a_transport_that_closes_during_a_shutdown_is_not_the_reason() {
     assert_eq!(node.health().unwrap_err().to_string(), "the node was shut down");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_closed_transport_ends_the_waits_for_a_lock() {
+    let (network, mut nodes) = (MemoryNetwork::new(1.into()), Vec::new());
+    for id in 1..=3 {
+        let config = Config::new(id).bootstrap([1, 2, 3]);
+        nodes.push(Coordinator::new(start(&network, config, LockTable::default()).await));
+    }
+    let _held = nodes[0].lock("a", TTL).await.unwrap();
+    let mut observer = nodes[2].observe("a");
+    observer.next().await.unwrap();
+    let close = async {
+        tokio::time::sleep(TTL).await;
+        network.crash(3.into());
+    };
+    let waits = async { tokio::join!(nodes[2].lock("a", TTL), observer.next(), close) };
+    let (locked, observed, ()) = tokio::time::timeout(2 * TTL, waits).await.unwrap();
+    assert_eq!(locked.unwrap_err(), LockError::Propose(ProposeError::Stopped));
+    assert_eq!(observed, Err(LockError::Read(ReadError::Stopped)));
+    assert!(tokio::time::timeout(TTL, nodes[2].lock("b", TTL)).await.unwrap().is_err());
+}
+
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Panics;
 

@@ -74,7 +74,8 @@ impl Claim {
 
     /// Acquires the lock, answers the caller, and renews the lease until it is lost.
     async fn hold(&self, answer: oneshot::Sender<Answer>) -> Left {
-        let (token, sent) = match self.acquire().await {
+        let acquired = race(self.acquire(), self.coordinator.cut_off()).await;
+        let (token, sent) = match acquired.unwrap_or(Err(ProposeError::Stopped.into())) {
             Ok(Some(granted)) => granted,
             Ok(None) => {
                 let _ = answer.send(Ok(None));

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use quorate_driver::handle::{Handle, Stop};
 use quorate_transport::Transport;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -97,7 +98,8 @@ impl Coordinator {
     ///
     /// # Errors
     ///
-    /// [`LockError`] for an invalid argument, a `ttl` too short for the network, a full table, or a node that is stopped or misconfigured.
+    /// [`LockError`] for an invalid argument, a `ttl` too short for the network, a full table, a node that is stopped or
+    /// misconfigured, or a transport that has shut down.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lease, LockError> {
         self.campaign(name, "", ttl).await
     }
@@ -166,6 +168,14 @@ impl Coordinator {
     pub async fn shutdown(&self) -> StopReason {
         let _ = tokio::time::timeout(RELEASE_WAIT, self.0.releasing.closed()).await;
         self.node().shutdown().await
+    }
+
+    /// Waits until the node has lost its transport and its leader, so that no quorum can return.
+    async fn cut_off(&self) {
+        if !matches!(Handle::stopped(self.node()).await, Stop::TransportClosed) {
+            return std::future::pending().await;
+        }
+        let _ = self.node().wait(|status| status.leader.is_none()).await;
     }
 }
 

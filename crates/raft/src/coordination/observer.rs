@@ -1,5 +1,6 @@
 use tokio::time::sleep;
 
+use super::claim::race;
 use super::{Coordinator, LockError, LockTable, RETRY_PAUSE};
 use crate::ReadError;
 
@@ -38,9 +39,14 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// [`LockError::Read`] once the node has stopped. [`LockError::Propose`] within seconds if the node is
-    /// misconfigured or was removed from the group.
+    /// [`LockError::Read`] once the node has stopped, or its transport has shut down. [`LockError::Propose`] within
+    /// seconds if the node is misconfigured or was removed from the group.
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
+        let coordinator = self.coordinator.clone();
+        race(self.changed(), coordinator.cut_off()).await.unwrap_or(Err(ReadError::Stopped.into()))
+    }
+
+    async fn changed(&mut self) -> Result<Option<Holder>, LockError> {
         let (node, mut progress) = (self.coordinator.node(), self.coordinator.0.progress.clone());
         loop {
             let problem = progress.borrow_and_update().problem.clone();
