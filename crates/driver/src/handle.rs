@@ -1,10 +1,11 @@
 //! One way to observe and stop whatever runs in the background.
 //!
-//! Applications use [`Handle`]. To implement it, run the work on a [`Driver`](crate::Driver) or a [`Task`], give the
+//! Applications use [`Handle`]. To implement it, run the work on a [`Driver`](crate::Driver) or a `Task`, give the
 //! work a [`Publisher`], and keep its [`Observer`] in the handle.
 
 mod publisher;
 mod streams;
+#[cfg(feature = "task")]
 mod task;
 
 use std::borrow::Cow;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 pub use publisher::{Observer, Publisher};
 pub use streams::{Events, Lagged, Watch};
+#[cfg(feature = "task")]
 pub use task::{ShutdownSignal, Task};
 
 use crate::StopReason;

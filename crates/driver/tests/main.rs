@@ -1,6 +1,7 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
 mod event_loop;
+#[cfg(feature = "task")]
 mod handle;
 #[cfg(feature = "transport")]
 mod network;
