@@ -5,7 +5,7 @@ use quorate_raft::{Log, Storage};
 use quorate_wal::{Config, CrashFates, SimulatedDisk};
 use tokio::task::JoinSet;
 
-use super::start;
+use super::{start, written};
 use crate::driver::cluster::{Journal, command};
 
 fn append(index: u64, bytes: usize) -> Write {
@@ -55,11 +55,12 @@ async fn a_crash_under_load_loses_no_acknowledged_write_of_any_group() {
         let disk = SimulatedDisk::new(seed);
         let mut nodes = Vec::new();
         for log in groups(&disk, &config, 8) {
-            nodes.push(start(log, Journal::default()).await.unwrap());
+            // The elections take a varying number of disk operations, so they end first.
+            nodes.push(written(log).await);
         }
         disk.stop_after(disk.operations() + 20 + 3 * seed);
         let clients = nodes.into_iter().enumerate().map(|(group, node)| async move {
-            let mut acknowledged = 0;
+            let mut acknowledged = 1;
             while let Ok(count) = node.propose(command("x")).await {
                 acknowledged = count;
             }
@@ -68,7 +69,7 @@ async fn a_crash_under_load_loses_no_acknowledged_write_of_any_group() {
         });
         let mut acknowledged = JoinSet::from_iter(clients).join_all().await;
         acknowledged.sort_unstable();
-        assert!(acknowledged.iter().any(|(_, count)| *count > 0), "seed {seed}");
+        assert!(acknowledged.iter().any(|(_, count)| *count > 1), "seed {seed}");
 
         disk.crash(if seed % 2 == 0 { CrashFates::LoseAll } else { CrashFates::Random });
         for (log, (group, count)) in groups(&disk, &config, 8).into_iter().zip(acknowledged) {
