@@ -58,7 +58,7 @@ async fn a_crash_under_load_loses_no_acknowledged_write_of_any_group() {
             // The elections take a varying number of disk operations, so they end first.
             nodes.push(written(log).await);
         }
-        disk.stop_after(disk.operations() + 20 + 3 * seed);
+        disk.stop_after(disk.operations() + 60 + 3 * seed);
         let clients = nodes.into_iter().enumerate().map(|(group, node)| async move {
             let mut acknowledged = 1;
             while let Ok(count) = node.propose(command("x")).await {
