@@ -8,7 +8,7 @@ use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::etcd::Etcd;
 use quorate_discovery::etcd::etcd_client::Client;
 use quorate_discovery::provider::Lease;
-use quorate_discovery::{Discovery, Error, Provider};
+use quorate_discovery::{Discovery, Error, Handle, Provider};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -223,4 +223,40 @@ async fn bad_endpoints_are_refused() {
     for endpoints in [&[][..], &["etcd"], &["127.0.0.1:70000"], &["https://127.0.0.1:1"]] {
         assert!(matches!(Etcd::connect(endpoints).await, Err(Error::Invalid { .. })), "{endpoints:?}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_watch_on_a_store_without_writes_reports_no_outage() {
+    let cluster = Cluster::start(1).await;
+    cluster.compact().await;
+    let mut watch = Discovery::new(cluster.direct().await).watch("s").unwrap();
+    expect(&mut watch, &[]).await;
+    let mut events = watch.events();
+    expect_no_change(&mut watch, Duration::from_secs(6)).await;
+    watch.shutdown().await;
+    let event = events.next().await;
+    assert!(event.is_none(), "{event:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_client_logs_in_again_when_its_token_is_revoked() {
+    let cluster = Cluster::start(1).await;
+    let mut admin = cluster.raw(0).await;
+    admin.user_add("root", "secret", None).await.unwrap();
+    admin.role_add("root").await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    let login = async || {
+        let options = Etcd::options().with_user("root", "secret");
+        Client::connect([cluster.members[0].0.to_string()], Some(options)).await.unwrap()
+    };
+    let discovery = Discovery::new(Etcd::new(login().await));
+    let _first = discovery.register("s", instance("first"), TTL).await.unwrap();
+
+    // Setting a password revokes the user's tokens, as their expiry or a restart does.
+    login().await.user_change_password("root", "secret").await.unwrap();
+    let _second = discovery.register("s", instance("second"), TTL).await.unwrap();
+    expect(&mut discovery.watch("s").unwrap(), &["first", "second"]).await;
 }

@@ -33,6 +33,7 @@ async fn health_follows_the_connection() {
         let mut client = listener.accept().await.unwrap().0;
         let mut server = TcpStream::connect(server.trim_start_matches("nats://")).await.unwrap();
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await })
+            .abort_handle()
     };
     let address = listener.local_addr().unwrap().to_string();
     let (broker, relay) = tokio::join!(JetStream::connect(&address), relay_one_connection());

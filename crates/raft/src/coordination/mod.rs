@@ -163,8 +163,7 @@ impl Coordinator {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the node may keep running. [`Handle::shutdown`](crate::Handle::shutdown) continues in
-    /// that case.
+    /// If the future is dropped, the node may keep running. [`Handle::shutdown`] continues in that case.
     pub async fn shutdown(&self) -> StopReason {
         let _ = tokio::time::timeout(RELEASE_WAIT, self.0.releasing.closed()).await;
         self.node().shutdown().await
