@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
 
 use crate::error::{Error, Result, ensure, group_label};
 use crate::settings::{DURATION_MAX, within};
@@ -129,7 +130,17 @@ pub trait Broker: Send + Sync + 'static {
         }
         Ok(resolved)
     }
+
+    /// Reports whether the broker can serve a topic, also while no call is made. A started [`Worker`](crate::Worker)
+    /// follows it for its health. By default it reports nothing.
+    fn availability(&self, _topic: &str) -> Availability {
+        Box::pin(stream::empty())
+    }
 }
+
+/// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next, and may repeat
+/// the last. Before the first, the service counts as available.
+pub type Availability<E = Error> = BoxStream<'static, Result<(), E>>;
 
 /// One consumer's connection to its group, from [`Broker::consume`].
 #[async_trait]

@@ -30,12 +30,13 @@ pub enum BrokerEvent {
 
 /// A [`Worker`](crate::Worker) on a task of its own. Dropping it starts a shutdown.
 ///
-/// As a [`Handle`], it is healthy while it is joined to its group. A handler's failure or panic concerns only its
+/// As a [`Handle`], it is healthy while it is joined to its group and the broker is
+/// [available](crate::Broker::availability), whether it is idle or busy. A handler's failure or panic concerns only its
 /// message. An error of the broker that is not [transient](Error::is_transient) stops the worker. A shutdown waits for
 /// the running handlers, up to the [`shutdown_timeout`](crate::Worker::shutdown_timeout).
 ///
-/// On JetStream, a fetch fails only after the broker's `retry_timeout`, 30 s by default. Check the broker's health too,
-/// which shows a lost connection without that delay.
+/// On JetStream, it is unready within 100 ms of a disconnection, and within 10 s if the topic has no quorum or the server
+/// does not answer. A `request_timeout` above 5 s adds its excess to that.
 #[derive(Debug)]
 #[must_use = "the worker stops when this is dropped"]
 pub struct RunningWorker {
@@ -51,6 +52,8 @@ pub struct WorkerStatus {
     pub is_joined: bool,
     /// Why it cannot fetch messages, if that is known.
     pub error: Option<Error>,
+    /// Why the broker is not [available](crate::Broker::availability), if it is not.
+    pub outage: Option<Error>,
 }
 
 /// What happened in a [`RunningWorker`].
@@ -79,6 +82,10 @@ pub enum WorkerEvent {
         /// The broker's error.
         error: Error,
     },
+    /// An outage began: the broker is not available, or a fetch failed and will be retried.
+    Unavailable(Error),
+    /// The outage ended.
+    Recovered,
 }
 
 impl Handle for RunningWorker {
@@ -100,10 +107,10 @@ impl Handle for RunningWorker {
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
         match self.observer.status() {
-            WorkerStatus { is_joined: true, .. } => Ok(()),
-            WorkerStatus { error: Some(error), .. } => {
+            WorkerStatus { outage: Some(error), .. } | WorkerStatus { error: Some(error), .. } => {
                 Err(Unhealthy::new(format!("cannot fetch messages: {error}")))
             }
+            WorkerStatus { is_joined: true, .. } => Ok(()),
             _ => Err(Unhealthy::new("the worker has not joined its group yet")),
         }
     }

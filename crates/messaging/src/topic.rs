@@ -3,7 +3,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::broker::Due;
+use crate::broker::{Availability, Due};
 use crate::error::{Error, Result};
 use crate::{Broker, Group, GroupConfig, Message, Payload, Published, TopicConfig};
 
@@ -68,6 +68,11 @@ impl<T: Payload> Topic<T> {
     pub async fn open_with(broker: Arc<dyn Broker>, name: &str, config: TopicConfig) -> Result<Self> {
         broker.create_topic(name, &config).await?;
         Ok(Self { broker, name: name.into(), body: PhantomData })
+    }
+
+    /// Reports whether the broker can serve this topic. See [`Broker::availability`].
+    pub fn availability(&self) -> Availability {
+        self.broker.availability(&self.name)
     }
 
     /// Stores a message. A cancelled call may still store it.

@@ -5,14 +5,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt, stream};
 use quorate_core::{Checkable, InvalidConfig};
 use quorate_driver::handle::{Publisher, Task};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::broker::{Session, Settlement};
+use crate::broker::{Availability, Session, Settlement};
 use crate::consumer::Held;
 use crate::error::{BoxError, Error, Result};
 use crate::handle::{RunningWorker, WorkerEvent, WorkerStatus};
@@ -91,7 +91,8 @@ impl<T: Payload> Worker<T> {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         self.check_ranges().map_err(OutOfRange::into_error)?;
-        self.serve(shutdown, handler, Publisher::new(WorkerStatus::default())).await
+        // Nobody can ask for its health, so it sends no probes.
+        self.serve(shutdown, handler, Publisher::new(WorkerStatus::default()), stream::empty().boxed()).await
     }
 
     /// Like [`run`](Self::run), but in the background until the returned [`Handle`](crate::Handle) is shut down or
@@ -109,9 +110,10 @@ impl<T: Payload> Worker<T> {
     {
         self.check_ranges().map_err(OutOfRange::into_error)?;
         let publisher = Publisher::new(WorkerStatus::default());
-        let observer = publisher.observer();
-        let task =
-            Task::spawn(|shutdown| async move { self.serve(shutdown.requested(), handler, publisher).await });
+        let (observer, availability) = (publisher.observer(), self.group.topic.availability());
+        let task = Task::spawn(|shutdown| async move {
+            self.serve(shutdown.requested(), handler, publisher, availability).await
+        });
         Ok(RunningWorker { observer, task })
     }
 
@@ -125,6 +127,7 @@ impl<T: Payload> Worker<T> {
         shutdown: impl Future,
         handler: H,
         publisher: Publisher<WorkerStatus, WorkerEvent>,
+        availability: Availability,
     ) -> Result<()>
     where
         H: Fn(Message<T>) -> F + Send + Sync + 'static,
@@ -137,6 +140,7 @@ impl<T: Payload> Worker<T> {
             biased;
             _ = shutdown => Ok(()),
             error = shared.dispatch(&mut tasks, &mut session) => Err(error),
+            () = shared.report_outages(availability) => Ok(()),
             () = shared.report_stats(), if cfg!(feature = "metrics") => Ok(()),
         };
         let drain = async {
@@ -281,10 +285,37 @@ where
     }
 
     fn report(&self, error: Option<Error>) {
+        self.update(|status| (status.is_joined, status.error) = (error.is_none(), error));
+    }
+
+    /// Never returns.
+    async fn report_outages(&self, availability: Availability) {
+        let (mut availability, mut is_out) = (availability.chain(stream::pending()), false);
+        while let Some(result) = availability.next().await {
+            if std::mem::replace(&mut is_out, result.is_err()) != is_out {
+                self.update(|status| status.outage = result.err());
+            }
+        }
+    }
+
+    /// Changes the status, and emits an event if that begins or ends an outage.
+    fn update(&self, change: impl FnOnce(&mut WorkerStatus)) {
+        let outage = |status: &WorkerStatus| status.outage.clone().or(status.error.clone());
+        let mut event = None;
         self.publisher.update_status(|status| {
-            *status = WorkerStatus { is_joined: error.is_none(), error };
+            let before = outage(status);
+            change(status);
+            event = match (before, outage(status)) {
+                // Any other error of a fetch stops the worker.
+                (None, Some(error)) if status.error.as_ref().is_none_or(Error::is_transient) => {
+                    Some(WorkerEvent::Unavailable(error))
+                }
+                (Some(_), None) => Some(WorkerEvent::Recovered),
+                _ => None,
+            };
             true
         });
+        event.into_iter().for_each(|event| self.publisher.emit(event));
     }
 
     async fn report_stats(&self) {

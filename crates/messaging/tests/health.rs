@@ -155,3 +155,17 @@ fn jetstream_config_loads_and_is_checked() {
     let error = load(r#"{ "retry_timeout": "250ms" }"#).unwrap().check().unwrap_err();
     assert_eq!((error.field(), error.value()), ("retry_timeout", "250ms"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn busy_worker_is_unready_once_its_broker_is_closed() {
+    let broker = Embedded::memory();
+    let queue = jobs(&broker, GroupConfig::default()).await;
+    queue.send(1).await.unwrap();
+    let worker = queue.worker().start(|_| std::future::pending()).unwrap();
+    sleep(SECOND).await;
+    assert_eq!(worker.health(), Ok(()));
+    let mut events = worker.events();
+    broker.close().await.unwrap();
+    assert!(matches!(events.next().await, Some(Ok(WorkerEvent::Unavailable(Error::Closed)))));
+    assert!(worker.health().is_err());
+}

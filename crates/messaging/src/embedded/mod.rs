@@ -34,7 +34,7 @@ use self::group::Receipt;
 pub use self::salvage::{Loss, SalvageReport};
 use self::state::State;
 use self::store::MemoryStore;
-use crate::broker::{Due, Lease, Resolution, Session, Settlement};
+use crate::broker::{Availability, Due, Lease, Resolution, Session, Settlement};
 use crate::error::{Error, Result};
 use crate::handle::{BrokerEvent, BrokerStatus};
 use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig, handover};
@@ -201,6 +201,14 @@ impl Broker for Embedded {
         Ok(Arc::new(EmbeddedSession {
             broker: self.clone(),
             names: Arc::new((topic.to_owned(), group.to_owned())),
+        }))
+    }
+
+    fn availability(&self, _topic: &str) -> Availability {
+        let broker = self.clone();
+        Box::pin(futures_util::stream::once(async move {
+            broker.stopped().await;
+            Err(broker.status().error.unwrap_or(Error::Closed))
         }))
     }
 

@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use futures_util::{StreamExt, stream};
 use quorate_core::{Checkable, InvalidConfig};
 
 use self::dead_letters::DeadLetters;
@@ -27,7 +28,7 @@ use self::handle::Lifecycle;
 pub use self::handle::{JetStreamEvent, JetStreamStatus};
 use self::session::RemoteSession;
 use self::topic::RemoteTopic;
-use crate::broker::{Due, Resolution, Session};
+use crate::broker::{Availability, Due, Resolution, Session};
 use crate::error::{BoxError, Error, Result, ensure, topic_label};
 use crate::nats::Connection;
 use crate::nats::api::Api;
@@ -190,6 +191,17 @@ impl Broker for JetStream {
 
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
         Ok(Arc::new(RemoteSession::start(self.group(topic, group).await?).await?))
+    }
+
+    fn availability(&self, topic: &str) -> Availability {
+        let lifecycle = Arc::clone(&self.lifecycle);
+        match self.topic(topic) {
+            Ok(topic) => {
+                let probes = Arc::clone(&self.api).availability(topic.stream.clone());
+                probes.map(move |result| lifecycle.check_open().and(result)).boxed()
+            }
+            Err(error) => stream::iter([Err(error)]).boxed(),
+        }
     }
 
     async fn dead_letters(

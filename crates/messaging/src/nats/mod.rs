@@ -3,6 +3,7 @@
 
 #[doc(hidden)]
 pub mod api;
+mod availability;
 mod failover;
 mod link;
 

@@ -19,7 +19,7 @@ pub(crate) struct Cluster {
     servers: Vec<Child>,
     ports: Vec<u16>,
     _reserved: Vec<Port>,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -57,9 +57,9 @@ impl Cluster {
                 config += &format!("cluster {{ name: test, listen: 127.0.0.1:{}, routes: {routes:?} }}", route_ports[index]);
             }
             std::fs::write(&file, config).unwrap();
-            Command::new(program()).arg("-c").arg(&file).stderr(Stdio::null()).spawn().expect("nats-server is installed")
+            spawn(&file)
         });
-        let cluster = Self { servers: servers.collect(), ports, _reserved: reserved, _directory: directory };
+        let cluster = Self { servers: servers.collect(), ports, _reserved: reserved, directory };
         let started = Instant::now();
         // The account may require a limit.
         let max_bytes = if more.is_empty() { -1 } else { 1024 };
@@ -154,8 +154,21 @@ impl Cluster {
 
     /// The server keeps its connections and accepts new ones, but answers nothing.
     pub(crate) fn freeze(&self, server: usize) {
-        let stop = format!("kill -STOP {}", self.servers[server].id());
-        assert!(Command::new("sh").args(["-c", &stop]).status().unwrap().success());
+        self.signal(server, "STOP");
+    }
+
+    pub(crate) fn thaw(&self, server: usize) {
+        self.signal(server, "CONT");
+    }
+
+    fn signal(&self, server: usize, name: &str) {
+        let kill = format!("kill -{name} {}", self.servers[server].id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    }
+
+    /// Starts a killed server on its data.
+    pub(crate) fn restart(&mut self, server: usize) {
+        self.servers[server] = spawn(&self.directory.path().join(format!("{server}.conf")));
     }
 
     pub(crate) fn kill(&mut self, server: usize) {
@@ -195,6 +208,15 @@ impl Port {
             _reservation: cfg!(target_os = "linux").then_some(socket),
         }
     }
+}
+
+fn spawn(config: &Path) -> Child {
+    Command::new(program())
+        .arg("-c")
+        .arg(config)
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("nats-server is installed")
 }
 
 fn program() -> OsString {

@@ -1,11 +1,12 @@
-//! The broker as a `Handle`.
+//! The broker and a worker as a `Handle`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
-use quorate_messaging::handle::{Handle, JetStreamEvent, Stop};
+use quorate_messaging::handle::{Handle, JetStreamEvent, RunningWorker, Stop, WorkerEvent};
 use quorate_messaging::nats::Connection;
-use quorate_messaging::{Error, JetStream, Queue};
+use quorate_messaging::{Error, JetStream, JetStreamConfig, Queue};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::cluster::Cluster;
@@ -84,4 +85,50 @@ async fn a_drained_client_stops_the_broker() {
     assert_eq!(broker.health(), Ok(()));
     client.drain().await.unwrap();
     assert!(matches!(stop_error(&broker).await, Some(Error::Closed)));
+}
+
+/// An idle worker on the first server. Its calls retry for longer than a test runs, so their failures reveal nothing.
+async fn idle_worker(cluster: &Cluster) -> RunningWorker {
+    let mut config = JetStreamConfig::default();
+    config.retry_timeout = Duration::from_secs(3600);
+    let queue = soon(Queue::<u8>::open(cluster.broker_at(0, config).await, "jobs")).await.unwrap();
+    let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
+    until_healthy(&worker, true).await;
+    worker
+}
+
+async fn until_healthy(worker: &RunningWorker, is_healthy: bool) {
+    assert!(soon(worker.watch().any(|_| async { worker.health().is_ok() == is_healthy })).await);
+}
+
+async fn check_outage(size: usize, begin: impl Fn(&mut Cluster), end: impl Fn(&mut Cluster)) {
+    let mut cluster = Cluster::start(size, "").await;
+    let worker = idle_worker(&cluster).await;
+    let mut events = worker.events();
+    begin(&mut cluster);
+    until_healthy(&worker, false).await;
+    assert!(worker.health().is_err_and(|why| !why.is_stopped()) && worker.status().outage.is_some());
+    assert!(matches!(soon(events.next()).await, Some(Ok(WorkerEvent::Unavailable(_)))));
+    end(&mut cluster);
+    assert!(matches!(soon(events.next()).await, Some(Ok(WorkerEvent::Recovered))));
+    until_healthy(&worker, true).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn an_idle_worker_is_unready_while_disconnected() {
+    check_outage(1, |cluster| cluster.kill(0), |cluster| cluster.restart(0)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn an_idle_worker_is_unready_while_its_server_is_frozen() {
+    check_outage(1, |cluster| cluster.freeze(0), |cluster| cluster.thaw(0)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn an_idle_worker_is_unready_without_a_quorum() {
+    let kill = |cluster: &mut Cluster| (1..3).for_each(|server| cluster.kill(server));
+    check_outage(3, kill, |cluster| (1..3).for_each(|server| cluster.restart(server))).await;
 }
