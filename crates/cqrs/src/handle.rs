@@ -19,6 +19,8 @@ pub struct ProjectorStatus {
     pub error: Option<Error>,
     /// Why the event store must be reopened, if it must.
     pub store_error: Option<Error>,
+    /// Why the store or the projection's [destination](crate::Projection::availability) is unavailable, if one is.
+    pub outage: Option<Error>,
 }
 
 /// What happened to a [`Projector`](crate::Projector).
@@ -35,4 +37,8 @@ pub enum ProjectorEvent {
     Failed(Error),
     /// The view was emptied for a rebuild.
     Reset,
+    /// An [outage](ProjectorStatus::outage) began.
+    Unavailable(Error),
+    /// The outage ended.
+    Recovered,
 }

@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use async_trait::async_trait;
+use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use quorate_messaging::{Message, Payload, Topic};
 
 use crate::commit::StoredCheckpoint;
+use crate::store::Availability;
 use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection};
 
 /// A transactional outbox relay: a [`Projection`] that publishes messages for stored events.
@@ -183,6 +185,10 @@ impl<T: Payload> Projection for Relay<T> {
     async fn reset(&mut self) -> Result<(), Error> {
         self.confirmed.clear();
         self.save(Checkpoint::default()).await
+    }
+
+    fn availability(&self) -> Availability {
+        Box::pin(self.topic.availability().map_err(|error| Error::storage(error.outcome(), error)))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_cqrs::handle::{Handle, ProjectorEvent};
 use quorate_cqrs::{Error, EventStore, Projector, Relay};
 use quorate_messaging::{Embedded, GroupConfig, Message, Queue, TopicConfig};
 
@@ -169,4 +170,19 @@ mod crashes {
         }
         assert!(repeats > 0, "no crash made the broker deliver twice");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_relay_is_unready_once_its_broker_is_closed() {
+    let (store, broker) = (EventStore::memory(), Embedded::memory());
+    let queue = Queue::open(Arc::new(broker.clone()), "amounts").await.unwrap();
+    let projector = Projector::start(&store, relay(&store, &queue));
+    tokio::time::sleep(PATIENCE).await;
+    assert_eq!(projector.health(), Ok(()));
+    let mut events = projector.events();
+    broker.close().await.unwrap();
+    assert!(matches!(events.next().await, Some(Ok(ProjectorEvent::Unavailable(_)))));
+    projector.rebuild().await.unwrap();
+    tokio::time::sleep(PATIENCE).await;
+    assert!(projector.health().is_err());
 }

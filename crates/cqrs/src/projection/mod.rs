@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 
+use crate::store::Availability;
 use crate::{Checkpoint, Commit, Error};
 
 mod memory;
@@ -28,4 +29,10 @@ pub trait Projection: Send + 'static {
 
     /// Empties the view and resets its checkpoint, in one transaction.
     async fn reset(&mut self) -> Result<(), Error>;
+
+    /// Reports outages of what the projection writes to, so that an idle projector's health shows them. By default, it
+    /// reports nothing.
+    fn availability(&self) -> Availability {
+        Box::pin(futures_util::stream::empty())
+    }
 }

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use quorate_core::{Backoff, Jitter, Rng};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch,
@@ -14,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use super::Projection;
 use super::versions::Versions;
 use crate::handle::{ProjectorEvent, ProjectorStatus};
+use crate::store::Availability;
 use crate::{Error, EventStore};
 
 /// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops the task.
@@ -21,10 +23,10 @@ use crate::{Error, EventStore};
 /// It never skips a commit: a missing one is [`Error::Corrupt`]. After an error it logs a warning and tries again, with
 /// pauses of up to 5 s.
 ///
-/// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed or a batch has stalled. If the
-/// store is closed first, it stops with [`Error::Closed`]. If the store must be reopened, as after a failed write,
-/// the handle reports a stop with the store's error, while the projector goes on applying what it can read until it
-/// is shut down.
+/// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed, a batch has stalled or there is
+/// an [outage](ProjectorStatus::outage). If the store is closed first, it stops with [`Error::Closed`]. If the store
+/// must be reopened, as after a failed write, the handle reports a stop with the store's error, while the projector goes
+/// on applying what it can read until it is shut down.
 ///
 /// Write `Handle::shutdown(&projector)` to stop it through a reference. That gives the current batch 30 s to finish,
 /// and then cancels it.
@@ -56,6 +58,7 @@ impl Projector {
         let publisher = Publisher::new(ProjectorStatus::default());
         let observer = publisher.observer();
         let ((rebuilds, requests), (cancel, cancelled)) = (mpsc::channel(1), watch::channel(()));
+        let outages = report_outages([store.availability(), projection.availability()], publisher.clone());
         let feed = Feed {
             name: name.into(),
             store: store.clone(),
@@ -70,6 +73,7 @@ impl Projector {
                 biased;
                 () = cancellation(cancelled) => Ok(()),
                 result = feed.run(requests, shutdown) => result,
+                () = outages => Ok(()),
             }
         });
         Self { store: store.clone(), observer, rebuilds, task, cancel }
@@ -157,7 +161,7 @@ impl Handle for Projector {
         if let Some(error) = status.store_error {
             return Err(Unhealthy::stopped(format!("the event store must be reopened: {error}")));
         }
-        let problem = match status.error {
+        let problem = match status.outage.or(status.error) {
             Some(error) => format!("is failing: {error}"),
             None if status.is_stalled => format!("has been in one batch for over {STALL_MIN:?}"),
             None if !status.is_caught_up => "has not caught up".to_owned(),
@@ -187,6 +191,26 @@ async fn cancellation(mut signal: watch::Receiver<()>) {
         let dropped = async { while signal.changed().await.is_ok() {} };
         if timeout(SHUTDOWN_MAX, dropped).await.is_err() {
             tracing::warn!("cancelling a projection's batch that outlasted the shutdown by {SHUTDOWN_MAX:?}");
+        }
+    }
+}
+
+/// Publishes an outage while either source reports one. It never returns.
+async fn report_outages(sources: [Availability; 2], publisher: Publisher<ProjectorStatus, ProjectorEvent>) {
+    let numbered = sources.into_iter().enumerate().map(|(index, source)| source.map(move |it| (index, it)));
+    let (mut reports, mut errors) = (stream::select_all(numbered).chain(stream::pending()), [None, None]);
+    while let Some((index, result)) = reports.next().await {
+        if errors[index].is_some() == result.is_err() {
+            continue;
+        }
+        errors[index] = result.err();
+        let outage = errors.iter().flatten().next().cloned();
+        publisher.update_status(|status| {
+            status.outage.clone_from(&outage);
+            true
+        });
+        if errors[1 - index].is_none() {
+            publisher.emit(outage.map_or(ProjectorEvent::Recovered, ProjectorEvent::Unavailable));
         }
     }
 }
@@ -255,7 +279,8 @@ impl<P: Projection> Feed<P> {
     async fn reset(&mut self) -> Result<(), Error> {
         (self.versions, self.target) = (Versions::default(), None);
         self.publisher.update_status(|status| {
-            *status = ProjectorStatus { store_error: status.store_error.take(), ..Default::default() };
+            let (store_error, outage) = (status.store_error.take(), status.outage.take());
+            *status = ProjectorStatus { store_error, outage, ..Default::default() };
             true
         });
         self.projection.reset().await.inspect(|()| self.publisher.emit(ProjectorEvent::Reset))

@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_trait::async_trait;
+use futures_util::stream;
+use quorate_messaging::broker;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -211,6 +213,10 @@ impl EventStore {
         self.backend()?.check_usable().await
     }
 
+    pub(crate) fn availability(&self) -> Availability {
+        self.backend.availability()
+    }
+
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.backend.changes()
     }
@@ -273,6 +279,12 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Reports outages that can pass, such as a lost connection. Each projector follows it for its health. By default,
+    /// it reports nothing.
+    fn availability(&self) -> Availability {
+        Box::pin(stream::empty())
+    }
+
     /// Releases files, locks and tasks. By default, it does nothing.
     ///
     /// [`EventStore::close`] calls it, possibly more than once, and starts no other call afterwards. Earlier calls may
@@ -281,6 +293,9 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 }
+
+/// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next.
+pub type Availability = broker::Availability<Error>;
 
 fn missing(position: u64) -> Error {
     Error::Corrupt { reason: format!("the commit at position {position} is missing") }

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 
 /// Dropping it kills the servers.
 pub(crate) struct Cluster {
-    servers: Vec<Child>,
+    pub(crate) servers: Vec<Child>,
     /// The servers' client addresses, separated by commas.
     pub(crate) urls: String,
     _reserved: Vec<Port>,

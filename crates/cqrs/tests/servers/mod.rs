@@ -15,6 +15,7 @@ use crate::account::{Account, Changed, PATIENCE, balances, deposit, stream};
 use crate::suite::CASES;
 
 mod cluster;
+mod health;
 mod limits;
 mod reads;
 use cluster::Cluster;

@@ -3,6 +3,7 @@
 //! A commit is one message, its stream is the subject, and its position is the sequence number. Reads ask the
 //! stream's leader for single messages, so the store needs no consumers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,7 +22,7 @@ use quorate_messaging::nats::async_nats::{Client, HeaderMap};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::JoinHandle;
 
-use super::Backend;
+use super::{Availability, Backend};
 use crate::{Commit, Error, StreamId};
 
 mod config;
@@ -47,7 +48,7 @@ use search::Search;
 /// them concurrently.
 #[derive(Debug)]
 pub struct JetStream {
-    api: Api,
+    api: Arc<Api>,
     config: JetStreamConfig,
     changes: watch::Sender<()>,
     notifier: JoinHandle<()>,
@@ -89,7 +90,7 @@ impl JetStream {
             }
         });
         Ok(Self {
-            api,
+            api: Arc::new(api),
             config,
             changes,
             notifier,
@@ -286,6 +287,11 @@ impl Backend for JetStream {
         let (stream, subject) = (self.config.values_stream(), self.config.subject("values", &escape(key)));
         let message = self.api.get(&stream, Select::Last(&subject)).await.map_err(read_error)?;
         Ok(message.map(|message| message.payload.into()))
+    }
+
+    fn availability(&self) -> Availability {
+        let probes = Arc::clone(&self.api).availability(self.config.name.clone());
+        probes.map_err(|error| Error::storage(Outcome::NotDone, error)).boxed()
     }
 
     async fn close(&self) -> Result<(), Error> {
