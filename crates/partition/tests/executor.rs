@@ -316,3 +316,15 @@ async fn a_started_executor_is_unhealthy_while_it_cannot_read_the_catalog() {
     until_idle(&running).await;
     assert_eq!(running.health(), Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_executor_is_unready_while_its_catalog_is_unreachable() {
+    let cluster = Memory::new(&PartitionMap::ranges([1]).unwrap(), 1);
+    let running = executor(&cluster).start();
+    until_idle(&running).await;
+    for (faults, is_healthy) in [(1_000_000, false), (0, true)] {
+        cluster.state().faults = faults;
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        assert_eq!(running.health().is_ok(), is_healthy);
+    }
+}

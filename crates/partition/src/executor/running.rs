@@ -2,10 +2,12 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::session::Session;
 use super::{Cluster, Event, EventKind, Executor, RunError};
 use crate::{Catalog, Plan, Progress, Step};
 
@@ -13,8 +15,8 @@ use crate::{Catalog, Plan, Progress, Step};
 ///
 /// After a step or the catalog has failed [`attempts_max`](super::Config::attempts_max) times, it waits for
 /// [`backoff_max`](super::Config::backoff_max) and resumes the plan. As a [`Handle`], it is unhealthy from then until the
-/// plan advances or ends, and before it has first read the catalog. A shutdown aborts the steps in flight, like a
-/// crash. A panic in the [`Cluster`] stops it.
+/// plan advances or ends, before it has first read the catalog, and while it is idle and that many reads have failed. A
+/// shutdown aborts the steps in flight, like a crash. A panic in the [`Cluster`] stops it.
 #[must_use = "the executor stops when this is dropped"]
 pub struct RunningExecutor<C> {
     executor: Executor<C>,
@@ -32,7 +34,7 @@ pub struct ExecutorStatus {
     pub is_idle: bool,
     /// How far the latest plan has got.
     pub progress: Progress,
-    /// The error that holds the plan up, if any.
+    /// The error that holds the plan up or makes the catalog unreadable, if any.
     pub error: Option<Arc<RunError>>,
 }
 
@@ -46,13 +48,13 @@ pub enum ExecutorEvent {
     Retrying(Step, String),
     /// A step is done and recorded in the map.
     Finished(Step),
-    /// The plan is held up, and will be resumed.
+    /// The plan is held up or the catalog cannot be read. The executor tries again.
     Failed(Arc<RunError>),
 }
 
 impl<C: Cluster> Executor<C> {
     /// Starts a task that resumes the catalog's unfinished plan, and then runs each
-    /// [submitted](RunningExecutor::submit) one. While it is idle, it does not read the catalog.
+    /// [submitted](RunningExecutor::submit) one. While it is idle, it reads the catalog every 5 s, only for its health.
     ///
     /// # Panics
     ///
@@ -76,13 +78,28 @@ impl<C: Cluster> Executor<C> {
         loop {
             let mut changed = self.changed.subscribe();
             match self.resume().await {
-                Ok(_) => _ = changed.changed().await,
+                Ok(_) => tokio::select! {
+                    biased;
+                    _ = changed.changed() => {}
+                    () = self.probe(reporter) => {}
+                },
                 Err(RunError::Superseded) => {}
                 Err(error @ (RunError::Step { .. } | RunError::Catalog(_))) => {
                     reporter.failure(Arc::new(error));
                     let _ = timeout(self.config.backoff_max, changed.changed()).await;
                 }
                 Err(error) => return error,
+            }
+        }
+    }
+
+    /// Reports whether the catalog can be read, until it is cancelled.
+    async fn probe(&self, reporter: &Reporter) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            match Session::open(self).await {
+                Ok(_) => reporter.0.update_status(|status| status.error.take().is_some()),
+                Err(error) => reporter.failure(Arc::new(error)),
             }
         }
     }
@@ -214,3 +231,5 @@ impl Reporter {
         self.0.emit(ExecutorEvent::Failed(error));
     }
 }
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
