@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::{StreamExt, stream};
+use quorate_balance::{Balancer, Policy};
 use quorate_discovery::provider::{Lease, Publisher, Renewal};
 use quorate_discovery::registry::{Client, Config, Memory, Server};
 use quorate_discovery::{Discovery, Error, Instance, Provider};
@@ -93,6 +95,26 @@ async fn a_stopped_source_stops_its_watch_and_registration() {
     let source = Source::default();
     let registration = Discovery::new(source.clone()).register("s", instance("a"), TTL).await.unwrap();
     assert!(matches!(check_stop(&registration, async || source.stop()).await, Stop::Failed(_)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_source_makes_its_balancer_unready_until_it_follows_another() {
+    let (source, balancer) = (Source::default(), Balancer::<&str>::new(Policy::RoundRobin).unwrap());
+    let watch = Discovery::new(source.clone()).watch("s").unwrap();
+    balancer.follow_source_with(watch.clone(), watch.map(|_| ["a"]), |name: &'static str| name);
+    sleep(TTL).await;
+    source.outage().await;
+    assert_eq!(balancer.health(), Ok(()));
+
+    source.stop();
+    sleep(TTL).await;
+    assert!(balancer.health().is_err() && Handle::status(&balancer).has_source_stopped);
+    assert_eq!(*balancer.pick().unwrap(), "a");
+
+    // A stream that ends is a fixed list.
+    balancer.follow(stream::iter([["b"]]));
+    sleep(TTL).await;
+    assert_eq!(balancer.health(), Ok(()));
 }
 
 /// Has no instances, and accepts each lease unless it is down.

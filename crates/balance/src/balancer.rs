@@ -70,11 +70,36 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         Self::start(config.into(), Some(Arc::new(move |value| Box::pin(check(value)))))
     }
 
+    /// [Follows](Self::follow) a stream that is also a [`Handle`], such as a watch of `quorate-discovery`.
+    ///
+    /// Once the source has stopped, `health()` fails until another is followed. Picks still use the last list.
+    pub fn follow_source<S>(&self, source: S)
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<T>>>> + Handle + Clone + 'static,
+    {
+        self.follow_source_with(source.clone(), source, |value: T| value);
+    }
+
+    /// Like [`follow_source`](Self::follow_source), for any stream that `source` feeds. It creates values as
+    /// [`follow_with`](Self::follow_with) does.
+    pub fn follow_source_with<A: 'static, S>(
+        &self,
+        source: impl Handle + 'static,
+        snapshots: S,
+        connect: impl FnMut(A) -> T + Send + 'static,
+    ) where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
+    {
+        self.follow_until(async move { source.stopped().await }, snapshots, connect);
+    }
+
     /// Applies each snapshot of a stream as [`update`](Self::update) does, in a background task.
     ///
     /// It replaces any stream that was followed before. When the stream ends or panics, the last list stays in use. An
     /// empty snapshot removes all backends, so skip a failed lookup instead. A snapshot that is too long is logged and
     /// skipped. Use [`ready`](Self::ready) to wait for the first backend.
+    ///
+    /// A stream that ends counts as a fixed list. For a source that can stop, use [`follow_source`](Self::follow_source).
     #[doc(alias("discover", "watch"))]
     pub fn follow<S>(&self, snapshots: S)
     where
@@ -90,9 +115,27 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
     {
-        self.shared.take_follower();
-        self.shared.set_follower_panicked(false);
-        let work = tasks::follow(Arc::downgrade(&self.shared), snapshots, connect);
+        self.follow_until(std::future::pending(), snapshots, connect);
+    }
+
+    /// Follows a stream, and reports when its source has `stopped`.
+    pub(crate) fn follow_until<A: 'static, S>(
+        &self,
+        stopped: impl Future<Output = Stop> + Send + 'static,
+        snapshots: S,
+        connect: impl FnMut(A) -> T + Send + 'static,
+    ) where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
+    {
+        let (generation, weak) = (self.shared.reset_follower(), Arc::downgrade(&self.shared));
+        let follow = tasks::follow(weak.clone(), snapshots, connect);
+        let report = async move {
+            let reason = stopped.await;
+            if let Some(shared) = weak.upgrade() {
+                shared.report_source_stopped(generation, &reason);
+            }
+        };
+        let work = async move { _ = tokio::join!(follow, report) };
         let mut follower = lock(&self.shared.follower);
         if self.shared.maintenance().health().is_ok() {
             *follower = Some(self.shared.executor.spawn(work, async {}));
@@ -117,6 +160,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
             published: Arc::default(),
             maintenance: OnceLock::new(),
             follower: Mutex::new(None),
+            generation: 0.into(),
             executor: Executor::new()?,
         });
         let work = tasks::maintain(Arc::downgrade(&shared), shared.wake.clone(), check);
@@ -332,6 +376,9 @@ impl<T: Send + Sync> Handle for Balancer<T> {
         Err(Unhealthy::new(match self.shared.observer.status() {
             BalancerStatus { has_follower_panicked: true, .. } => {
                 "the backend list is no longer updated: its stream or `connect` panicked".to_owned()
+            }
+            BalancerStatus { has_source_stopped: true, .. } => {
+                "the backend list is no longer updated: its source has stopped".to_owned()
             }
             BalancerStatus { has_usable: true, .. } => return Ok(()),
             BalancerStatus { backends: 0, .. } => NoBackend::Empty.to_string(),

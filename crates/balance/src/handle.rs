@@ -18,6 +18,8 @@ pub struct BalancerStatus {
     /// Whether the [followed](crate::Balancer::follow) stream or its `connect` has panicked, so that the list is no
     /// longer updated.
     pub has_follower_panicked: bool,
+    /// Whether the [followed source](crate::Balancer::follow_source) has stopped, so that the list is no longer updated.
+    pub has_source_stopped: bool,
 }
 
 /// A change to a balancer's backends.
@@ -37,5 +39,11 @@ pub enum BalancerEvent {
     Removed {
         /// The backend's name.
         name: String,
+    },
+    /// The [followed source](crate::Balancer::follow_source) stopped. The last list stays in use.
+    #[non_exhaustive]
+    SourceStopped {
+        /// Why it stopped.
+        reason: String,
     },
 }

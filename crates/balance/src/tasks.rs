@@ -138,7 +138,7 @@ where
 {
     let _on_panic = OnExit(weak.clone(), |shared| {
         if std::thread::panicking() {
-            shared.set_follower_panicked(true);
+            shared.report_follower_panicked();
         }
     });
     let mut snapshots = pin!(snapshots);

@@ -11,7 +11,7 @@ use crate::Instance;
 /// # let discovery = quorate_discovery::Discovery::new(quorate_discovery::Static::new());
 ///
 /// let balancer = Balancer::<String>::new(Policy::LeastRequests)?;
-/// balancer.follow(discovery.watch("orders")?);
+/// balancer.follow_source(discovery.watch("orders")?);
 /// # Ok(()) }
 /// ```
 #[cfg_attr(docsrs, doc(cfg(feature = "balance")))]

@@ -52,7 +52,7 @@ impl IntoIterator for Snapshot {
 ///
 /// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good list still
 /// serves; its status and events report the outage. If its source [stops permanently](Provider::source_stopped), the
-/// handle fails, and the stream stays silent until a shutdown.
+/// handle fails, and the stream stays silent until a shutdown. A balancer's `follow_source` reports both.
 pub struct Watch {
     observer: Observer<WatchStatus, SourceEvent>,
     task: Arc<Task>,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::{Router, extract::Request, response::Redirect};
 use http::Uri;
 use quorate_balance::client::{ClientConfig, Connector};
+use quorate_balance::handle::{BalancerEvent, Handle};
 use quorate_balance::{Backend, BackendState, Client, Error, KeyHash, NoBackend, Policy};
 use quorate_discovery::{Discovery, Instance, Static};
 use quorate_example_clients::recipes;
@@ -62,10 +63,26 @@ async fn it_is_a_tower_service_that_can_be_shared() {
 async fn it_follows_changes_of_the_list() {
     let ((first, _), (second, count), lists) = (echo().await, echo().await, Static::new());
     lists.set("orders", [Instance::new("a", first)]).unwrap();
-    let client = Client::builder().follow(Discovery::new(lists.clone()).watch("orders").unwrap()).unwrap();
+    let client =
+        Client::builder().follow_source(Discovery::new(lists.clone()).watch("orders").unwrap()).unwrap();
     client.get("/").await.unwrap();
     lists.set("orders", [Instance::new("b", &second)]).unwrap();
     until(|| client.balancer().status()[0].name == second).await;
+    client.get("/").await.unwrap();
+    assert_eq!(count.get(), 1);
+}
+
+#[tokio::test]
+async fn it_is_unready_once_its_source_has_stopped_and_keeps_the_last_list() {
+    let ((address, count), lists) = (echo().await, Static::new());
+    lists.set("orders", [Instance::new("a", address)]).unwrap();
+    let watch = Discovery::new(lists).watch("orders").unwrap();
+    let client = Client::builder().follow_source(watch.clone()).unwrap();
+    until(|| client.health().is_ok()).await;
+    let mut events = client.events();
+    watch.shutdown().await;
+    assert!(matches!(events.next().await, Some(Ok(BalancerEvent::SourceStopped { .. }))));
+    assert!(client.health().is_err() && client.status().has_source_stopped);
     client.get("/").await.unwrap();
     assert_eq!(count.get(), 1);
 }

@@ -1,10 +1,11 @@
 //! The state that a balancer's handles and tasks share, and the changes that take its lock.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use arc_swap::ArcSwap;
-use quorate_driver::handle::{Observer, Task};
+use quorate_driver::handle::{Observer, Stop, Task};
 use quorate_resilience::{Clock, Time, TokioClock};
 use tokio::sync::Notify;
 
@@ -32,6 +33,8 @@ pub(crate) struct Shared<T> {
     pub(super) observer: Observer<BalancerStatus, BalancerEvent>,
     pub(super) maintenance: OnceLock<Task>,
     pub(super) follower: Mutex<Option<Task>>,
+    /// Counts the followed streams, so that one that was replaced cannot report a stop.
+    pub(super) generation: AtomicU64,
     pub(super) executor: Executor,
 }
 
@@ -48,11 +51,31 @@ impl<T> Shared<T> {
         lock(&self.follower).take()
     }
 
-    pub(crate) fn set_follower_panicked(&self, has_panicked: bool) {
-        if let Some(publisher) = &self.registry().publisher {
+    /// Stops the follower, clears what it reported, and returns the generation of the next.
+    pub(super) fn reset_follower(&self) -> u64 {
+        self.take_follower();
+        let registry = self.registry();
+        if let Some(publisher) = &registry.publisher {
             publisher.update_status(|it| {
-                std::mem::replace(&mut it.has_follower_panicked, has_panicked) != has_panicked
+                std::mem::take(&mut it.has_follower_panicked) | std::mem::take(&mut it.has_source_stopped)
             });
+        }
+        self.generation.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn report_follower_panicked(&self) {
+        if let Some(publisher) = &self.registry().publisher {
+            publisher.update_status(|it| !std::mem::replace(&mut it.has_follower_panicked, true));
+        }
+    }
+
+    pub(super) fn report_source_stopped(&self, generation: u64, reason: &Stop) {
+        let (reason, registry) = (reason.to_string(), self.registry());
+        let is_current = self.generation.load(Ordering::Relaxed) == generation;
+        if let Some(publisher) = registry.publisher.as_ref().filter(|_| is_current) {
+            tracing::warn!(reason, "the source of backends has stopped; keeping the last list");
+            publisher.update_status(|it| !std::mem::replace(&mut it.has_source_stopped, true));
+            publisher.emit(BalancerEvent::SourceStopped { reason });
         }
     }
 

@@ -21,6 +21,7 @@ use super::endpoint::Dialer;
 use super::health::HealthCheck;
 use super::transport::{Connect, Transport};
 use super::{BoxError, Client, ClientConfig, Connector, Endpoint, ReplayBody};
+use crate::handle::{Handle, Stop};
 use crate::{Backend, Balancer, Error};
 
 /// Configures a [`Client`]. [`backends`](Self::backends) or [`follow`](Self::follow) creates it.
@@ -149,19 +150,45 @@ impl Builder {
         Ok(client)
     }
 
-    /// Creates a client that follows a stream of address lists, such as a watch of `quorate-discovery`.
+    /// Creates a client that [follows](Self::follow) a stream that is also a [`Handle`], such as a watch of
+    /// `quorate-discovery`.
+    ///
+    /// Once the source has stopped, the client's `health()` fails. Requests still use the last list.
+    ///
+    /// # Errors
+    ///
+    /// As for [`follow`](Self::follow).
+    pub fn follow_source<A: Display, S>(self, source: S) -> Result<Client, Error>
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Handle + Clone + 'static,
+    {
+        let lists = source.clone();
+        self.follow_until(async move { source.stopped().await }, lists)
+    }
+
+    /// Creates a client that follows a stream of address lists.
     ///
     /// Requests wait for the first list for up to [`ClientConfig::attempt_timeout`]. An invalid address is logged and
     /// left out. See [`Balancer::follow`] for the rest.
     ///
-    /// The client stays healthy on its last list if the stream's source stops. To learn of that, pass a clone of the
-    /// discovery watch, and supervise the original with [`Handle::stopped`](crate::Handle::stopped).
+    /// A stream that ends counts as a fixed list. For service discovery, use [`follow_source`](Self::follow_source).
     ///
     /// # Errors
     ///
     /// [`Error::Config`] for an invalid setting, and the errors of [`Balancer::new`].
     #[doc(alias("discover", "watch"))]
     pub fn follow<A: Display, S>(self, lists: S) -> Result<Client, Error>
+    where
+        S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
+    {
+        self.follow_until(std::future::pending(), lists)
+    }
+
+    fn follow_until<A: Display, S>(
+        self,
+        stopped: impl Future<Output = Stop> + Send + 'static,
+        lists: S,
+    ) -> Result<Client, Error>
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,
     {
@@ -175,7 +202,7 @@ impl Builder {
             is_starting.fetch_and(!valid.is_empty(), Ordering::Relaxed);
             valid
         });
-        client.balancer().follow_with(lists, connect);
+        client.balancer().follow_until(stopped, lists, connect);
         Ok(client)
     }
 
