@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use async_nats::jetstream::ErrorCode;
-use serde_json::json;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
 
 use super::format;
 use super::topic::{KEY_LANES, RemoteTopic};
 use crate::error::{Error, Result, group_label};
-use crate::nats::api::{Cause, ConsumerInfo, Failure, Retry};
+use crate::nats::api::{Cause, ConsumerInfo, Failure, Retry, found};
 use crate::stored::StoredGroup;
 use crate::{GroupConfig, Order, Outcome, Start};
 
@@ -59,7 +60,7 @@ impl Lane<'_> {
         format!("{}~{}", self.group, self.index)
     }
 
-    async fn find(self) -> Result<Option<ConsumerInfo>, Failure> {
+    pub(super) async fn find(self) -> Result<Option<ConsumerInfo>, Failure> {
         self.topic.api.consumer(&self.topic.stream, &self.name()).await
     }
 
@@ -107,8 +108,20 @@ impl Lane<'_> {
                 "max_deliver": -1,
             },
         });
-        let send =
-            async |request| self.topic.api.command("CONSUMER.DURABLE.CREATE", &self.path(), request).await;
+        let (api, verb, path) = (&self.topic.api, "CONSUMER.DURABLE.CREATE", self.path());
+        let send = async |request: Value| {
+            if action != "create" {
+                return api.command(verb, &path, request).await;
+            }
+            let body = |nonce: Option<u32>| {
+                let mut request = request.clone();
+                if let Some(nonce) = nonce {
+                    request["config"]["metadata"] = json!({ "quorate-nonce": nonce.to_string() });
+                }
+                request
+            };
+            Ok(found(api.create::<IgnoredAny>("CONSUMER", verb, &path, body).await)?.is_some())
+        };
         let mut result = send(request.clone()).await;
         // Delayed messages get the places that the account allows.
         let limit = result.as_ref().err().and_then(pending_limit);

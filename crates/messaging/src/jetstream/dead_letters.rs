@@ -1,17 +1,13 @@
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
-use async_nats::HeaderMap;
-use async_nats::header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE;
 use async_nats::jetstream::message::StreamMessage;
-use bytes::Bytes;
-use tokio::time::{sleep, timeout};
 
 use super::admission::usable_bytes;
 use super::format::{self, ATTEMPT, DUE, REASON, SEQUENCE, SUBJECT, TIME, escape};
 use super::group::RemoteGroup;
 use crate::broker::Resolution;
 use crate::error::Result;
-use crate::nats::api::{Retry, Select, Stored};
+use crate::nats::api::{Retry, Select};
 use crate::{DeadLetter, Message};
 
 /// A group's dead-letter queue: one subject of the topic's side stream.
@@ -57,25 +53,7 @@ impl DeadLetters<'_> {
     }
 
     pub(super) async fn resolve(&self, id: u64, resolution: Resolution) -> Result<()> {
-        let lock = format!("{}~letter-{id}", self.0.side_subject("dropped"));
-        self.acquire(&lock).await;
-        let resolved = self.resolve_locked(id, resolution).await;
-        // A lock that stays delays only the next call for this letter.
-        let _ = timeout(self.0.topic.api.request_timeout, self.0.clear(&lock)).await;
-        resolved
-    }
-
-    /// Keeps two callers from both resolving a letter. It goes on without the lock if the holder seems dead, or if the
-    /// server is too full to store it.
-    async fn acquire(&self, lock: &str) {
-        let (api, mut headers) = (&self.0.topic.api, HeaderMap::new());
-        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
-        let acquired = async {
-            while let Ok(Stored::Conflict) = api.try_publish(lock, &headers, Bytes::new()).await {
-                sleep(LOCK_PAUSE).await;
-            }
-        };
-        let _ = timeout(2 * api.request_timeout, acquired).await;
+        self.0.topic.locked(&self.0.name, &format!("letter-{id}"), self.resolve_locked(id, resolution)).await
     }
 
     async fn resolve_locked(&self, id: u64, resolution: Resolution) -> Result<()> {
@@ -103,5 +81,3 @@ fn decode(stored: StreamMessage) -> DeadLetter {
     message.attempt = text(ATTEMPT).parse().unwrap_or(0);
     DeadLetter::new(stored.sequence, message, text(REASON))
 }
-
-const LOCK_PAUSE: Duration = Duration::from_millis(10);

@@ -64,13 +64,21 @@ impl RemoteGroup {
             Start::Sequence(at) => Start::Sequence(at.clamp(1, state.last_seq + 1)),
         };
         let first = Lane { topic: &topic, group: name, index: 0 };
-        let stored = Settings::of(&first.ensure(&Settings::new(config.clone())).await?, name)?;
-        if existing == Existing::Update {
-            config.check_update(&stored.config, &topic.name, name)?;
-            config.start = stored.config.start;
-        }
-        let all = (0..lanes(&stored.config)).map(|index| Lane { index, ..first }.ensure(&stored));
-        let consumers = try_join_all(all).await?;
+        let ensure = async {
+            let stored = Settings::of(&first.ensure(&Settings::new(config.clone())).await?, name)?;
+            if existing == Existing::Update {
+                config.check_update(&stored.config, &topic.name, name)?;
+                config.start = stored.config.start;
+            }
+            let all = (0..lanes(&stored.config)).map(|index| Lane { index, ..first }.ensure(&stored));
+            Ok::<_, Error>((try_join_all(all).await?, stored))
+        };
+        // NATS 2.9 takes the creation of an existing consumer for an update, so only one client may create it.
+        let (consumers, stored) = if topic.api.is_at_least([2, 10, 0]) || is_complete(first).await? {
+            ensure.await?
+        } else {
+            topic.locked(name, "create", ensure).await?
+        };
         let settings = match existing {
             Existing::Keep => stored,
             Existing::Update => update(first, &consumers, config, &stored).await?,
@@ -90,7 +98,7 @@ impl RemoteGroup {
     pub(super) async fn delete(&self) -> Result<()> {
         self.clear_refunds().await?;
         for kind in ["dead", "dropped"] {
-            self.clear(&self.side_subject(kind)).await?;
+            self.topic.clear(&self.side_subject(kind)).await?;
         }
         // Lane 0 goes last, so that an interrupted deletion can be repeated.
         for lane in (0..self.lanes).rev() {
@@ -154,7 +162,7 @@ impl RemoteGroup {
     }
 
     pub(super) async fn clear_refund(&self, sequence: u64) -> Result<()> {
-        self.clear(&self.refund_subject(sequence)).await
+        self.topic.clear(&self.refund_subject(sequence)).await
     }
 
     pub(super) async fn clear_refunds(&self) -> Result<()> {
@@ -214,11 +222,6 @@ impl RemoteGroup {
     fn refund_subject(&self, sequence: u64) -> String {
         format!("{}~{sequence}", self.side_subject("dropped"))
     }
-
-    pub(super) async fn clear(&self, subject: &str) -> Result<()> {
-        let RemoteTopic { api, side_stream, .. } = &*self.topic;
-        Ok(api.command("STREAM.PURGE", side_stream, json!({ "filter": subject })).await.map(drop)?)
-    }
 }
 
 /// Whether the topic can remove messages that a group still needs.
@@ -235,6 +238,13 @@ pub(super) async fn refunded(topic: &RemoteTopic, group: &str) -> Result<BTreeSe
         format!("{}.dropped.{group}~", topic.root),
     );
     Ok(subjects.keys().filter_map(|subject| subject.strip_prefix(&own)?.parse().ok()).collect())
+}
+
+/// Whether all of a group's consumers exist.
+async fn is_complete(first: Lane<'_>) -> Result<bool> {
+    let Some(info) = first.find().await? else { return Ok(false) };
+    let others = 1..lanes(&Settings::of(&info, first.group)?.config);
+    Ok(try_join_all(others.map(|index| Lane { index, ..first }.find())).await?.iter().all(Option::is_some))
 }
 
 /// Gives a group's consumers new settings, and returns those of the first.

@@ -1,20 +1,21 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use async_nats::HeaderMap;
-use async_nats::header::NATS_MESSAGE_ID;
+use async_nats::header::{NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_ID};
 use async_nats::jetstream::ErrorCode;
 use bytes::Bytes;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::admission::{Admission, with_margin};
 use super::group::Cached;
 use super::retention::remove_acknowledged;
 use super::{Existing, JetStreamConfig, format, refused};
 use crate::error::{Error, Result, topic_label};
-use crate::nats::api::{Api, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, found};
+use crate::nats::api::{Api, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, Updates, found};
 use crate::stored::StoredTopic;
 use crate::{Message, Outcome, Overflow, Published, Retention, TopicConfig};
 
@@ -55,11 +56,7 @@ impl RemoteTopic {
     /// Creates the topic if it is missing, and returns the settings that it then has.
     pub(super) async fn open(&self, config: &TopicConfig, existing: Existing) -> Result<TopicConfig> {
         config.validate()?;
-        let info = found(self.api.info(&self.stream).await)?;
-        // An older cluster may accept concurrent creations and keep the last one. An update is ordered after them.
-        let may_be_overwritten =
-            info.is_none() && self.api.may_be_clustered() && !self.api.is_at_least([2, 12, 0]);
-        let old = match info {
+        let old = match found(self.api.info(&self.stream).await)? {
             Some(info) => info.config,
             None => {
                 let side = self.side_config(self.replicas.unwrap_or(0));
@@ -81,7 +78,7 @@ impl RemoteTopic {
             main.max_msgs =
                 if main.max_msgs.min(old.max_msgs) > 0 { main.max_msgs.max(old.max_msgs) } else { -1 };
         }
-        if may_be_overwritten
+        if self.api.may_be_replaced(&old)
             || (&main.description, main.num_replicas, main.max_msgs)
                 != (&old.description, old.num_replicas, old.max_msgs)
         {
@@ -228,7 +225,7 @@ impl RemoteTopic {
     /// Creates or updates a stream. If the account requires `max_bytes`, it reserves room for `bytes`.
     async fn store(&self, mut config: StreamConfig, bytes: u64, existing: Existing) -> Result<StreamConfig> {
         let send = async |config: &StreamConfig| match existing {
-            Existing::Keep => self.api.ensure_stream(config).await,
+            Existing::Keep => self.api.ensure_stream(config, Updates::Expected).await,
             Existing::Update => {
                 Ok(self.api.call::<StreamInfo>("STREAM.UPDATE", &config.name, json!(config)).await?.config)
             }
@@ -247,6 +244,34 @@ impl RemoteTopic {
             )),
             _ => failure.into(),
         })
+    }
+
+    /// Runs `work` under one of a group's locks in the side stream. It goes on without the lock if the holder seems
+    /// dead, or if the server is too full to store it.
+    pub(super) async fn locked<T>(&self, group: &str, lock: &str, work: impl Future<Output = T>) -> T {
+        let (lock, mut headers) = (format!("{}.dropped.{group}~{lock}", self.root), HeaderMap::new());
+        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, "0");
+        let acquire = async {
+            while let Ok(Stored::Conflict) =
+                self.api.publish(&lock, &headers, Bytes::new(), Retry::IfNotDone).await
+            {
+                sleep(LOCK_PAUSE).await;
+            }
+        };
+        let _ = timeout(2 * self.api.request_timeout, acquire).await;
+        let result = work.await;
+        // A lock that stays delays only the next caller.
+        let _ = timeout(self.api.request_timeout, self.clear(&lock)).await;
+        result
+    }
+
+    /// Removes a subject's messages from the side stream.
+    pub(super) async fn clear(&self, subject: &str) -> Result<()> {
+        Ok(self
+            .api
+            .command("STREAM.PURGE", &self.side_stream, json!({ "filter": subject }))
+            .await
+            .map(drop)?)
     }
 
     /// Succeeds if the message is already gone.
@@ -279,4 +304,5 @@ fn not_done(error: Error) -> Error {
 pub(super) const KEY_LANES: usize = 16;
 /// Room for header names and for what a dead letter adds.
 const HEADROOM: u64 = 4096;
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
 const REMOVALS_MAX: usize = 256;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_messaging::{JetStream, JetStreamConfig};
@@ -94,24 +94,31 @@ impl Cluster {
     /// Forwards connections to the first server. Each read of up to 256 KiB is held back for `delay`.
     pub(crate) async fn proxy(&self, delay: Duration) -> Proxy {
         let (listener, port) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), self.ports[0]);
-        let (url, (is_open, open)) = (listener.local_addr().unwrap().to_string(), watch::channel(true));
-        let forward =
-            async move |mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut open: watch::Receiver<bool>| {
-                let mut buffer = vec![0; 1 << 18];
-                while let Ok(count @ 1..) = from.read(&mut buffer).await {
-                    sleep(delay).await;
-                    let _ = open.wait_for(|open| *open).await;
-                    let _ = to.write_all(&buffer[..count]).await;
+        let url = listener.local_addr().unwrap().to_string();
+        let proxy = Proxy { url, is_open: watch::Sender::new(true), trigger: Arc::default() };
+        let (is_open, trigger) = (proxy.is_open.clone(), Arc::clone(&proxy.trigger));
+        let forward = async move |mut from: OwnedReadHalf, mut to: OwnedWriteHalf| {
+            let (mut buffer, mut open) = (vec![0; 1 << 18], is_open.subscribe());
+            while let Ok(count @ 1..) = from.read(&mut buffer).await {
+                let is_read = |text: &mut String| String::from_utf8_lossy(&buffer[..count]).contains(&*text);
+                if trigger.lock().unwrap().take_if(is_read).is_some() {
+                    is_open.send_replace(false);
                 }
-            };
+                if !delay.is_zero() {
+                    sleep(delay).await;
+                }
+                let _ = open.wait_for(|open| *open).await;
+                let _ = to.write_all(&buffer[..count]).await;
+            }
+        };
         tokio::spawn(async move {
             let client = listener.accept().await.unwrap().0;
             let server = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
             [&client, &server].iter().for_each(|socket| socket.set_nodelay(true).unwrap());
             let (client, server) = (client.into_split(), server.into_split());
-            tokio::join!(forward(client.0, server.1, open.clone()), forward(server.0, client.1, open));
+            tokio::join!(forward(client.0, server.1), forward(server.0, client.1));
         });
-        Proxy { url, is_open }
+        proxy
     }
 
     /// Calls the JetStream API through the first server. Null if there is no answer.
@@ -182,6 +189,15 @@ pub(crate) struct Proxy {
     pub(crate) url: String,
     /// While it is false, nothing passes and the connection stays open.
     pub(crate) is_open: watch::Sender<bool>,
+    trigger: Arc<Mutex<Option<String>>>,
+}
+
+impl Proxy {
+    /// Closes the proxy just before it would forward `text`, and returns then.
+    pub(crate) async fn close_before(&self, text: &str) {
+        *self.trigger.lock().unwrap() = Some(text.to_owned());
+        self.is_open.subscribe().wait_for(|open| !open).await.unwrap();
+    }
 }
 
 impl Drop for Cluster {

@@ -1,12 +1,14 @@
 //! Changes by operators and owners while others are at work.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
-use quorate_messaging::{GroupConfig, Message, Order, Queue, TopicConfig};
+use futures_util::future::{join, join_all, maybe_done, try_join, try_join_all};
+use quorate_messaging::{Broker, GroupConfig, JetStream, Message, Order, Queue, TopicConfig};
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Proxy};
 use super::{patient, soon};
 use crate::{SECOND, with};
 
@@ -72,6 +74,63 @@ async fn an_owner_and_producers_can_create_queues_at_once() {
         assert_eq!(owner.group().peek().await.unwrap().unwrap().body, index.to_string());
     }));
     soon(created).await;
+}
+
+async fn proxied(cluster: &Cluster) -> (Proxy, JetStream) {
+    let proxy = cluster.proxy(Duration::ZERO).await;
+    let client = async_nats::connect(&proxy.url).await.unwrap();
+    (proxy, JetStream::with_client(client, patient()).unwrap())
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_late_creation_does_not_undo_the_update_of_a_topic() {
+    let cluster = Cluster::start(3, "").await;
+    let (first, (owner_proxy, owner)) = (cluster.broker_at(0, patient()).await, proxied(&cluster).await);
+    let late = join_all((0..16).map(|_| proxied(&cluster))).await;
+    let (default, own) = (TopicConfig::default(), with(|config: &mut TopicConfig| config.messages_max = 50));
+    for name in (0..5).map(|round| round.to_string()) {
+        let [create, update] = ["CREATE", "UPDATE"].map(|verb| format!("STREAM.{verb}.quorate~{name} "));
+        let creations = try_join_all(late.iter().map(|(_, broker)| broker.ensure_topic(&name, &default)));
+        let schedule = async {
+            join_all(late.iter().map(|(proxy, _)| proxy.close_before(&create))).await;
+            first.ensure_topic(&name, &default).await?;
+            // Some of the creations arrive while the cluster replicates the update.
+            let release = async {
+                owner_proxy.close_before(&update).await;
+                for proxy in [&owner_proxy].into_iter().chain(late.iter().map(|(proxy, _)| proxy)) {
+                    proxy.is_open.send_replace(true);
+                    yield_now().await;
+                }
+            };
+            join(release, owner.create_topic(&name, &own)).await.1
+        };
+        soon(try_join(schedule, creations)).await.unwrap();
+        assert_eq!(owner.topic_config(&name).await.unwrap(), own);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
+async fn a_late_creation_does_not_reset_a_group() {
+    for size in [1, 3] {
+        let cluster = Cluster::start(size, "").await;
+        let (owner, (proxy, late)) = (cluster.broker_at(0, patient()).await, proxied(&cluster).await);
+        let (default, own) =
+            (GroupConfig::default(), with(|config: &mut GroupConfig| config.pending_max = 50));
+        owner.create_topic("events", &TopicConfig::default()).await.unwrap();
+        let schedule = async {
+            proxy.close_before("CONSUMER.DURABLE.CREATE").await;
+            // The owner may wait for the other creation.
+            let mut open = pin!(maybe_done(owner.create_group("events", "audit", &own)));
+            let _ = timeout(SECOND, &mut open).await;
+            proxy.is_open.send_replace(true);
+            (&mut open).await;
+            open.take_output().unwrap()
+        };
+        soon(try_join(schedule, late.ensure_group("events", "audit", &default))).await.unwrap();
+        assert_eq!(owner.group_config("events", "audit").await.unwrap(), own);
+    }
 }
 
 #[tokio::test]

@@ -12,7 +12,9 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::Outcome;
 use quorate_messaging::nats::Connection;
-use quorate_messaging::nats::api::{Api, Cause, Failure, Retry, Select, Stored, StreamInfo, StreamState};
+use quorate_messaging::nats::api::{
+    Api, Cause, Failure, Retry, Select, Stored, StreamInfo, StreamState, Updates,
+};
 use quorate_messaging::nats::async_nats::header::{
     NATS_EXPECTED_LAST_SEQUENCE, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_ID,
 };
@@ -71,7 +73,7 @@ impl JetStream {
         let api = Api::new(connection.into(), config.timeout.min(REQUEST_TIMEOUT), config.timeout);
         let mut has_value_limit = false;
         for wanted in config.streams() {
-            let found = api.ensure_stream(&wanted).await.map_err(|failure| {
+            let found = api.ensure_stream(&wanted, Updates::Never).await.map_err(|failure| {
                 if !failure.is(&[ErrorCode::STREAM_MAX_BYTES_REQUIRED]) {
                     return read_error(failure);
                 }

@@ -1,5 +1,6 @@
 //! The JetStream client of `quorate-messaging` and `quorate-cqrs`. It is not part of the public API.
 
+mod creation;
 mod failure;
 mod recent;
 mod wire;
@@ -19,6 +20,7 @@ use serde_json::{Value, json};
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use self::creation::Updates;
 pub use self::failure::{Cause, Failure};
 use self::recent::Recent;
 pub(crate) use self::wire::ConsumerInfo;
@@ -173,33 +175,6 @@ impl Api {
         self.call("STREAM.INFO", stream, Value::Null).await
     }
 
-    /// Creates a stream unless it exists, and returns its settings.
-    pub async fn ensure_stream(&self, wanted: &StreamConfig) -> Result<StreamConfig> {
-        let (name, mut config) = (&wanted.name, wanted.clone());
-        if let Some(info) = found(self.info(name).await)? {
-            self.note_existing(name);
-            return Ok(info.config);
-        }
-        if wanted.num_replicas == 0 {
-            config.num_replicas = if self.may_be_clustered() { 3 } else { 1 };
-        }
-        let mut created = self.call::<StreamInfo>("STREAM.CREATE", name, json!(config)).await;
-        if wanted.num_replicas == 0 && created.as_ref().is_err_and(|failure| failure.is(&[NOT_CLUSTERED])) {
-            config.num_replicas = 1;
-            created = self.call("STREAM.CREATE", name, json!(config)).await;
-        }
-        match created {
-            // Another client may have created it meanwhile.
-            Err(failure)
-                if failure.is(&[ErrorCode::STREAM_NAME_EXIST, ErrorCode::STREAM_SUBJECT_OVERLAP]) =>
-            {
-                self.note_existing(name);
-                Ok(found(self.info(name).await)?.ok_or(failure)?.config)
-            }
-            created => created.map(|info| info.config).inspect(|_| self.note_existing(name)),
-        }
-    }
-
     /// Makes requests wait out servers that do not know this `STREAM` or `STREAM.CONSUMER` yet.
     pub(crate) fn note_existing(&self, target: &str) {
         if self.may_be_clustered() {
@@ -244,8 +219,14 @@ impl Api {
 
     /// Calls `$JS.API.{verb}.{target}`, which must be idempotent.
     pub(crate) async fn call<T: DeserializeOwned>(&self, verb: &str, target: &str, body: Value) -> Result<T> {
-        let subject = self.subject(verb, target);
-        match self.retry(&subject, Retry::Always, || self.try_call(verb, target, &body)).await {
+        self.retry_call(verb, target, || self.try_call(verb, target, &body)).await
+    }
+
+    async fn retry_call<T, F>(&self, verb: &str, target: &str, attempt: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        match self.retry(&self.subject(verb, target), Retry::Always, attempt).await {
             Err(failure) if !matches!(failure.cause, Cause::Transient(_)) => Err(failure.not_done()),
             result => result,
         }
@@ -426,7 +407,6 @@ const MISSING: [ErrorCode; 4] = [
 ];
 const CONFLICTS: [ErrorCode; 2] =
     [ErrorCode::STREAM_WRONG_LAST_SEQUENCE, ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT];
-const NOT_CLUSTERED: ErrorCode = ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED;
 /// How long the servers of a busy cluster may disagree on whether a stream or consumer exists.
 const CREATION_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(5);

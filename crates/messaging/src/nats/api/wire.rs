@@ -28,6 +28,7 @@ pub struct StreamConfig {
     pub max_msgs: i64,
     pub max_bytes: i64,
     pub max_msgs_per_subject: i64,
+    pub max_msg_size: i32,
     pub max_age: u64,
     pub duplicate_window: u64,
     pub deny_delete: bool,
