@@ -418,32 +418,47 @@ impl Engine {
         if let Err(problem) = versions::check_own(&self.state) {
             return self.state.stop(problem);
         }
-        self.flush_membership();
+        let has_admin_work = self.state.attachment.replaying.is_some() || self.admin.deadline().is_some();
+        if has_admin_work || !self.membership.is_settled(&self.state) {
+            self.flush_membership();
+        }
         let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
         self.readiness.update(&mut self.state, has_calls);
         self.readiness.track_applied(&self.state, self.applying.applied());
         if self.proposals.poll(self.state.now) {
             self.flush_proposals();
         }
-        self.reads.flush(&mut self.state, &mut self.replication);
-        self.state.seal_write();
-        if self.verification.advance(&mut self.state, &self.sleep) {
-            self.wake(false);
+        if !self.reads.is_idle() {
+            self.reads.flush(&mut self.state, &mut self.replication);
         }
-        replication::flush_appends(&mut self.state);
-        while let Some(batch) = self.applying.next_batch(&mut self.state, self.verification.target()) {
+        self.state.seal_write();
+        if self.state.is_leader() {
+            if self.state.attachment.has_digest && self.verification.advance(&mut self.state, &self.sleep) {
+                self.wake(false);
+            }
+            replication::flush_appends(&mut self.state);
+        }
+        while self.applying.dispatched() < self.state.log.commit() {
+            let Some(batch) = self.applying.next_batch(&mut self.state, self.verification.target()) else {
+                break;
+            };
             self.apply(batch);
         }
         let (state, applying) = (&mut self.state, &self.applying);
-        self.verification.request_digest_if_due(state, applying);
+        if self.verification.target().is_some() {
+            self.verification.request_digest_if_due(state, applying);
+        }
         if state.attachment.is_on_disk {
             self.snapshots.take_if_due(state, applying);
         }
-        self.reads.release(state, applying);
+        if !self.reads.is_idle() {
+            self.reads.release(state, applying);
+        }
         self.snapshots.flush(state, applying, &self.membership);
         state.log.evict();
     }
 
+    #[cold]
     fn flush_membership(&mut self) {
         if versions::finish_replay(&mut self.state, self.applying.applied()) {
             self.wake(true);
@@ -546,7 +561,7 @@ impl Core for Engine {
         let timers =
             [self.election.deadline(state), self.replication.deadline(state), self.handshake.deadline(state)];
         let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        timers.into_iter().chain(calls).flatten().min().filter(|_| !state.is_stopped() && !self.is_asleep())
+        earliest([earliest(timers), earliest(calls)]).filter(|_| !state.is_stopped() && !self.is_asleep())
     }
 
     fn fingerprint(&self) -> u64 {
@@ -559,6 +574,15 @@ impl Core for Engine {
         state.outbox.has_unpersisted().hash(&mut hasher);
         hasher.finish()
     }
+}
+
+/// Compiles to much less than `flatten().min()`.
+#[inline(always)]
+fn earliest<const N: usize>(times: [Option<Time>; N]) -> Option<Time> {
+    times.iter().fold(None, |earliest, time| match (earliest, *time) {
+        (Some(a), Some(b)) => Some(a.min(b)),
+        (a, b) => a.or(b),
+    })
 }
 
 /// Messages with this term or a higher one are refused, so that incrementing a term cannot overflow.

@@ -87,7 +87,7 @@ pub(super) fn foreign_message(state: &mut State, peer: NodeId, header: &Header, 
 
 /// Takes the leader's instance, and checks that this disk still holds what it acknowledged.
 pub(super) fn leader_header_received(state: &mut State, header: &Header) {
-    if header.instance.is_some() || state.log.last() == 0 {
+    if header.instance != state.identity().instance && (header.instance.is_some() || state.log.last() == 0) {
         state.set_identity(Identity { instance: header.instance, ..state.identity() });
     }
     let EntryId { term, index } = header.acknowledged;

@@ -59,6 +59,15 @@ impl Membership {
         }
     }
 
+    /// Whether the configuration is announced and, on a leader, needs no further step.
+    #[inline]
+    pub(super) fn is_settled(&self, state: &State) -> bool {
+        let version = state.configuration().version;
+        version <= self.announced
+            && !self.transfer.is_active()
+            && state.leadership().is_none_or(|leadership| leadership.settled == Some(version))
+    }
+
     /// Takes the next step towards the members' goals.
     ///
     /// A configuration that raises the cluster's version is returned instead of appended. No call has asked for it,
@@ -79,6 +88,9 @@ impl Membership {
                 |node| may_promote_disks(state, leadership) && !self.duplicates.suspects(state, node);
             let next = report(state).next_configuration(may_promote)?;
             append_configuration(state, next);
+        } else if !versions::is_ahead_of_cluster(state) && !has_unbound_voter(state) {
+            let version = current.version;
+            state.leadership_mut()?.settled = Some(version);
         }
         None
     }
@@ -134,7 +146,14 @@ fn may_promote_disks(state: &State, leadership: &Leadership) -> bool {
         && leadership.quorum_value(state, 1, |peer| (peer.heard > appeared).into()) == 1
 }
 
-/// Whether a change may need another step. It runs at each flush, so it does not allocate.
+/// Whether a voter has not answered from its bound store, and so may need a promotion once it has caught up.
+fn has_unbound_voter(state: &State) -> bool {
+    let voters = &state.configuration().voters;
+    let mut peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().iter());
+    peers.any(|(node, peer)| voters.get(node).is_some_and(|bound| *bound != peer.store))
+}
+
+/// Whether a change may need another step.
 pub(super) fn has_work(state: &State, leadership: &Leadership) -> bool {
     let current = state.configuration();
     let replaced = |(node, peer): (&NodeId, &Progress)| {

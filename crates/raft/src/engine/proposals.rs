@@ -66,7 +66,7 @@ struct Forwarded {
 
 impl Proposals {
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.sweep.into_iter().chain(self.paused).min()
+        super::earliest([self.sweep, self.paused])
     }
 
     /// Holds proposals back for a leadership transfer.

@@ -55,6 +55,7 @@ impl Readiness {
     }
 
     /// Tracks how long committed entries wait for the state machine.
+    #[inline]
     pub(super) fn track_applied(&mut self, state: &State, applied: Index) {
         if self.unapplied.is_none_or(|(index, _)| index <= applied) {
             self.unapplied = (applied < state.log.commit()).then_some((state.log.commit(), state.now));
@@ -62,6 +63,7 @@ impl Readiness {
     }
 
     /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership is unknown.
+    #[inline]
     pub(super) fn update(&mut self, state: &mut State, has_calls: bool) {
         let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {
             return;

@@ -78,6 +78,12 @@ impl Reads {
         self.sweep
     }
 
+    /// Whether no read of this node or of a follower is pending.
+    #[inline]
+    pub(super) fn is_idle(&self) -> bool {
+        self.count == 0 && self.round.is_none() && self.requests.is_empty()
+    }
+
     pub(super) fn read(&mut self, state: &mut State, applying: &Applying, id: ReadId, level: ReadLevel) {
         if self.count >= state.config.reads_max {
             return state.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });

@@ -185,7 +185,11 @@ pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts
     peer.counts = counts;
     peer.heard = Some(now);
     peer.first_heard.get_or_insert(now);
-    if let Some(known) = is_new.then(|| state.bound_store(from)).flatten().filter(|known| *known != store) {
+    if !is_new {
+        return true;
+    }
+    state.leadership_mut().into_iter().for_each(|leadership| leadership.settled = None);
+    if let Some(known) = state.bound_store(from).filter(|known| *known != store) {
         state.event(Event::StoreChanged { node: from, known, now: store });
     }
     true

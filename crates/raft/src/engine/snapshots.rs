@@ -80,8 +80,17 @@ impl Snapshotting {
     }
 
     /// Removes bincode data, answers the calls that the newest snapshot satisfies, and starts one for the others.
+    #[inline]
     pub(super) fn flush(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
-        self.conversion.advance(state, applying, &mut self.compaction);
+        if state.attachment.is_bincode.is_some() {
+            self.conversion.advance(state, applying, &mut self.compaction);
+        }
+        if !self.requests.is_empty() {
+            self.answer_requests(state, applying, membership);
+        }
+    }
+
+    fn answer_requests(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
         while let Some(&(id, index)) = self.requests.first() {
             if index > state.log.snapshot().index {
                 if index <= applying.dispatched() {
@@ -151,6 +160,7 @@ impl Snapshotting {
     }
 
     /// Abandons a download that the commit index has overtaken.
+    #[inline]
     pub(super) fn committed(&mut self, commit: Index) {
         self.incoming.abandon_through(commit);
     }

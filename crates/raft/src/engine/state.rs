@@ -350,8 +350,9 @@ impl State {
     }
 
     /// Emits the staged write.
+    #[inline]
     pub(super) fn seal_write(&mut self) {
-        if self.outbox.seal() {
+        if self.outbox.is_staged() && self.outbox.seal() {
             self.log.mark(self.outbox.sequence());
         }
     }
@@ -365,6 +366,7 @@ impl State {
         is_own
     }
 
+    #[inline]
     pub(super) fn event(&mut self, event: Event) {
         self.outbox.push(Output::Event(event));
     }

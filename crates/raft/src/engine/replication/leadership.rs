@@ -18,6 +18,8 @@ pub(crate) struct Leadership {
     lease_from: Index,
     /// The commit index at the last quorum check. A peer that holds it has caught up.
     catch_up_index: Index,
+    /// The version of a configuration that needs no further step. It is cleared when a peer's store changes.
+    pub(crate) settled: Option<Index>,
 }
 
 impl Leadership {
@@ -30,6 +32,7 @@ impl Leadership {
             first,
             lease_from: first,
             catch_up_index: first,
+            settled: None,
         }
     }
 

@@ -40,9 +40,6 @@ impl Conversion {
     }
 
     pub(super) fn advance(&mut self, state: &mut State, applying: &Applying, compaction: &mut Compaction) {
-        if state.attachment.is_bincode.is_none() {
-            return;
-        }
         // After a start the commit index is unknown, but a cluster that began in format 2.1 needs none.
         let original = state.configuration().revision.filter(|revision| revision.since == 0);
         let Some(revision) = state.log.committed_configuration().revision.or(original) else { return };

@@ -132,24 +132,33 @@ impl LogView {
     }
 
     /// The term at `index`, if that lies between the entry before the first and the last.
+    #[inline]
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
+        match self.runs.back() {
+            Some(newest) if index > self.before.index && (newest.first..=self.last).contains(&index) => {
+                Some(newest.term)
+            }
+            _ => self.older_term(index),
+        }
+    }
+
+    fn older_term(&self, index: Index) -> Option<Term> {
         if index == self.before.index {
             return Some(self.before.term);
         }
         if index < self.before.index || index > self.last {
             return None;
         }
-        if let Some(newest) = self.runs.back().filter(|run| run.first <= index) {
-            return Some(newest.term);
-        }
         let run = self.runs.partition_point(|run| run.first <= index).checked_sub(1)?;
         Some(self.runs[run].term)
     }
 
+    #[inline]
     pub(crate) fn entry_id(&self, index: Index) -> Option<EntryId> {
         self.term(index).map(|term| EntryId::new(term, index))
     }
 
+    #[inline]
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
@@ -284,6 +293,7 @@ impl LogView {
     }
 
     /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
+    #[inline]
     pub(crate) fn evict(&mut self) {
         while self.tail_bytes > self.tail_bytes_max {
             let Some(entry) = self.tail.pop_front() else { break };

@@ -109,6 +109,10 @@ impl Outbox {
         self.is_staged = true;
     }
 
+    pub(super) fn is_staged(&self) -> bool {
+        self.is_staged
+    }
+
     /// Emits the staged write. Returns whether there was one.
     pub(super) fn seal(&mut self) -> bool {
         if !self.is_staged {
@@ -123,6 +127,7 @@ impl Outbox {
     }
 
     /// Queues an output that waits for no write.
+    #[inline]
     pub(crate) fn push(&mut self, output: impl Into<EngineOutput>) {
         self.ready.push_back(output.into());
     }
