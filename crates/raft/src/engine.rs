@@ -14,6 +14,7 @@ mod interface;
 pub(crate) mod io;
 mod lease;
 mod membership;
+mod node_map;
 mod proposals;
 mod readiness;
 mod reads;

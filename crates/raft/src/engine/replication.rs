@@ -165,7 +165,7 @@ impl Replication {
 
     pub(super) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         let Some(leadership) = state.leadership() else { return };
-        for (node, peer) in &leadership.peers {
+        for (node, peer) in leadership.peers.iter() {
             (node, peer.matched, peer.next, peer.round, peer.counts).hash(hasher);
         }
         self.round.hash(hasher);
@@ -220,5 +220,5 @@ pub(super) fn call_forwarded(state: &mut State, from: NodeId) {
 }
 
 fn peer(state: &mut State, node: NodeId) -> Option<&mut Progress> {
-    state.leadership_mut()?.peers.get_mut(&node)
+    state.leadership_mut()?.peers.get_mut(node)
 }

@@ -1,16 +1,15 @@
 //! What a leader knows about its term and its peers. Other parts can read a peer's progress, but not change it.
 
-use std::collections::BTreeMap;
-
 use quorate_core::{NodeId, Time};
 
 use super::progress::{Mode, Progress};
+use crate::engine::node_map::NodeMap;
 use crate::engine::state::State;
 use crate::entry::Index;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {
-    pub(super) peers: BTreeMap<NodeId, Progress>,
+    pub(super) peers: NodeMap<Progress>,
     elected: Time,
     /// The index of the term's first entry.
     first: Index,
@@ -45,17 +44,17 @@ impl Leadership {
         state.log.commit() >= self.first
     }
 
-    pub(crate) fn peers(&self) -> &BTreeMap<NodeId, Progress> {
+    pub(crate) fn peers(&self) -> &NodeMap<Progress> {
         &self.peers
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<&Progress> {
-        self.peers.get(&node)
+        self.peers.get(node)
     }
 
     /// Starts to replicate to a node after `last`, unless it is a peer already.
     pub(crate) fn add_peer(&mut self, node: NodeId, last: Index) -> &Progress {
-        self.peers.entry(node).or_insert_with(|| Progress::new(last))
+        self.peers.get_or_insert_with(node, || Progress::new(last))
     }
 
     /// Drops the peers that were also removed at the previous call. The delay lets their open calls be answered.
@@ -72,7 +71,7 @@ impl Leadership {
             if node == state.node() {
                 return Some((state.store(), own));
             }
-            let peer = self.peers.get(&node).filter(|peer| peer.counts)?;
+            let peer = self.peers.get(node).filter(|peer| peer.counts)?;
             Some((peer.store?, of_peer(peer)))
         })
     }

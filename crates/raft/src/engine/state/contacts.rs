@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
+use crate::engine::node_map::NodeMap;
 use crate::entry::Index;
 use crate::envelope::{Hello, Profile};
 use crate::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {
-    peers: BTreeMap<NodeId, Contact>,
+    peers: NodeMap<Contact>,
     /// Each address with the version of the configuration that it came from.
-    addresses: BTreeMap<NodeId, (Index, String)>,
+    addresses: NodeMap<(Index, String)>,
     /// For peers with two addresses, a count of unanswered hellos that selects between them.
     attempts: BTreeMap<NodeId, u8>,
 }
@@ -30,7 +31,7 @@ pub(crate) struct Contact {
 
 impl Contacts {
     pub(crate) fn get(&self, node: NodeId) -> Option<&Contact> {
-        self.peers.get(&node)
+        self.peers.get(node)
     }
 
     pub(crate) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
@@ -50,7 +51,7 @@ impl Contacts {
     }
 
     pub(crate) fn address(&self, node: NodeId) -> &str {
-        self.addresses.get(&node).map_or("", |(_, address)| address)
+        self.addresses.get(node).map_or("", |(_, address)| address)
     }
 
     /// Returns whether the address changed. Replaying an old configuration does not change it.
@@ -82,15 +83,13 @@ impl Contacts {
 
     /// Lets any configuration override the addresses that came from truncated entries.
     pub(crate) fn truncate(&mut self, from: Index) {
-        self.addresses.values_mut().filter(|known| known.0 >= from).for_each(|known| known.0 = 0);
+        self.addresses.iter_mut().filter(|(_, known)| known.0 >= from).for_each(|(_, known)| known.0 = 0);
     }
 }
 
-fn bounded_entry<T: Default>(map: &mut BTreeMap<NodeId, T>, node: NodeId) -> &mut T {
-    if map.len() >= CONTACTS_MAX && !map.contains_key(&node) {
-        map.pop_first();
-    }
-    map.entry(node).or_default()
+fn bounded_entry<T: Default>(map: &mut NodeMap<T>, node: NodeId) -> &mut T {
+    map.make_room(node, CONTACTS_MAX);
+    map.get_or_insert_with(node, T::default)
 }
 
 /// Recent signs of an operator's mistake.
