@@ -143,7 +143,8 @@ pub struct Config {
     pub inflight_messages_max: usize,
     /// The most bytes of entries or of a snapshot in flight to one follower. Default 8 MiB.
     pub inflight_bytes_max: usize,
-    /// The size in bytes of the cache of recent entries. Older entries are read from storage. Default 16 MiB.
+    /// The most bytes in the cache of recent entries. Older entries are read from storage. A `Node` caches an entry
+    /// only until it is applied and, on a leader, replicated to all members. Default 16 MiB.
     pub tail_bytes_max: usize,
     /// The most bytes of entries in one apply batch, unless a single entry is larger. Default 1 MiB.
     pub apply_bytes_max: usize,

@@ -76,7 +76,7 @@ pub(crate) fn start<S: StateMachine>(
     links: Arc<dyn Links>,
 ) -> Result<Running<S>, StartError> {
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
-    core.monitor_lag();
+    core.run_in_node();
     // The first hellos carry the clock.
     core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
     let requests_max = config.proposals_max.saturating_add(config.reads_max);

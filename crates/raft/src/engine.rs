@@ -230,6 +230,7 @@ impl Engine {
             is_on_disk: applier.on_disk,
             has_digest: applier.has_digest,
             is_bincode: S::Command::IS_BINCODE,
+            releases_entries: false,
         };
         if applier.machine().uses_time() {
             state.clocks.enable();
@@ -307,10 +308,11 @@ impl Engine {
         self.sleep.is_asleep()
     }
 
-    /// Makes an idle follower ask a new leader how far behind it is, for [`Status::availability`].
+    /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
+    /// behind it is, for [`Status::availability`], and entries leave the cache early.
     #[cfg(feature = "driver")]
-    pub(crate) fn monitor_lag(&mut self) {
-        self.readiness.is_monitored = true;
+    pub(crate) fn run_in_node(&mut self) {
+        (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
     }
 
     #[cfg(feature = "driver")]
@@ -457,6 +459,10 @@ impl Engine {
         }
         self.snapshots.flush(state, applying, &self.membership);
         state.log.evict();
+        if state.attachment.releases_entries {
+            let peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().values());
+            state.log.release(peers.fold(applying.dispatched(), |through, peer| through.min(peer.matched)));
+        }
     }
 
     #[cold]

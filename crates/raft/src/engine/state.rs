@@ -71,6 +71,8 @@ pub(super) struct Attachment {
     pub(super) has_digest: bool,
     /// Recognizes a bincode command. `None` if the state machine's commands are not `Typed`.
     pub(super) is_bincode: Option<fn(&[u8]) -> bool>,
+    /// Whether an entry leaves the cache once it is applied and, on a leader, replicated to all peers.
+    pub(super) releases_entries: bool,
 }
 
 impl Attachment {

@@ -248,9 +248,7 @@ impl LogView {
             return;
         }
         self.before = EntryId::new(term, through);
-        let covered = self.tail.len().saturating_sub((self.last - through) as usize);
-        self.tail_bytes -= self.tail.range(..covered).map(Entry::cost).sum::<usize>();
-        self.tail.drain(..covered);
+        self.release(through);
         while self.runs.get(1).is_some_and(|run| run.first <= through + 1) {
             self.runs.pop_front();
         }
@@ -290,6 +288,15 @@ impl LogView {
         });
         let end = too_many.map_or(end, |fitting| first + fitting.max(1));
         Some(self.tail.range(first..end))
+    }
+
+    /// Drops the entries up to and including `through` from the cache.
+    #[inline]
+    pub(crate) fn release(&mut self, through: Index) {
+        let count = self.tail.len().saturating_sub(self.last.saturating_sub(through) as usize);
+        if count > 0 {
+            self.tail_bytes -= self.tail.drain(..count).map(|entry| entry.cost()).sum::<usize>();
+        }
     }
 
     /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
