@@ -149,7 +149,8 @@ impl<H: Host> Inbox<H> {
         Ok(())
     }
 
-    pub(crate) fn is_running(&self) -> bool {
+    /// Whether the driver accepts requests: it has not begun to stop.
+    pub fn is_running(&self) -> bool {
         self.lock().state == State::Running
     }
 

@@ -27,11 +27,12 @@ use self::observer::Observer;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
 use self::work::{AdminReply, Job, Replies, Waiting};
-pub(crate) use self::work::{Gauge, ReadJob, Reply, Request};
+pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::{
-    AdminRequest, Applier, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots, Status,
+    AdminRequest, Applier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
+    Snapshots, Status,
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
@@ -46,6 +47,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
     applier: JoinHandle<()>,
     jobs: mpsc::UnboundedSender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
+    quota: Arc<Quota>,
     reads: Waiting<(ReadJob<S>, Time)>,
     /// `None` stands for the leadership transfer before a shutdown.
     admin: Waiting<Option<AdminReply>>,
@@ -65,6 +67,7 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: watch::Receiver<ReadToken>,
+    pub(crate) quota: Arc<Quota>,
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
@@ -86,7 +89,9 @@ pub(crate) fn start<S: StateMachine>(
     let observer = Observer::new(config, core.status(), core.read_token());
     let (published, token) = (observer.publisher.observer(), observer.token.subscribe());
     let (jobs, queue) = mpsc::unbounded_channel();
+    let quota = Arc::new(Quota::new(config));
     let worker = Worker {
+        quota: Arc::clone(&quota),
         jobs: queue,
         backlog: VecDeque::new(),
         inbox: builder.inbox().clone(),
@@ -102,6 +107,7 @@ pub(crate) fn start<S: StateMachine>(
         applier: tokio::spawn(worker.run(Box::new(applier))),
         jobs,
         proposals: Waiting::new(),
+        quota: Arc::clone(&quota),
         reads: Waiting::new(),
         admin: Waiting::new(),
         observer,
@@ -113,7 +119,7 @@ pub(crate) fn start<S: StateMachine>(
         start_time: config.start_time,
     };
     let disk = Disk::new(storage, snapshots, builder.inbox());
-    Ok(Running { driver: builder.start(core, host, disk), published, token })
+    Ok(Running { driver: builder.start(core, host, disk), published, token, quota })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -132,12 +138,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
             self.poll_duplicates(cx);
         }
         match request {
-            Request::Propose { command, mut reply } => {
-                reply.deadline = cx.now() + self.proposal_timeout;
-                #[cfg(feature = "metrics")]
-                self.observer.metrics.proposals.increment(1);
-                let id = ProposalId(self.proposals.insert(reply));
-                cx.handle(EngineInput::Propose { id, command });
+            Request::Propose(command, reply) => self.propose(command, reply, cx),
+            Request::ProposeBatch(batch) => {
+                batch.into_iter().for_each(|(command, reply)| self.propose(command, reply, cx))
             }
             Request::Read(level, job) => {
                 let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
@@ -201,7 +204,10 @@ impl<S: StateMachine> Host for RaftHost<S> {
 
     fn reject(request: Request<S>) {
         match request {
-            Request::Propose { reply, .. } => reply.send(Err(ProposeError::NotRunning)),
+            Request::Propose(_, reply) => reply.send(Err(ProposeError::NotRunning)),
+            Request::ProposeBatch(batch) => {
+                batch.into_iter().for_each(|(_, reply)| reply.send(Err(ProposeError::NotRunning)))
+            }
             Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::LocalMembers(_) | Request::Backup(..) => {}
@@ -223,6 +229,19 @@ impl<S: StateMachine> Host for RaftHost<S> {
 }
 
 impl<S: StateMachine> RaftHost<S> {
+    fn propose(
+        &mut self,
+        command: EncodedCommand,
+        mut reply: Reply<S::Response>,
+        cx: &mut Context<'_, Self>,
+    ) {
+        reply.deadline = cx.now() + self.proposal_timeout;
+        #[cfg(feature = "metrics")]
+        self.observer.metrics.proposals.increment(1);
+        let id = ProposalId(self.proposals.insert(reply));
+        cx.handle(EngineInput::Propose { id, command });
+    }
+
     fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         match output {
             Output::Send { to, message } => self.links.send(to, message),
@@ -243,7 +262,7 @@ impl<S: StateMachine> RaftHost<S> {
                 #[cfg(feature = "metrics")]
                 self.observer.metrics.proposals_failed.increment(1);
                 if let Some(reply) = self.proposals.remove(id.0) {
-                    reply.send(Err(error));
+                    self.quota.fail(reply, error);
                 }
             }
             Output::ReadReady { id } => {

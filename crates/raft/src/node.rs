@@ -1,6 +1,7 @@
 mod admin;
 mod backup;
 mod handle;
+mod proposals;
 mod reads;
 mod sessions;
 
@@ -11,22 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
+use quorate_driver::Driver;
 use quorate_driver::handle::Observer;
-use quorate_driver::{Driver, Error as DriverError};
 use quorate_transport::Transport;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
-use crate::driver::{self, Gauge, RaftHost, Reply, Request, Running, Stop, StopReason};
-use crate::engine::{Answer, Applier, EncodedCommand, Engine, Event, Proposal, Status};
-use crate::error::{ProposeError, SettingError, StartError};
+use crate::driver::{self, Gauge, Quota, RaftHost, Running, Stop, StopReason};
+use crate::engine::{Applier, Engine, Event, Status};
+use crate::error::{SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
-use crate::state_machine::{Command, StateMachine};
+use crate::state_machine::StateMachine;
 use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
@@ -83,8 +84,7 @@ struct Shared<S: StateMachine> {
     change_timeout: Duration,
     uses_time: bool,
     sessions: Sessions,
-    proposals_max: usize,
-    proposal_bytes: Gauge,
+    quota: Arc<Quota>,
     reads: Gauge,
     _claim: StorageClaim,
 }
@@ -177,7 +177,8 @@ impl<S: StateMachine> Node<S> {
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
         let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
-        let Running { driver, published, token } = driver::start(&config, core, storage, applier, links)?;
+        let Running { driver, published, token, quota } =
+            driver::start(&config, core, storage, applier, links)?;
         let mut prefix = Fingerprint::default();
         (config.node, draws.boot, draws.seed).hash(&mut prefix);
         let node = Self(Arc::new(Shared {
@@ -196,68 +197,12 @@ impl<S: StateMachine> Node<S> {
                 timeout: config.session_timeout,
                 max: config.sessions_max as u64,
             },
-            proposals_max: config.proposals_max,
-            proposal_bytes: Gauge::new(config.uncommitted_bytes_max),
+            quota,
             reads: Gauge::new(config.reads_max),
             _claim: claim,
         }));
         node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;
         Ok(node)
-    }
-
-    /// Replicates a command, and returns its response once it is committed and applied on this node.
-    ///
-    /// Concurrent proposals are batched, and may be applied in any order. A proposal made after another has
-    /// succeeded is applied after it. See the [example](Node).
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the command may still be committed.
-    ///
-    /// # Errors
-    ///
-    /// [`ProposeError`]. Its [`outcome`](ProposeError::outcome) is either not done, so a retry is safe, or
-    /// unknown. A [`session`](Node::session) makes all retries safe.
-    #[doc(alias("write", "client_write"))]
-    pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let proposal = if self.0.uses_time { Proposal::Stamped } else { Proposal::Command };
-        let command = self.encode(command.into())?.wrap(proposal);
-        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
-    }
-
-    fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
-        let mut encoded = EncodedCommand::with_status::<S>(&command, || self.status())?;
-        if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
-            encoded.growth =
-                command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
-        }
-        Ok(encoded)
-    }
-
-    async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
-        self.enqueue(command.into())?.await.unwrap_or(Err(ProposeError::Stopped))
-    }
-
-    fn enqueue(
-        &self,
-        command: EncodedCommand,
-    ) -> Result<oneshot::Receiver<Answer<S::Response>>, ProposeError> {
-        let (len, max) = (command.len(), self.0.command_bytes_max);
-        if len > max {
-            return Err(ProposeError::TooLarge { len, max });
-        }
-        let overloaded = ProposeError::Overloaded;
-        let permit = self.0.proposal_bytes.acquire(len).ok_or_else(|| overloaded("uncommitted_bytes_max"))?;
-        if self.0.proposal_bytes.permits() > self.0.proposals_max {
-            return Err(overloaded("proposals_max"));
-        }
-        let (sender, answer) = oneshot::channel();
-        let request = Request::Propose { command, reply: Reply::new(sender, permit) };
-        self.0.driver.send(request).map_err(|error| match error {
-            DriverError::Full { .. } => overloaded("proposals_max"),
-            _ => ProposeError::NotRunning,
-        })?;
-        Ok(answer)
     }
 
     /// This node's ID.
@@ -307,8 +252,8 @@ impl<S: StateMachine> Node<S> {
     /// Stops the node and waits until it has released its storage.
     ///
     /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
-    /// fail with [`ProposeError::NotRunning`]. Those that have not reached the state machine when the node
-    /// stops fail with [`ProposeError::Stopped`], an unknown outcome. A running storage call or apply is
+    /// fail with [`NotRunning`](crate::ProposeError::NotRunning). Those that have not reached the state machine when the node
+    /// stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A running storage call or apply is
     /// awaited for up to 10 s.
     ///
     /// # Cancel safety
@@ -325,7 +270,7 @@ impl<S: StateMachine> Node<S> {
 
     /// The number of pending proposals and reads, across all handles.
     pub fn waiting(&self) -> usize {
-        self.0.proposal_bytes.permits() + self.0.reads.used()
+        self.0.reads.used() + if self.is_stopping() { 0 } else { self.0.quota.count() }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use super::RaftHost;
 use super::stop::{Stop, StopReason, panic_text};
 use super::watchdog::Watchdog;
-use super::work::{Job, ReadJob, Replies};
+use super::work::{Job, Quota, ReadJob, Replies};
 use crate::engine::{Answer, Applier, ApplyError, Input, Snapshots};
 use crate::error::{ProposeError, ReadError};
 use crate::state_machine::StateMachine;
@@ -31,6 +32,7 @@ pub(super) struct Worker<S: StateMachine> {
     /// Jobs that were taken from the channel to look at their deadlines.
     pub(super) backlog: VecDeque<Job<S>>,
     pub(super) inbox: Inbox<RaftHost<S>>,
+    pub(super) quota: Arc<Quota>,
     pub(super) snapshots: Snapshots,
     /// The snapshots and backups that are being serialized.
     pub(super) writers: JoinSet<()>,
@@ -89,6 +91,7 @@ impl<S: StateMachine> Worker<S> {
                     } else {
                         answers = watchdog.run(|| guarded(|| applier.apply(batch)))?;
                     }
+                    self.quota.release(replies.iter().flatten());
                     answer(replies, answers)?;
                     self.inbox.complete(Input::Applied(applier.applied().index).into());
                 }
@@ -210,12 +213,12 @@ impl<S: StateMachine> Worker<S> {
             }
             let now = Time::ZERO + self.start.elapsed();
             self.fill_backlog();
-            expire(replies, now);
+            expire(&self.quota, replies, now);
             for job in std::mem::take(&mut self.backlog) {
                 match job {
                     Job::Read(read, deadline) if deadline <= now => read(Err(ReadError::TimedOut)),
                     Job::Apply(batch, mut replies) => {
-                        expire(&mut replies, now);
+                        expire(&self.quota, &mut replies, now);
                         self.backlog.push_back(Job::Apply(batch, replies));
                     }
                     job => self.backlog.push_back(job),
@@ -229,9 +232,9 @@ impl<S: StateMachine> Worker<S> {
     }
 }
 
-fn expire<T>(replies: &mut [Option<super::Reply<T>>], now: Time) {
+fn expire<T>(quota: &Quota, replies: &mut [Option<super::Reply<T>>], now: Time) {
     for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
-        reply.send(Err(ProposeError::TimedOut));
+        quota.fail(reply, ProposeError::TimedOut);
     }
 }
 

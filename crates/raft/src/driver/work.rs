@@ -5,9 +5,10 @@ use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use super::StopReason;
+use crate::config::Config;
 use crate::engine::io::Committed;
 use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView};
-use crate::error::{AdminError, ReadError};
+use crate::error::{AdminError, ProposeError, ReadError};
 use crate::identity::Instance;
 use crate::membership::Members;
 use crate::state_machine::StateMachine;
@@ -17,17 +18,70 @@ pub(crate) struct Reply<T> {
     sender: oneshot::Sender<Answer<T>>,
     /// Set when the engine's task takes the proposal.
     pub(super) deadline: Time,
-    _permit: Permit,
+    bytes: usize,
 }
 
 impl<T> Reply<T> {
-    pub(crate) fn new(sender: oneshot::Sender<Answer<T>>, permit: Permit) -> Self {
-        Self { sender, deadline: Time::ZERO, _permit: permit }
+    /// Sends the result, if the caller is still waiting. The proposal must have been [released](Quota::release).
+    pub(super) fn send(self, result: Answer<T>) {
+        let _ = self.sender.send(result);
+    }
+}
+
+/// Limits the number and size of pending proposals. Its counts are not lowered once the node is stopping.
+///
+/// Callers and the node share it, so a whole batch is released at once.
+#[derive(Debug)]
+pub(crate) struct Quota {
+    // Relaxed: the counts protect no other memory.
+    count: AtomicUsize,
+    bytes: AtomicUsize,
+    count_max: usize,
+    bytes_max: usize,
+}
+
+impl Quota {
+    pub(super) fn new(config: &Config) -> Self {
+        let (count_max, bytes_max) = (config.proposals_max, config.uncommitted_bytes_max);
+        Self { count: 0.into(), bytes: 0.into(), count_max, bytes_max }
     }
 
-    /// Sends the result, if the caller is still waiting.
-    pub(crate) fn send(self, result: Answer<T>) {
-        let _ = self.sender.send(result);
+    /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
+    pub(crate) fn admit<T>(
+        &self,
+        bytes: usize,
+    ) -> Result<(Reply<T>, oneshot::Receiver<Answer<T>>), &'static str> {
+        let (used, count) =
+            (self.bytes.fetch_add(bytes, Ordering::Relaxed), self.count.fetch_add(1, Ordering::Relaxed));
+        let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
+        if is_too_large || count >= self.count_max {
+            self.subtract(1, bytes);
+            return Err(if is_too_large { "uncommitted_bytes_max" } else { "proposals_max" });
+        }
+        let (sender, answer) = oneshot::channel();
+        Ok((Reply { sender, deadline: Time::ZERO, bytes }, answer))
+    }
+
+    pub(super) fn release<'a, T: 'a>(&self, replies: impl IntoIterator<Item = &'a Reply<T>>) {
+        let (count, bytes) =
+            replies.into_iter().fold((0, 0), |(count, bytes), reply| (count + 1, bytes + reply.bytes));
+        self.subtract(count, bytes);
+    }
+
+    pub(super) fn fail<T>(&self, reply: Reply<T>, error: ProposeError) {
+        self.release([&reply]);
+        reply.send(Err(error));
+    }
+
+    pub(crate) fn subtract(&self, count: usize, bytes: usize) {
+        if count > 0 {
+            self.count.fetch_sub(count, Ordering::Relaxed);
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
     }
 }
 
@@ -36,11 +90,8 @@ pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
 
 /// An application request to the engine's task.
 pub(crate) enum Request<S: StateMachine> {
-    /// Replicate a command.
-    Propose {
-        command: EncodedCommand,
-        reply: Reply<S::Response>,
-    },
+    Propose(EncodedCommand, Reply<S::Response>),
+    ProposeBatch(Vec<(EncodedCommand, Reply<S::Response>)>),
     /// A read that the engine releases.
     Read(ReadLevel, ReadJob<S>),
     /// A possibly stale read.
@@ -81,7 +132,6 @@ pub(crate) struct Gauge {
 #[derive(Debug)]
 pub(crate) struct Permit {
     used: Arc<AtomicUsize>,
-    amount: usize,
 }
 
 impl Gauge {
@@ -89,27 +139,21 @@ impl Gauge {
         Self { used: Arc::new(AtomicUsize::new(0)), max }
     }
 
-    /// Returns a permit if `amount` fits, or if nothing else is in use.
-    pub(crate) fn acquire(&self, amount: usize) -> Option<Permit> {
+    pub(crate) fn acquire(&self) -> Option<Permit> {
         // Relaxed: the count protects no other memory.
-        let before = self.used.fetch_add(amount, Ordering::Relaxed);
-        let permit = Permit { used: Arc::clone(&self.used), amount };
-        (before == 0 || before.saturating_add(amount) <= self.max).then_some(permit)
+        let before = self.used.fetch_add(1, Ordering::Relaxed);
+        let permit = Permit { used: Arc::clone(&self.used) };
+        (before == 0 || before < self.max).then_some(permit)
     }
 
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::Relaxed)
     }
-
-    /// The number of permits. A second gauge would double the atomic writes that callers share with the node.
-    pub(crate) fn permits(&self) -> usize {
-        Arc::strong_count(&self.used) - 1
-    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.used.fetch_sub(self.amount, Ordering::Relaxed);
+        self.used.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

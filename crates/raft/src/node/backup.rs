@@ -70,7 +70,7 @@ impl<S: StateMachine> Node<S> {
         + 'static,
     ) -> Result<T, BackupError> {
         self.read(|_| ()).await?;
-        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
+        let permit = self.0.reads.acquire().ok_or(ReadError::Overloaded)?;
         let status = self.0.published.receiver().clone();
         let request = |reply: oneshot::Sender<_>| {
             let job = move |lineage, view: Result<SnapshotView, StopReason>| {

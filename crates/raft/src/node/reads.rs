@@ -127,7 +127,7 @@ impl<S: StateMachine> Node<S> {
         request: impl FnOnce(ReadJob<S>) -> Request<S>,
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
-        let permit = self.0.reads.acquire(1).ok_or(ReadError::Overloaded)?;
+        let permit = self.0.reads.acquire().ok_or(ReadError::Overloaded)?;
         let (sender, answer) = oneshot::channel();
         let job: ReadJob<S> = Box::new(move |state| {
             let seen = match state {

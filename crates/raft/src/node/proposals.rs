@@ -1,0 +1,131 @@
+//! Proposing commands.
+
+use quorate_driver::Error as DriverError;
+use tokio::sync::oneshot;
+
+use super::Node;
+use crate::driver::{Reply, Request};
+use crate::engine::{Answer, EncodedCommand, Proposal};
+use crate::error::ProposeError;
+use crate::state_machine::{Command, StateMachine};
+
+type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
+
+impl<S: StateMachine> Node<S> {
+    /// Replicates a command, and returns its response once it is committed and applied on this node.
+    ///
+    /// Concurrent proposals are batched, and may be applied in any order. A proposal made after another has
+    /// succeeded is applied after it. See the [example](Node).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the command may still be committed.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`]. Its [`outcome`](ProposeError::outcome) is either not done, so a retry is safe, or
+    /// unknown. A [`session`](Node::session) makes all retries safe.
+    #[doc(alias("write", "client_write"))]
+    pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
+        let command = self.encode_plain(command.into())?;
+        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
+    }
+
+    /// Proposes several commands at once, and returns one result for each, in the same order.
+    ///
+    /// It costs less than as many concurrent calls of [`propose`](Self::propose), and gives the same guarantees. The
+    /// batch is not atomic: each command succeeds or fails on its own. To apply several changes together or in a
+    /// fixed order, put them in one command.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, any of the commands may still be committed.
+    #[doc(alias("client_write_many", "bulk"))]
+    pub async fn propose_batch(
+        &self,
+        commands: impl IntoIterator<Item: Into<S::Command>>,
+    ) -> Vec<Result<S::Response, ProposeError>> {
+        // The caller's code runs first, so that a panic in it leaves nothing counted.
+        let commands = Vec::from_iter(commands.into_iter().map(|command| self.encode_plain(command.into())));
+        let (mut batch, mut bytes) = (Vec::with_capacity(commands.len()), 0);
+        let mut pending = Vec::from_iter(commands.into_iter().map(|command| {
+            let command = command?;
+            let (reply, answer) = self.admit(&command)?;
+            bytes += command.len();
+            batch.push((command, reply));
+            Ok(answer)
+        }));
+        if let Err(error) = self.send(batch.len(), bytes, Request::ProposeBatch(batch)) {
+            pending
+                .iter_mut()
+                .filter(|answer| answer.is_ok())
+                .for_each(|answer| *answer = Err(error.clone()));
+        }
+        // The last answer usually comes last, so waiting for it first wakes this task only once.
+        let mut results = Vec::with_capacity(pending.len());
+        for answer in pending.into_iter().rev() {
+            results.push(match answer {
+                Ok(answer) => {
+                    received(answer.await).and_then(|response| response.ok_or(ProposeError::ResponseLost))
+                }
+                Err(error) => Err(error),
+            });
+        }
+        results.reverse();
+        results
+    }
+
+    fn encode_plain(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
+        let proposal = if self.0.uses_time { Proposal::Stamped } else { Proposal::Command };
+        Ok(self.encode(command)?.wrap(proposal))
+    }
+
+    pub(super) fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
+        let mut encoded = EncodedCommand::with_status::<S>(&command, || self.status())?;
+        if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
+            encoded.growth =
+                command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
+        }
+        Ok(encoded)
+    }
+
+    pub(super) async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
+        received(self.enqueue(command.into())?.await)
+    }
+
+    pub(super) fn enqueue(&self, command: EncodedCommand) -> Result<Pending<S>, ProposeError> {
+        let (reply, answer) = self.admit(&command)?;
+        self.send(1, command.len(), Request::Propose(command, reply))?;
+        Ok(answer)
+    }
+
+    fn admit(&self, command: &EncodedCommand) -> Result<(Reply<S::Response>, Pending<S>), ProposeError> {
+        let (len, max) = (command.len(), self.0.command_bytes_max);
+        if len > max {
+            return Err(ProposeError::TooLarge { len, max });
+        }
+        let refusal = |limit| {
+            if self.is_stopping() { ProposeError::NotRunning } else { ProposeError::Overloaded(limit) }
+        };
+        self.0.quota.admit(len).map_err(refusal)
+    }
+
+    /// Sends `count` admitted proposals of `bytes` in all to the engine's task.
+    fn send(&self, count: usize, bytes: usize, request: Request<S>) -> Result<(), ProposeError> {
+        self.0.driver.send(request).map_err(|error| {
+            self.0.quota.subtract(count, bytes);
+            match error {
+                DriverError::Full { .. } => ProposeError::Overloaded("proposals_max"),
+                _ => ProposeError::NotRunning,
+            }
+        })
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        !self.0.driver.inbox().is_running()
+    }
+}
+
+fn received<T>(answer: Result<Answer<T>, oneshot::error::RecvError>) -> Answer<T> {
+    answer.unwrap_or(Err(ProposeError::Stopped))
+}
