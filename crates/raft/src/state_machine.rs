@@ -187,6 +187,17 @@ pub trait Command: Send + Sized + 'static {
     /// Return [`CommandError`] for invalid bytes.
     fn decode(bytes: Bytes) -> Result<Self, CommandError>;
 
+    /// Decodes a committed command. Override it to save a copy if the command keeps no slice of `bytes`.
+    ///
+    /// The default calls [`decode`](Command::decode) on a copy, so that a command does not retain a whole message.
+    ///
+    /// # Errors
+    ///
+    /// It must give the same result as `decode`.
+    fn decode_slice(bytes: &[u8]) -> Result<Self, CommandError> {
+        Self::decode(Bytes::copy_from_slice(bytes))
+    }
+
     /// Replaces [`encode`](Command::encode) in format 2.1. Overridden by `Typed` only.
     #[doc(hidden)]
     fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {

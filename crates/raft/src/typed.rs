@@ -36,6 +36,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+        Self::decode_slice(&bytes)
+    }
+
+    fn decode_slice(bytes: &[u8]) -> Result<Self, CommandError> {
         decode(bytes).map(Self)
     }
 
@@ -67,8 +71,8 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, CommandError> {
     SelfDescribing::new().encode(value).map_err(invalid)
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, CommandError> {
-    SelfDescribing::new().decode_stored(&bytes).map_err(|error| CommandError(explain(&error, &bytes)))
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CommandError> {
+    SelfDescribing::new().decode_stored(bytes).map_err(|error| CommandError(explain(&error, bytes)))
 }
 
 pub(crate) fn invalid(error: CodecError) -> CommandError {

@@ -226,8 +226,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     fn collect(&self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
-        // Copy, so that a retained command does not pin a whole message or read buffer.
-        let command = S::Command::decode(Bytes::copy_from_slice(bytes)).map_err(|error| at(id, error))?;
+        let command = S::Command::decode_slice(bytes).map_err(|error| at(id, error))?;
         let context = self.checkpoint.ledger.context(id.index);
         let is_too_new = S::required_version(&command) > context.application_version;
         if is_too_new && S::Command::IS_BINCODE.is_some_and(|is_bincode| is_bincode(bytes)) {

@@ -106,7 +106,7 @@ impl<T: SerdeStateMachine> StateMachine for T {
         Some(ResponseCodec {
             encode: |response| BINCODE.encode_complete(response).map_err(typed::invalid),
             encode_self_describing: Some(typed::encode),
-            decode: typed::decode,
+            decode: |bytes| typed::decode(&bytes),
         })
     }
 
