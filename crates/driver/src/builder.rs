@@ -86,7 +86,8 @@ impl<H: Host> Builder<H> {
     pub fn start(self, core: H::Core, host: H, storage: impl Storage<H>) -> Driver<H> {
         let driver = Driver { inbox: self.inbox().clone(), stopped: self.exit.stopped.subscribe() };
         let timer = tokio::time::sleep(Duration::ZERO);
-        tokio::spawn(EventLoop::new(core, host, storage, self.settings, self.exit).run(timer));
+        // Boxed, because an async function's future holds its arguments twice.
+        tokio::spawn(Box::new(EventLoop::new(core, host, storage, self.settings, self.exit)).run(timer));
         driver
     }
 }

@@ -57,7 +57,7 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
         }
     }
 
-    pub(crate) async fn run(mut self, timer: Sleep) {
+    pub(crate) async fn run(mut self: Box<Self>, timer: Sleep) {
         let mut reason = self.turns(pin!(timer)).await;
         self.exit.inbox.close();
         let host_closed = self.host.close(&reason);
@@ -87,23 +87,24 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
     async fn turns(&mut self, mut timer: Pin<&mut Sleep>) -> StopReason<H::Error> {
         let (mut batch, mut batching) = (Batch::new(), Batching::default());
         loop {
-            let deadline = match catch_panic(|| self.turn(&mut batch)) {
-                Ok(Ok(deadline)) => deadline,
+            let (deadline, deferred) = match catch_panic(|| self.turn(&mut batch)) {
+                Ok(Ok(next)) => next,
                 Ok(Err(reason)) => return reason,
                 Err(message) => return StopReason::Panic(message),
             };
             // `Instant` can overflow, so a distant deadline takes several sleeps.
             let deadline = deadline.map(|at| self.start + at.min(self.now + SLEEP_MAX).since(Time::ZERO));
-            let slept = wait(&self.exit.inbox, timer.as_mut(), deadline).await;
+            let slept = wait(&self.exit.inbox, timer.as_mut(), deadline, deferred).await;
             batching.take(&self.exit.inbox, &mut batch, slept).await;
         }
     }
 
-    /// Runs the steps that [`Host`] documents. Returns when the next turn is due without input.
-    fn turn(&mut self, batch: &mut Batch<H>) -> Result<Option<Time>, StopReason<H::Error>> {
+    /// Runs the steps that [`Host`] documents. Returns when the next turn is due, and the key of deferred input.
+    fn turn(&mut self, batch: &mut Batch<H>) -> Result<(Option<Time>, Option<u64>), StopReason<H::Error>> {
         self.now = self.now.max(Time::ZERO + self.start.elapsed());
         let Self { core, host, worker, jobs, completions, now, .. } = self;
-        let mut cx = Context { core, now: *now, jobs, stop: batch.stop.take(), dirty: false };
+        let (now, stop) = (*now, batch.stop.take());
+        let mut cx = Context { core, now, jobs, stop, dirty: false, deferred: None, frees_buffers: false };
         if self.next_tick.is_some_and(|tick| tick <= cx.now) {
             self.next_tick = self.settings.tick_interval.map(|interval| cx.now + interval);
             host.tick(&mut cx);
@@ -124,8 +125,15 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
         host.end_turn(&mut cx);
         if cx.dirty {
             execute_outputs(host, &mut cx, worker, completions)?;
+            cx.deferred = None;
         }
-        cx.stop.map_or_else(|| Ok(cx.core.deadline().into_iter().chain(self.next_tick).min()), Err)
+        if cx.frees_buffers {
+            (*batch, *cx.jobs, *completions) = (Batch::new(), Vec::new(), Vec::new());
+            worker.free_buffers();
+            self.exit.inbox.free_buffers();
+        }
+        let deadline = cx.core.deadline().into_iter().chain(self.next_tick).min();
+        cx.stop.map_or(Ok((deadline, deadline.and(cx.deferred))), Err)
     }
 }
 
@@ -159,7 +167,12 @@ fn execute_outputs<H: Host>(
 }
 
 /// Waits for input or for the deadline, and returns whether the task slept. It may return early.
-async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) -> bool {
+async fn wait<H: Host>(
+    inbox: &Inbox<H>,
+    mut timer: Pin<&mut Sleep>,
+    deadline: Option<Instant>,
+    deferred: Option<u64>,
+) -> bool {
     // An early wake-up is cheaper than resetting the timer at each heartbeat.
     if let Some(deadline) = deadline.filter(|deadline| timer.is_elapsed() || *deadline < timer.deadline()) {
         timer.as_mut().reset(deadline);
@@ -167,7 +180,7 @@ async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: O
     let mut polls = 0u64;
     poll_fn(|cx| {
         polls += 1;
-        match inbox.poll_ready(cx) {
+        match inbox.poll_ready(cx, deferred) {
             Poll::Pending if deadline.is_some() => timer.as_mut().poll(cx),
             poll => poll,
         }
@@ -179,7 +192,7 @@ async fn wait<H: Host>(inbox: &Inbox<H>, mut timer: Pin<&mut Sleep>, deadline: O
 /// Decides whether to yield before a turn.
 ///
 /// A yield lets other tasks add requests to the batch, but costs a poll of the runtime's I/O driver. That is wasted on
-/// a single caller, so after a yield that found no company the next few are skipped.
+/// a single caller, so after a quick yield that found no company the next few are skipped.
 #[derive(Default)]
 struct Batching {
     skips: u8,
@@ -192,15 +205,18 @@ impl Batching {
             self.skips -= u8::from(!batch.requests.is_empty());
             return;
         }
+        let start = Instant::now();
         tokio::task::yield_now().await;
         inbox.take_if(batch, |_| true);
         match batch.requests.len() {
             0 => {}
-            1 => self.skips = YIELDS_SKIPPED,
+            1 if start.elapsed() < BUSY_YIELD => self.skips = YIELDS_SKIPPED,
             _ => self.skips = 0,
         }
     }
 }
 
 const YIELDS_SKIPPED: u8 = 16;
+/// A yield that takes this long has run many tasks, which share its cost.
+const BUSY_YIELD: Duration = Duration::from_micros(50);
 const SLEEP_MAX: Duration = Duration::from_secs(365 * 24 * 3600);

@@ -47,6 +47,12 @@ pub trait Host: Send + Sized + 'static {
         false
     }
 
+    /// Whether a message or completion may wait for the next turn, given the key from [`Context::defer`]. It runs
+    /// under the inbox's lock, so it must be quick. The default is `false`.
+    fn is_deferred(_input: &<Self::Core as Core>::Input, _key: u64) -> bool {
+        false
+    }
+
     /// Does periodic work, such as reading the wall clock. It needs a
     /// [`tick_interval`](crate::Builder::tick_interval).
     fn tick(&mut self, _cx: &mut Context<'_, Self>) {}
@@ -87,6 +93,8 @@ pub struct Context<'a, H: Host> {
     pub(crate) stop: Option<StopReason<H::Error>>,
     /// Whether outputs or jobs may be waiting.
     pub(crate) dirty: bool,
+    pub(crate) deferred: Option<u64>,
+    pub(crate) frees_buffers: bool,
 }
 
 impl<H: Host> Context<'_, H> {
@@ -118,6 +126,18 @@ impl<H: Host> Context<'_, H> {
     pub fn submit(&mut self, job: H::Job) {
         self.dirty = true;
         self.jobs.push(job);
+    }
+
+    /// Lets the input that [`Host::is_deferred`] selects with `key` wait for the next turn instead of causing one.
+    ///
+    /// Call it last in [`Host::end_turn`]. It is ignored if the core gets input there, or has no deadline.
+    pub fn defer(&mut self, key: u64) {
+        self.deferred = Some(key);
+    }
+
+    /// Frees the driver's queues after this turn. Call it when the core expects no input for a long time.
+    pub fn free_buffers(&mut self) {
+        self.frees_buffers = true;
     }
 
     /// Stops the driver at the end of this turn. The first reason is kept.

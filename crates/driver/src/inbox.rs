@@ -20,6 +20,8 @@ struct Queues<H: Host> {
     message_bytes: usize,
     messages_dropped: u64,
     waker: Option<Waker>,
+    /// The key that selects the input that does not use `waker`.
+    deferred: Option<u64>,
     /// Unlike `waker`, it stays set while the task runs or yields.
     task: Option<Waker>,
     state: State,
@@ -72,8 +74,7 @@ impl<H: Host> Inbox<H> {
             }
         }
         queues.message_bytes = queues.message_bytes.saturating_add(bytes);
-        queues.batch.messages.push(message);
-        wake(queues);
+        push(queues, message, |batch| &mut batch.messages);
         Ok(())
     }
 
@@ -81,10 +82,9 @@ impl<H: Host> Inbox<H> {
     ///
     /// The core's outstanding work is the only bound on this queue, so do not use it for input from peers or clients.
     pub fn complete(&self, completion: <H::Core as Core>::Input) {
-        let mut queues = self.lock();
+        let queues = self.lock();
         if queues.state != State::Closed {
-            queues.batch.completions.push(completion);
-            wake(queues);
+            push(queues, completion, |batch| &mut batch.completions);
         }
     }
 
@@ -121,6 +121,7 @@ impl<H: Host> Inbox<H> {
             message_bytes: 0,
             messages_dropped: 0,
             waker: None,
+            deferred: None,
             task: None,
             state: State::Running,
             is_transport_closed: watch::channel(false).1,
@@ -181,11 +182,12 @@ impl<H: Host> Inbox<H> {
         }
     }
 
-    /// Ready when input is queued. Otherwise the next input wakes the task.
-    pub(crate) fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Ready when input is queued, other than what `deferred` selects. Otherwise the next such input wakes the task.
+    pub(crate) fn poll_ready(&self, cx: &mut Context<'_>, deferred: Option<u64>) -> Poll<()> {
         let mut queues = self.lock();
         queues.task.get_or_insert_with(|| cx.waker().clone());
-        if !queues.batch.is_empty() {
+        queues.deferred = deferred;
+        if !queues.batch.is_empty(deferred) {
             return Poll::Ready(());
         }
         if !queues.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
@@ -204,6 +206,13 @@ impl<H: Host> Inbox<H> {
         queues.message_bytes = 0;
         std::mem::swap(&mut queues.batch, batch);
         true
+    }
+
+    pub(crate) fn free_buffers(&self) {
+        let mut queues = self.lock();
+        if queues.batch.is_empty(None) {
+            queues.batch = Batch::new();
+        }
     }
 
     /// Refuses further input, and rejects the queued requests.
@@ -254,13 +263,25 @@ impl<H: Host> Batch<H> {
         }
     }
 
-    fn is_empty(&self) -> bool {
-        self.completions.is_empty()
-            && self.messages.is_empty()
+    fn is_empty(&self, deferred: Option<u64>) -> bool {
+        let mut inputs = self.completions.iter().chain(&self.messages);
+        inputs.all(|input| deferred.is_some_and(|key| H::is_deferred(input, key)))
             && self.priority_requests.is_empty()
             && self.requests.is_empty()
             && !self.shutdown
             && self.stop.is_none()
+    }
+}
+
+fn push<H: Host>(
+    mut queues: MutexGuard<'_, Queues<H>>,
+    input: Input<H>,
+    queue: impl FnOnce(&mut Batch<H>) -> &mut Vec<Input<H>>,
+) {
+    let is_deferred = queues.deferred.is_some_and(|key| H::is_deferred(&input, key));
+    queue(&mut queues.batch).push(input);
+    if !is_deferred {
+        wake(queues);
     }
 }
 

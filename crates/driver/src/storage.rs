@@ -144,6 +144,12 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
         Ok(())
     }
 
+    pub(crate) fn free_buffers(&self) {
+        if let Self::Pool(pool) = self {
+            pool.lock().jobs.shrink_to_fit();
+        }
+    }
+
     /// Drops the storage after the submitted jobs. The channel then closes, or yields the storage's failure.
     pub(crate) fn close(self) -> oneshot::Receiver<StopReason<H::Error>> {
         let (closing, closed) = oneshot::channel();

@@ -218,3 +218,30 @@ async fn concurrent_callers_share_turns_after_a_lone_caller() {
     let turns = calls.await.unwrap();
     assert!(turns < 30, "{turns} turns");
 }
+
+#[tokio::test(start_paused = true)]
+async fn deferred_input_waits_for_the_next_turn() {
+    let (driver, log) = start(Builder::new());
+    let complete = async |note| {
+        driver.inbox().complete(Input::Note(note));
+        sleep(SECOND).await;
+        log.take()
+    };
+    turn(&driver).await;
+    assert_eq!(complete("deferred").await, ["deferred"], "without a deadline, no later turn is certain");
+
+    send(&driver, Input::Wake(Time::ZERO + DAY));
+    sleep(SECOND).await;
+    assert!(complete("deferred").await.is_empty());
+    assert_eq!(complete("urgent").await, ["deferred", "urgent"]);
+
+    driver.send(Request::AtEndOfTurn(Input::Note("late"))).unwrap();
+    turn(&driver).await;
+    assert_eq!(complete("deferred").await, ["late", "deferred"], "the host decided before the last input");
+
+    driver.inbox().deliver(Input::Note("deferred"), 1).unwrap();
+    sleep(SECOND).await;
+    assert!(log.take().is_empty());
+    sleep(DAY).await;
+    assert_eq!(log.take(), ["deferred", "timer at 86400s"]);
+}

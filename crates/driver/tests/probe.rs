@@ -125,6 +125,14 @@ impl Host for ProbeHost {
         if let Some(input) = self.at_end.take() {
             cx.handle(input);
         }
+        cx.defer(1);
+        if self.turns % 2 == 0 {
+            cx.free_buffers();
+        }
+    }
+
+    fn is_deferred(input: &Input, key: u64) -> bool {
+        matches!((input, key), (Input::Note("deferred"), 1))
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {

@@ -6,6 +6,7 @@ mod disk;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod observer;
+mod queue;
 mod stop;
 mod watchdog;
 mod work;
@@ -16,7 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, Time};
 use quorate_driver::{Builder, Context, Driver, Host, handle};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -32,20 +33,23 @@ use crate::config::Config;
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::{
     AdminRequest, Applier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
-    Snapshots, Status,
+    Snapshots, Status, deferral,
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
+use crate::status::Availability;
 use crate::storage::Storage;
 
 /// Executes the engine's outputs, and holds the calls that wait for them.
 pub(crate) struct RaftHost<S: StateMachine> {
     links: Arc<dyn Links>,
+    /// Whether the storage's thread sends a follower's acknowledgements.
+    disk_acknowledges: bool,
     applier: JoinHandle<()>,
-    jobs: mpsc::UnboundedSender<Job<S>>,
+    jobs: queue::Sender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
     quota: Arc<Quota>,
     reads: Waiting<(ReadJob<S>, Time)>,
@@ -88,11 +92,12 @@ pub(crate) fn start<S: StateMachine>(
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
     let (published, token) = (observer.publisher.observer(), observer.token.subscribe());
-    let (jobs, queue) = mpsc::unbounded_channel();
+    let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
     let worker = Worker {
         quota: Arc::clone(&quota),
         jobs: queue,
+        publisher: Arc::downgrade(&observer.publisher),
         backlog: VecDeque::new(),
         inbox: builder.inbox().clone(),
         snapshots: snapshots.clone(),
@@ -103,7 +108,8 @@ pub(crate) fn start<S: StateMachine>(
         check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
     };
     let host = RaftHost {
-        links,
+        links: Arc::clone(&links),
+        disk_acknowledges: storage.blocks() && links.sends_from_any_thread(),
         applier: tokio::spawn(worker.run(Box::new(applier))),
         jobs,
         proposals: Waiting::new(),
@@ -118,7 +124,7 @@ pub(crate) fn start<S: StateMachine>(
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
-    let disk = Disk::new(storage, snapshots, builder.inbox());
+    let disk = Disk::new(storage, snapshots, links, builder.inbox());
     Ok(Running { driver: builder.start(core, host, disk), published, token, quota })
 }
 
@@ -195,7 +201,23 @@ impl<S: StateMachine> Host for RaftHost<S> {
             let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
             cx.handle(EngineInput::WallClock(simulated.unwrap_or_else(wall_clock)));
         }
-        self.observer.status(cx.core().status());
+        let engine = cx.core();
+        let status = engine.status();
+        self.observer.status(status);
+        if engine.is_asleep() {
+            self.proposals.free_if_empty();
+            self.reads.free_if_empty();
+            self.admin.free_if_empty();
+            cx.core_mut().free_buffers();
+            return cx.free_buffers();
+        }
+        if status.availability == Availability::Ready {
+            cx.defer(engine.deferral_key());
+        }
+    }
+
+    fn is_deferred(input: &EngineInput, key: u64) -> bool {
+        deferral::is_deferred(input, key)
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
@@ -245,10 +267,15 @@ impl<S: StateMachine> RaftHost<S> {
     fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         match output {
             Output::Send { to, message } => self.links.send(to, message),
-            Output::Persist(write) => cx.submit(DiskJob::Write(write)),
+            Output::Persist(write) => {
+                let reply = self.disk_acknowledges.then(|| cx.core_mut().take_acknowledgement(write.id));
+                cx.submit(DiskJob::Write(write, reply.flatten().map(Box::new)));
+            }
             Output::Load(request) => cx.submit(DiskJob::Load(request)),
             Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
             Output::Apply(batch) => {
+                // The state machine's task publishes its progress, which must not pass the published commit index.
+                self.observer.status(cx.core().status());
                 let replies = self.replies(&batch);
                 self.ask(Job::Apply(batch, replies));
             }
@@ -302,7 +329,7 @@ impl<S: StateMachine> RaftHost<S> {
     /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping
     /// the job wakes its callers.
     fn ask(&self, job: Job<S>) {
-        let _ = self.jobs.send(job);
+        self.jobs.send(job);
     }
 }
 

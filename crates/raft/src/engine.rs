@@ -6,6 +6,8 @@ mod admission;
 mod applier;
 mod applying;
 mod command;
+#[cfg(feature = "driver")]
+pub(crate) mod deferral;
 mod dispatch;
 mod election;
 pub(crate) mod event;
@@ -313,6 +315,14 @@ impl Engine {
     #[cfg(feature = "driver")]
     pub(crate) fn run_in_node(&mut self) {
         (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
+    }
+
+    /// Frees the empty queues of a sleeping group. A process may hold thousands.
+    #[cfg(feature = "driver")]
+    pub(crate) fn free_buffers(&mut self) {
+        self.state.outbox.free_buffers();
+        self.state.log.free_buffers();
+        self.proposals.free_buffers();
     }
 
     #[cfg(feature = "driver")]

@@ -146,6 +146,12 @@ pub trait Links: Send + Sync + 'static {
     /// Learns the node's settings, before [`start`](Links::start). The default does nothing. A wrapper of
     /// [`TransportLinks`] should forward it, for [`Config::sleep_after`].
     fn configure(&self, _config: &Config) {}
+
+    /// Whether the storage's thread may also send, even during another send or after [`stop`](Links::stop). That
+    /// saves a follower one task wake-up for each sync. The default is `false`.
+    fn sends_from_any_thread(&self) -> bool {
+        false
+    }
 }
 
 /// A node's queue of incoming messages. Clones share the queue.

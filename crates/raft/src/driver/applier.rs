@@ -5,21 +5,23 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use quorate_core::Time;
 use quorate_driver::Inbox;
-use tokio::sync::mpsc;
+use quorate_driver::handle::Publisher;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
-use super::RaftHost;
+use super::observer::publish;
 use super::stop::{Stop, StopReason, panic_text};
 use super::watchdog::Watchdog;
 use super::work::{Job, Quota, ReadJob, Replies};
-use crate::engine::{Answer, Applier, ApplyError, Input, Snapshots};
+use super::{RaftHost, queue};
+use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
+use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
 use crate::state_machine::StateMachine;
 
@@ -28,10 +30,12 @@ use crate::state_machine::StateMachine;
 /// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
 /// reach their deadline.
 pub(super) struct Worker<S: StateMachine> {
-    pub(super) jobs: mpsc::UnboundedReceiver<Job<S>>,
-    /// Jobs that were taken from the channel to look at their deadlines.
+    pub(super) jobs: queue::Receiver<Job<S>>,
+    /// Jobs that were taken from the queue to look at their deadlines.
     pub(super) backlog: VecDeque<Job<S>>,
     pub(super) inbox: Inbox<RaftHost<S>>,
+    /// Weak, so that a stuck state machine does not keep the watchers of a stopped node waiting.
+    pub(super) publisher: Weak<Publisher<Status, Event>>,
     pub(super) quota: Arc<Quota>,
     pub(super) snapshots: Snapshots,
     /// The snapshots and backups that are being serialized.
@@ -73,7 +77,7 @@ impl<S: StateMachine> Worker<S> {
             let mut polls = 0;
             let job = poll_fn(|cx| {
                 polls += 1;
-                self.backlog.pop_front().map_or_else(|| self.jobs.poll_recv(cx), |job| Poll::Ready(Some(job)))
+                self.backlog.pop_front().map_or_else(|| self.jobs.poll_next(cx), |job| Poll::Ready(Some(job)))
             })
             .await;
             // If this task has not waited, the engine that the previous job woke is still waiting for this thread.
@@ -91,9 +95,11 @@ impl<S: StateMachine> Worker<S> {
                     } else {
                         answers = watchdog.run(|| guarded(|| applier.apply(batch)))?;
                     }
+                    let applied = applier.applied().index;
+                    self.publish_applied(applied);
                     self.quota.release(replies.iter().flatten());
                     answer(replies, answers)?;
-                    self.inbox.complete(Input::Applied(applier.applied().index).into());
+                    self.inbox.complete(Input::Applied(applied).into());
                 }
                 Some(Job::Read(read, _)) if !applier.is_on_disk() => {
                     watchdog.run(|| read(Ok(applier.machine())))
@@ -103,6 +109,13 @@ impl<S: StateMachine> Worker<S> {
             }
             // Yield to the engine's task, which may share this thread.
             tokio::task::consume_budget().await;
+        }
+    }
+
+    /// The engine may not take a turn for the new index, so it cannot be left to publish it.
+    fn publish_applied(&self, index: Index) {
+        if let Some(publisher) = self.publisher.upgrade() {
+            publish(&publisher, |status| std::mem::replace(&mut status.applied, index) != index);
         }
     }
 
@@ -156,7 +169,6 @@ impl<S: StateMachine> Worker<S> {
                 // A storage that has failed stops the node itself.
                 let Ok(snapshot) = self.expiring(snapshot, none).await else {
                     self.jobs.close();
-                    self.fill_backlog();
                     self.backlog.clear();
                     return Ok(applier);
                 };
@@ -228,7 +240,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     fn fill_backlog(&mut self) {
-        self.backlog.extend(std::iter::from_fn(|| self.jobs.try_recv().ok()));
+        self.backlog.extend(self.jobs.take_all());
     }
 }
 

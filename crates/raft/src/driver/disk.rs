@@ -1,5 +1,7 @@
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::NodeId;
 use quorate_driver::{Inbox, SharedWriter};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_blocking};
@@ -8,16 +10,21 @@ use super::{RaftHost, Stop, StopReason};
 use crate::engine::io::{Input, LoadRequest};
 use crate::engine::{EngineInput, SnapshotReader, SnapshotTask, Snapshots};
 use crate::entry::Entry;
+use crate::envelope::Envelope;
+use crate::links::Links;
 use crate::state_machine::StateMachine;
 use crate::storage::{HealthCheck, SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 /// A storage operation.
 pub(crate) enum DiskJob {
-    Write(Write),
+    /// A write, and the message to send once it is durable.
+    Write(Write, Option<Acknowledgement>),
     Load(LoadRequest),
     Snapshot(SnapshotTask),
     Restore(SnapshotMeta, oneshot::Sender<SnapshotReader>),
 }
+
+type Acknowledgement = Box<(NodeId, Envelope)>;
 
 /// Runs storage operations, with group commit.
 pub(super) struct Disk {
@@ -26,6 +33,9 @@ pub(super) struct Disk {
     writer: Option<SharedWriter>,
     /// The newest write since the last sync.
     unsynced: Option<WriteId>,
+    /// The newest one since the last sync, which makes the earlier ones redundant.
+    acknowledgement: Option<Acknowledgement>,
+    links: Arc<dyn Links>,
     monitor: Option<AbortHandle>,
 }
 
@@ -34,13 +44,22 @@ impl Disk {
     pub(super) fn new<S: StateMachine>(
         storage: Box<dyn Storage>,
         snapshots: Snapshots,
+        links: Arc<dyn Links>,
         inbox: &Inbox<RaftHost<S>>,
     ) -> Self {
         let monitor = storage.health_check().map(|check| {
             let inbox = inbox.clone();
             tokio::spawn(async move { inbox.stop(Stop::Failed(failure(check).await.into())) }).abort_handle()
         });
-        Self { writer: storage.shared_writer(), storage, snapshots, unsynced: None, monitor }
+        Self {
+            writer: storage.shared_writer(),
+            storage,
+            snapshots,
+            unsynced: None,
+            acknowledgement: None,
+            links,
+            monitor,
+        }
     }
 }
 
@@ -75,12 +94,12 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         jobs: impl Iterator<Item = DiskJob>,
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
-        let Self { storage, snapshots, unsynced, .. } = self;
+        let Self { storage, snapshots, unsynced, acknowledgement, links, .. } = self;
         for job in merged(jobs) {
             match job {
-                DiskJob::Write(write) => {
+                DiskJob::Write(write, reply) => {
                     storage.write(&write)?;
-                    *unsynced = Some(write.id);
+                    (*unsynced, *acknowledgement) = (Some(write.id), reply.or(acknowledgement.take()));
                 }
                 DiskJob::Load(request) => {
                     let entries = storage.entries(request.from, request.to, request.max_bytes)?;
@@ -95,6 +114,10 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         if let Some(newest) = unsynced.take() {
             storage.sync()?;
             complete(Input::Persisted(newest).into());
+            if let Some((to, envelope)) = acknowledgement.take().map(|reply| *reply) {
+                // A refusal counts as message loss.
+                let _ = links.send_envelope(to, envelope);
+            }
         }
         Ok(())
     }
@@ -105,14 +128,14 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
 
     /// Reads and snapshots would delay the other groups.
     fn shared_writer(&self, job: &DiskJob) -> Option<&SharedWriter> {
-        self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. })))
+        self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. }, _)))
     }
 
     fn stage(&mut self, jobs: Vec<DiskJob>, _: impl FnMut(EngineInput)) -> Result<(), StopReason> {
         for job in merged(jobs.into_iter()) {
-            let DiskJob::Write(write) = job else { unreachable!("only writes have a shared writer") };
+            let DiskJob::Write(write, reply) = job else { unreachable!("only writes have a shared writer") };
             self.storage.stage(&write)?;
-            self.unsynced = Some(write.id);
+            (self.unsynced, self.acknowledgement) = (Some(write.id), reply.or(self.acknowledgement.take()));
         }
         Ok(())
     }
@@ -123,14 +146,14 @@ fn merged(jobs: impl Iterator<Item = DiskJob>) -> impl Iterator<Item = DiskJob> 
     let mut jobs = jobs.peekable();
     std::iter::from_fn(move || {
         let mut job = jobs.next()?;
-        if let (DiskJob::Write(write), Some(_)) = (&mut job, jobs.peek()) {
+        if let (DiskJob::Write(write, reply), Some(_)) = (&mut job, jobs.peek()) {
             let mut bytes = cost(write);
-            while let Some(DiskJob::Write(next)) =
+            while let Some(DiskJob::Write(next, newer)) =
                 jobs.next_if(|job| appends(job, MERGED_BYTES_MAX.saturating_sub(bytes)))
             {
                 bytes += cost(&next);
                 write.entries.extend(next.entries);
-                write.id = next.id;
+                (write.id, *reply) = (next.id, newer.or(reply.take()));
             }
         }
         Some(job)
@@ -144,7 +167,7 @@ fn cost(write: &Write) -> usize {
 
 /// Whether the job only appends, and at most `bytes_max`, so it can merge into the previous write.
 fn appends(job: &DiskJob, bytes_max: usize) -> bool {
-    let DiskJob::Write(write) = job else { return false };
+    let DiskJob::Write(write, _) = job else { return false };
     let Write { id: _, hard_state, snapshot, restart_after, discard_before, truncate_from, entries: _ } =
         write;
     hard_state.is_none()

@@ -1,5 +1,7 @@
 //! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
 
+use std::sync::Arc;
+
 use quorate_core::NodeId;
 use quorate_driver::handle::Publisher;
 use tokio::sync::watch;
@@ -14,7 +16,9 @@ pub(super) struct Observer {
     pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
-    pub(super) publisher: Publisher<Status, Event>,
+    pub(super) publisher: Arc<Publisher<Status, Event>>,
+    /// The engine's latest status. The published one may have a higher applied index.
+    status: Status,
     pub(super) token: watch::Sender<ReadToken>,
     published_token: ReadToken,
     #[cfg(feature = "metrics")]
@@ -26,7 +30,8 @@ impl Observer {
         Self {
             node: config.node,
             initial_members: config.initial_members(),
-            publisher: Publisher::new(status),
+            publisher: Arc::new(Publisher::new(status)),
+            status,
             token: watch::Sender::new(token),
             published_token: token,
             #[cfg(feature = "metrics")]
@@ -34,10 +39,14 @@ impl Observer {
         }
     }
 
-    pub(super) fn status(&self, status: Status) {
-        // Signalling is slow, and no task waits on the `Node`'s own receiver.
-        self.publisher.update_status(|published| {
-            std::mem::replace(published, status) != status && self.publisher.status_readers() > 1
+    pub(super) fn status(&mut self, status: Status) {
+        if self.status == status {
+            return;
+        }
+        self.status = status;
+        publish(&self.publisher, |published| {
+            let status = Status { applied: status.applied.max(published.applied), ..status };
+            std::mem::replace(published, status) != status
         });
         #[cfg(feature = "metrics")]
         self.metrics.status(&status);
@@ -118,4 +127,10 @@ impl Observer {
             );
         }
     }
+}
+
+/// Changes the status. `change` returns whether it did.
+pub(super) fn publish(publisher: &Publisher<Status, Event>, change: impl FnOnce(&mut Status) -> bool) {
+    // Signalling is slow, and no task waits on the `Node`'s own receiver.
+    publisher.update_status(|status| change(status) && publisher.status_readers() > 1);
 }

@@ -180,6 +180,13 @@ impl<T> Waiting<T> {
         u64::from(*uses) << 32 | u64::from(slot)
     }
 
+    /// Call it only while the engine holds no ID, because IDs start again.
+    pub(crate) fn free_if_empty(&mut self) {
+        if self.free.len() == self.slots.len() {
+            *self = Self::new();
+        }
+    }
+
     /// Removes a call. Returns `None` for a stale ID.
     pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
         let slot = id as u32;

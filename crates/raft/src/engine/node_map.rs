@@ -44,7 +44,7 @@ impl<V> NodeMap<V> {
         self.0.iter_mut().map(|(node, value)| (&*node, value))
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> + Clone {
         self.0.iter().map(|(_, value)| value)
     }
 }

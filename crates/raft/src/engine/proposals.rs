@@ -300,6 +300,12 @@ impl Proposals {
         state.send(from, Payload::Forwarded { boot, sequence, first: Some(last + 1) });
     }
 
+    #[cfg(feature = "driver")]
+    pub(super) fn free_buffers(&mut self) {
+        self.waiting.shrink_to_fit();
+        self.appended.shrink_to_fit();
+    }
+
     pub(super) fn stepped_down(&mut self) {
         self.received.clear();
     }

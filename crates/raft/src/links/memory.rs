@@ -122,6 +122,10 @@ impl Links for MemoryLinks {
         let _ = self.send_envelope(to, message.into());
     }
 
+    fn sends_from_any_thread(&self) -> bool {
+        true
+    }
+
     fn supports_envelopes(&self) -> bool {
         true
     }

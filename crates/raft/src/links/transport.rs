@@ -195,6 +195,10 @@ impl Links for TransportLinks {
         let _ = self.send_envelope(to, message.into());
     }
 
+    fn sends_from_any_thread(&self) -> bool {
+        true
+    }
+
     fn supports_envelopes(&self) -> bool {
         true
     }

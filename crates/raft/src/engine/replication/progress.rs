@@ -83,6 +83,14 @@ impl Progress {
         self.heard.is_some_and(|at| state.now.since(at) <= state.config.election_timeout_max)
     }
 
+    /// Whether all entries were sent to the peer, and none of its callers waits for a commit notice.
+    #[cfg(feature = "driver")]
+    pub(crate) fn awaits_nothing(&self, state: &State) -> bool {
+        matches!(self.mode, Mode::Replicate)
+            && self.next > state.log.last()
+            && self.callers_until <= state.now
+    }
+
     pub(crate) fn receives_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot(_))
     }

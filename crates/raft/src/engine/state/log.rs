@@ -299,6 +299,13 @@ impl LogView {
         }
     }
 
+    #[cfg(feature = "driver")]
+    pub(crate) fn free_buffers(&mut self) {
+        self.tail.shrink_to_fit();
+        self.marks.shrink_to_fit();
+        self.configurations.shrink_to_fit();
+    }
+
     /// Shrinks the cache to its limit. Call it only after the entries were handed to the storage.
     #[inline]
     pub(crate) fn evict(&mut self) {

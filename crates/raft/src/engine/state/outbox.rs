@@ -3,9 +3,13 @@
 use std::collections::VecDeque;
 
 use quorate_core::BootId;
+#[cfg(feature = "driver")]
+use quorate_core::NodeId;
 
 use crate::engine::{EngineOutput, Output};
 use crate::entry::{Entry, EntryId, Index};
+#[cfg(feature = "driver")]
+use crate::envelope::Envelope;
 use crate::message::Payload;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
 
@@ -147,6 +151,29 @@ impl Outbox {
         self.sequence() > self.persisted
     }
 
+    #[cfg(feature = "driver")]
+    pub(crate) fn holds_outputs(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Removes the only held output, if it acknowledges an append and waits for no write after `sequence`.
+    #[cfg(feature = "driver")]
+    pub(crate) fn take_acknowledgement(&mut self, sequence: u64) -> Option<(NodeId, Envelope)> {
+        let (awaited, EngineOutput::Send { envelope, .. }) = self.held.front()? else { return None };
+        let is_acknowledgement = matches!(envelope.message()?.payload, Payload::AppendAccepted { .. });
+        if !is_acknowledgement || *awaited > sequence || self.held.len() > 1 {
+            return None;
+        }
+        let (_, EngineOutput::Send { to, envelope }) = self.held.pop_back()? else { return None };
+        Some((to, envelope))
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn free_buffers(&mut self) {
+        self.held.shrink_to_fit();
+        self.ready.shrink_to_fit();
+    }
+
     pub(crate) fn is_persisted(&self, sequence: u64) -> bool {
         sequence <= self.persisted
     }
@@ -200,6 +227,10 @@ impl Outbox {
 
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<EngineOutput> {
+        if self.ready.is_empty() {
+            // The next outputs then use the same few cache lines.
+            self.ready.clear();
+        }
         self.ready.pop_front()
     }
 }

@@ -1,0 +1,60 @@
+//! Which inputs can wait for the driver's next turn. With many busy groups, a turn costs more than its work, because
+//! the group's state has left the processor's cache.
+
+use quorate_core::NodeId;
+
+use super::{Engine, EngineInput, Input, RoleKind};
+use crate::envelope::Envelope;
+use crate::message::Payload;
+use crate::storage::WriteId;
+
+impl Engine {
+    /// A key for [`is_deferred`]: flags, and above them the commit index. The node must be available and awake.
+    pub(crate) fn deferral_key(&self) -> u64 {
+        let (state, commit) = (&self.state, self.state.log.commit());
+        let applied = self.applying.is_restored() && self.applying.dispatched() == commit;
+        // Until the last entry is committed, a message is sure to follow and to bring the status up to date.
+        let mut persisted =
+            (commit..state.log.last()).contains(&state.log.stable()) && !state.outbox.holds_outputs();
+        let mut accepted = false;
+        if let Some(leadership) = state.leadership() {
+            let is_plain = self.membership.is_settled(state) && self.admin.deadline().is_none();
+            let peers = leadership.peers().values();
+            // If it is no more than one voter of a majority, the leader's own write commits nothing.
+            persisted &= is_plain
+                && state.configuration().voters.len() > 1
+                && peers.clone().all(|peer| peer.matched <= commit);
+            accepted = is_plain
+                && state.config.piggyback_commits
+                && peers.clone().all(|peer| peer.awaits_nothing(state));
+        } else {
+            persisted &= state.role() == RoleKind::Follower && state.log.stable() > 0;
+        }
+        let flags = [(APPLIED, applied), (PERSISTED, persisted), (ACCEPTED, accepted)];
+        flags.into_iter().fold(commit << FLAG_BITS, |key, (flag, is_set)| key | (flag * u64::from(is_set)))
+    }
+
+    /// Takes the follower's acknowledgement of this write, if nothing else waits for the disk. The caller may send it
+    /// once the write is durable, without a turn.
+    pub(crate) fn take_acknowledgement(&mut self, write: WriteId) -> Option<(NodeId, Envelope)> {
+        if self.state.is_stopped() { None } else { self.state.outbox.take_acknowledgement(write.sequence) }
+    }
+}
+
+/// Whether the input would cause no output in the state that gave `key`.
+pub(crate) fn is_deferred(input: &EngineInput, key: u64) -> bool {
+    match input {
+        EngineInput::Raft(Input::Applied(_)) => key & APPLIED != 0,
+        EngineInput::Raft(Input::Persisted(_)) => key & PERSISTED != 0,
+        EngineInput::Received { envelope, .. } if key & ACCEPTED != 0 => matches!(
+            envelope.message().map(|message| &message.payload),
+            Some(Payload::AppendAccepted { matched }) if *matched <= key >> FLAG_BITS
+        ),
+        _ => false,
+    }
+}
+
+const APPLIED: u64 = 1;
+const PERSISTED: u64 = 2;
+const ACCEPTED: u64 = 4;
+const FLAG_BITS: u32 = 3;
