@@ -24,6 +24,8 @@ use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status
 use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
 use crate::state_machine::StateMachine;
+use crate::storage::StorageError;
+use crate::storage::streams::Pace;
 
 /// Runs applies, reads, snapshots and restores in the engine's order.
 ///
@@ -151,7 +153,10 @@ impl<S: StateMachine> Worker<S> {
                 if snapshots.is_ready(&view) {
                     inbox.complete(snapshots.write(view)?);
                 } else {
-                    self.spawn_writer(move || snapshots.write(view).map(|taken| inbox.complete(taken)));
+                    let pace: Pace = if self.inline { |store_part| store_part() } else { at_half_speed };
+                    self.spawn_writer(move || {
+                        snapshots.write_paced(view, pace).map(|taken| inbox.complete(taken))
+                    });
                 }
                 applier
             }
@@ -244,6 +249,15 @@ impl<S: StateMachine> Worker<S> {
     }
 }
 
+/// Leaves the disk to the log for as long as the snapshot has just used it.
+#[expect(clippy::disallowed_methods, reason = "it runs on the blocking pool, and times a real disk")]
+fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    let start = std::time::Instant::now();
+    store_part()?;
+    std::thread::sleep(start.elapsed().min(PAUSE_MAX));
+    Ok(())
+}
+
 fn expire<T>(quota: &Quota, replies: &mut [Option<super::Reply<T>>], now: Time) {
     for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
         quota.fail(reply, ProposeError::TimedOut);
@@ -276,3 +290,5 @@ pub(crate) fn guarded<R>(work: impl FnOnce() -> Result<R, ApplyError>) -> Result
 fn panicked(payload: &(dyn Any + Send)) -> StopReason {
     StopReason::StateMachine(panic_text(payload))
 }
+
+const PAUSE_MAX: Duration = Duration::from_millis(250);

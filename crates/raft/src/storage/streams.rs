@@ -16,6 +16,7 @@ use quorate_core::{BootId, Fingerprint, NodeId};
 
 pub use self::files::SnapshotFiles;
 pub(crate) use self::files::{Manifest, SESSIONS_PREFIX};
+pub(crate) use self::io::Pace;
 pub use self::io::SnapshotReader;
 use self::io::{PartWriter, Parts};
 use super::{Snapshot, SnapshotMeta, Storage, StorageError};
@@ -83,6 +84,11 @@ impl Snapshots {
     ///
     /// [`ApplyError`] if the storage or the state machine fails.
     pub fn write(&self, view: SnapshotView) -> Result<EngineInput, ApplyError> {
+        self.write_paced(view, |store_part| store_part())
+    }
+
+    /// Like [`write`](Self::write), but stores each part other than the last through `pace`.
+    pub(crate) fn write_paced(&self, view: SnapshotView, pace: Pace) -> Result<EngineInput, ApplyError> {
         let files = self.files_for(&view);
         let SnapshotView { last, writer, .. } = view;
         let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
@@ -90,7 +96,8 @@ impl Snapshots {
             return writer.into_bytes().map(inline).or_else(writer_failed);
         };
         let parts = Parts::new(files, Manifest::new(format!("w{:x}.{:x}", self.boot.get(), last.index)));
-        let mut out = PartWriter { parts, part_bytes: self.part_bytes, buffer: Vec::new(), failure: None };
+        let mut out =
+            PartWriter { parts, part_bytes: self.part_bytes, pace, buffer: Vec::new(), failure: None };
         let written = writer.write_to(&mut out);
         out.failure.take().map_or(Ok(()), Err)?;
         if let Err(error) = written {

@@ -62,10 +62,14 @@ impl fmt::Debug for SnapshotReader {
     }
 }
 
+/// Runs the function that stores a part, and may wait afterwards.
+pub(crate) type Pace = fn(&mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError>;
+
 /// Stores a part only when more bytes follow it, so a snapshot of one part stays in `buffer`.
 pub(super) struct PartWriter {
     pub(super) parts: Parts,
     pub(super) part_bytes: usize,
+    pub(super) pace: Pace,
     pub(super) buffer: Vec<u8>,
     pub(super) failure: Option<StorageError>,
 }
@@ -81,7 +85,8 @@ impl PartWriter {
 impl io::Write for PartWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() == self.part_bytes && !bytes.is_empty() {
-            self.store_part().map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
+            let stored = (self.pace)(&mut || self.store_part());
+            stored.map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
         }
         let count = bytes.len().min(self.part_bytes - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..count]);
