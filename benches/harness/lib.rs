@@ -22,6 +22,7 @@
 //! The environment variable `TURNS` overrides a benchmark's number of turns. The minimum is five.
 
 use std::fmt;
+use std::process::Command;
 use std::sync::Barrier;
 use std::time::Instant;
 
@@ -207,7 +208,10 @@ pub fn runtime() -> Runtime {
 }
 
 /// Whether `name` contains the filter given as in `cargo bench --bench ring -- lookup`. `--list` selects nothing.
+///
+/// The name counts as ending in a slash, so that `clients=1/` selects `clients=1` and not `clients=16`.
 pub fn selected(name: &str) -> bool {
+    let name = format!("{name}/");
     let mut arguments = std::env::args().skip(1);
     arguments.all(
         |argument| if argument.starts_with('-') { argument != "--list" } else { name.contains(&argument) },
@@ -221,7 +225,30 @@ pub fn setting<T: std::str::FromStr>(name: &str, default: T) -> T {
 
 /// The resident memory of this process in KiB, or zero on systems without `/proc`.
 pub fn resident_kib() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    status_kib(std::process::id(), "VmRSS:")
+}
+
+/// The peak resident memory of a process in MiB, or zero on systems without `/proc`.
+pub fn peak_mib(pid: u32) -> f64 {
+    status_kib(pid, "VmHWM:") / 1024.0
+}
+
+fn status_kib(pid: u32, field: &str) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0.0)
 }
+
+/// A command that runs this program in `role`.
+pub fn this_program(role: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().expect("this program's path"));
+    command.env(ROLE_VARIABLE, role);
+    command
+}
+
+/// This process's role, if [`this_program`] started it.
+pub fn role() -> Option<String> {
+    std::env::var(ROLE_VARIABLE).ok()
+}
+
+const ROLE_VARIABLE: &str = "QUORATE_BENCH_ROLE";

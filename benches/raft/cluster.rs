@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 
+use quorate_benches::{peak_mib, this_program};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -26,7 +27,7 @@ impl Cluster {
         let members = format!("1={},2={},3={}", peers[0], peers[1], peers[2]);
         let nodes = [0, 1, 2].map(|at| {
             let id = (at + 1).to_string();
-            let mut command = process::this_program(ROLE);
+            let mut command = this_program(ROLE);
             command.args(["serve", "--id", &id, "--peers", &members]);
             command.args(["--listen", &peers[at].to_string(), "--redis", &servers[at].to_string()]);
             Process::start(command.arg("--dir").arg(directory.path().join(id)))
@@ -47,7 +48,7 @@ impl Cluster {
 
     /// The largest peak of the nodes' resident memory.
     pub(crate) fn peak_mib(&self) -> f64 {
-        self.nodes.iter().map(|node| process::peak_mib(node.id())).fold(0.0, f64::max)
+        self.nodes.iter().map(|node| peak_mib(node.id())).fold(0.0, f64::max)
     }
 }
 

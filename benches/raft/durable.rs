@@ -9,7 +9,9 @@
 //!
 //! Both first get 160 MB of writes, so that the logs' files have reached their full size.
 //!
-//! `MILLIS_PER_TURN` defaults to 500. `PLOT=FILE` writes an SVG plot of latency against throughput.
+//! `MILLIS_PER_TURN` defaults to 10,000, so that turns under load include snapshots. `PLOT=FILE` adds rows for 4 and
+//! 16 clients, and writes an SVG plot of latency against throughput. `QUORATE_ETCD` names the etcd program;
+//! `env $(.ci/servers forky)` sets it to Debian's build of 3.5.
 
 use std::time::Duration;
 
@@ -38,7 +40,9 @@ pub(crate) struct Point {
 
 pub(crate) fn compare() {
     let name = |clients: usize| format!("raft/durable/clients={clients}");
-    let counts = Vec::from_iter([1, 4, 16, 64, 256].into_iter().filter(|clients| selected(&name(*clients))));
+    let plot_path = std::env::var_os("PLOT");
+    let mut counts = if plot_path.is_some() { vec![1, 4, 16, 64, 256] } else { vec![1, 64, 256] };
+    counts.retain(|clients| selected(&name(*clients)));
     if counts.is_empty() {
         return;
     }
@@ -68,7 +72,7 @@ pub(crate) fn compare() {
         curves[0].1.push(ours);
         curves[1].1.push(peer);
     }
-    if let Some(path) = std::env::var_os("PLOT") {
+    if let Some(path) = plot_path {
         plot::write(path.as_ref(), &curves).expect("the plot can be written");
     }
 }
@@ -85,7 +89,7 @@ async fn warm_up(clients: Vec<impl Client>) {
 
 async fn turn(clients: &mut Vec<impl Client>) -> Point {
     let (count, start) = (clients.len(), Instant::now());
-    let end = start + Duration::from_millis(setting("MILLIS_PER_TURN", 500));
+    let end = start + Duration::from_millis(setting("MILLIS_PER_TURN", 10_000));
     let tasks = clients.drain(..).enumerate().map(|(number, mut client)| async move {
         let (mut millis, mut sent) = (Vec::new(), Instant::now());
         while sent < end {

@@ -1,4 +1,4 @@
-//! Three etcd processes with default settings, and a gRPC client for them.
+//! Three etcd processes with default settings but for a larger quota, and a gRPC client for them.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -21,11 +21,14 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    /// Returns a name such as `etcd-3.4.23`.
+    /// Returns a name such as `etcd-3.5.30`. Panics if etcd is missing or older than 3.5.
     pub(crate) fn name() -> String {
-        let output = Command::new(program()).arg("--version").output().expect("etcd is installed");
+        let output = Command::new(program()).arg("--version").output().expect(NEEDS_ETCD);
         let text = String::from_utf8_lossy(&output.stdout);
-        format!("etcd-{}", text.split_whitespace().nth(2).expect("it prints its version"))
+        let version = text.split_whitespace().nth(2).expect("it prints its version");
+        let numbers = version.split('.').map_while(|number| number.parse::<u32>().ok());
+        assert!(numbers.ge([3, 5]), "{NEEDS_ETCD}: found {version}");
+        format!("etcd-{version}")
     }
 
     pub(crate) async fn start() -> Self {
@@ -40,6 +43,8 @@ impl Etcd {
             command.args(["--name", &name, "--initial-cluster", &members]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
             command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
+            // etcd keeps each revision, and refuses writes beyond its quota, which is 2 GiB by default.
+            command.args(["--quota-backend-bytes", &(8u64 << 30).to_string()]);
             Process::start(command.arg("--data-dir").arg(directory.path().join(name)))
         });
         let leader = process::find_leader(servers, async |server| leads(server).await.unwrap_or(false)).await;
@@ -110,6 +115,8 @@ struct ResponseHeader {
     #[prost(uint64, tag = "2")]
     member_id: u64,
 }
+
+const NEEDS_ETCD: &str = "etcd 3.5 or later must be on PATH or in QUORATE_ETCD; see .ci/servers";
 
 fn program() -> std::ffi::OsString {
     std::env::var_os("QUORATE_ETCD").unwrap_or_else(|| "etcd".into())

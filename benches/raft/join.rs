@@ -41,7 +41,7 @@ async fn lead(directory: &Path) -> Result<(), Box<dyn Error>> {
     let status = node.status();
     assert!(status.first > 1, "STATE_MB is too small to need a snapshot");
 
-    let mut command = process::this_program(ROLE);
+    let mut command = quorate_benches::this_program(ROLE);
     command.args([&follower, &status.commit.to_string()]).arg(directory.join("2"));
     let (began, child) = (Instant::now(), command.stdout(Stdio::piped()).spawn()?);
     let added = node.change_members(Change::new().add_learner(2, follower)).await;
@@ -52,7 +52,7 @@ async fn lead(directory: &Path) -> Result<(), Box<dyn Error>> {
     measure(&format!("{NAME}/state"), (values() * VALUE_BYTES) as f64 / 1e6, "MB");
     measure(&format!("{NAME}/time"), began.elapsed().as_secs_f64(), "s");
     measure(&format!("{NAME}/follower_memory_beyond_cache"), beyond_cache(peak_mib), "MiB");
-    let leader_mib = process::peak_mib(std::process::id());
+    let leader_mib = quorate_benches::peak_mib(std::process::id());
     measure(&format!("{NAME}/leader_memory_beyond_cache"), beyond_cache(leader_mib), "MiB");
     node.shutdown().await;
     Ok(())
@@ -63,7 +63,7 @@ pub(crate) fn child() {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let index = arguments[1].parse().expect("an index");
     runtime().block_on(follow(&arguments[0], index, arguments[2].as_ref())).expect("it catches up");
-    println!("{}", process::peak_mib(std::process::id()));
+    println!("{}", quorate_benches::peak_mib(std::process::id()));
 }
 
 async fn follow(address: &str, index: u64, directory: &Path) -> Result<(), Box<dyn Error>> {

@@ -3,19 +3,27 @@
 //! A round proposes a batch of newly allocated commands at the leader, and then delivers messages until all
 //! three nodes have applied them. Both sides move entries into a `VecDeque` as their storage, and compact it. Messages
 //! are not encoded and time stands still.
+//!
+//! The figure is instructions per command, counted by Valgrind's Cachegrind: the difference between a process that
+//! only warms up and one that goes on. raft-rs gets each batch as one `MsgPropose`, which is its fastest way. The
+//! `peer_proposes_each` rows call its `propose` for each command instead.
+
+mod raft_rs_peer;
 
 use std::collections::VecDeque;
+use std::fs;
+use std::process::Command;
 
-use quorate_benches::{cpu_nanos, medians, selected, versus};
+use quorate_benches::{role, selected, this_program, versus};
 use quorate_raft::engine::{Engine, EngineInput, EngineOutput};
 use quorate_raft::{
     BootId, Bytes, Config, Core, Entry, Input, Memory, NodeId, Output, ProposalId, RoleKind, Storage, Time,
 };
 
-use crate::raft_rs_peer::{self, Proposing};
+use crate::raft_rs_peer::{Nodes, Proposing};
 
 /// Three sans-IO nodes with a leader.
-pub(crate) trait Group {
+trait Group {
     /// Proposes the commands and runs until no node has anything to do.
     fn round(&mut self, commands: impl Iterator<Item = Vec<u8>>);
 
@@ -23,33 +31,80 @@ pub(crate) trait Group {
     fn applied(&self) -> u64;
 }
 
-pub(crate) fn compare() {
+/// Both sides compact their logs as our default config does.
+const COMPACT_AFTER: u64 = 32_768;
+const ENTRIES_KEPT: u64 = 10_000;
+/// The warm-up ends between two compactions, so that the counted commands include exactly two.
+const WARM_UP_COMMANDS: u64 = COMPACT_AFTER * 3 / 2;
+const COUNTED_COMMANDS: u64 = COMPACT_AFTER * 2;
+
+fn main() {
+    match role().as_deref() {
+        Some("quorate") => child(Engines::start()),
+        Some("merged") => child(Nodes::start(Proposing::Merged)),
+        Some("each") => child(Nodes::start(Proposing::Each)),
+        Some(role) => panic!("unknown role {role:?}"),
+        None => compare(),
+    }
+}
+
+fn compare() {
     for (bytes, batch) in [(0, 1), (0, 16), (0, 256), (64, 1), (64, 16), (64, 256)] {
         let name = format!("raft/engine/bytes={bytes}/batch={batch}");
         if !selected(&name) {
             continue;
         }
-        let mut ours = Engines::start();
-        let [mut each, mut merged] = [Proposing::Each, Proposing::Merged].map(raft_rs_peer::Nodes::start);
-        let [ours, each, merged] = medians(
-            7,
-            [&mut || turn(&mut ours, bytes, batch), &mut || turn(&mut each, bytes, batch), &mut || {
-                turn(&mut merged, bytes, batch)
-            }],
-        );
-        versus(&name, ours, each, raft_rs_peer::NAME, "ns_cpu/op");
+        if let Err(error) = Command::new("valgrind").arg("--version").output() {
+            println!("skipped {name}: cannot start valgrind: {error}");
+            continue;
+        }
+        let per_command = |side| {
+            let [warm_up, all] = [0, COUNTED_COMMANDS]
+                .map(|counted| instructions(side, [bytes, batch, WARM_UP_COMMANDS + counted]));
+            (all - warm_up) as f64 / COUNTED_COMMANDS as f64
+        };
+        let (ours, unit) = (per_command("quorate"), "instructions/op");
+        versus(&name, ours, per_command("merged"), raft_rs_peer::NAME, unit);
         if batch > 1 {
-            versus(&format!("{name}/peer_merges_proposals"), ours, merged, raft_rs_peer::NAME, "ns_cpu/op");
+            versus(
+                &format!("{name}/peer_proposes_each"),
+                ours,
+                per_command("each"),
+                raft_rs_peer::NAME,
+                unit,
+            );
         }
     }
 }
 
-/// Returns CPU nanoseconds per command.
-fn turn(group: &mut impl Group, bytes: usize, batch: u64) -> f64 {
-    let (before, rounds) = (group.applied(), 200_000 / (batch + 8));
-    let nanos = cpu_nanos(rounds, |_| group.round((0..batch).map(|_| vec![7; bytes])));
-    assert_eq!(group.applied() - before, rounds * batch, "each node applies each command");
-    nanos / batch as f64
+/// Runs a child under Cachegrind, and returns the number of instructions that it executed.
+fn instructions(side: &str, arguments: [u64; 3]) -> u64 {
+    let (child, counts) = (this_program(side), tempfile::NamedTempFile::new().expect("a temporary file"));
+    let output = Command::new("valgrind")
+        .args(["--tool=cachegrind", "--cache-sim=no"])
+        .arg(format!("--cachegrind-out-file={}", counts.path().display()))
+        .arg(child.get_program())
+        .args(arguments.map(|number| number.to_string()))
+        .envs(child.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .output()
+        .expect("valgrind starts");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let counts = fs::read_to_string(counts.path()).expect("Cachegrind writes its counts");
+    let total = counts.lines().find_map(|line| line.strip_prefix("summary:")?.trim().parse().ok());
+    total.expect("the counts end with a total")
+}
+
+/// The arguments are the size of a command, the commands in a batch, and the commands in all.
+fn child(mut group: impl Group) {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let [bytes, batch, commands]: [u64; 3] = [0, 1, 2].map(|at| arguments[at].parse().expect("a number"));
+    let before = group.applied();
+    for _ in 0..commands / batch {
+        group.round((0..batch).map(|_| vec![7; bytes as usize]));
+    }
+    assert_eq!(group.applied() - before, commands, "each node applies each command");
+    // How much is left to free depends on when the log was last compacted.
+    std::mem::forget(group);
 }
 
 struct Engines {
@@ -65,7 +120,9 @@ impl Engines {
     fn start() -> Self {
         let nodes = [0, 1, 2].map(|id: u64| {
             let recovered = Memory::new(u128::from(id) + 1).recover().expect("memory does not fail");
-            let config = Config::new(id).bootstrap([0, 1, 2]);
+            let mut config = Config::new(id).bootstrap([0, 1, 2]);
+            (config.snapshot_after_entries, config.snapshot_keep_entries) =
+                (Some(COMPACT_AFTER), ENTRIES_KEPT);
             Engine::new(config, recovered, BootId::new(id), id, Time::ZERO).expect("a valid config")
         });
         let mut group = Self { nodes, logs: Default::default(), leader: 0, now: Time::ZERO, proposals: 0 };

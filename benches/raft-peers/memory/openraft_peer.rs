@@ -1,7 +1,7 @@
 //! An openraft group with the config of its authors' benchmark, and storage and links that do the least work.
 
 use std::collections::VecDeque;
-use std::fmt::{self, Debug, Display};
+use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -19,26 +19,27 @@ use openraft::type_config::alias::{
 };
 use openraft::{
     Config, EntryPayload, LogState, RaftLogReader, RaftNetworkFactory, RaftNetworkV2, RaftSnapshotBuilder,
-    Snapshot, StoredMembership, impls,
+    Snapshot, SnapshotPolicy, StoredMembership, impls,
 };
 
-use crate::memory::Leader;
+use crate::workload::Workload;
+use crate::{Leader, snapshot_entries};
 
 pub(crate) const NAME: &str = "openraft-0.10.0-alpha.37";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Types;
+pub(crate) struct Types<W>(W);
 
 /// The default types, except for a cheaper responder, which `declare_raft_types!` cannot select.
-impl openraft::RaftTypeConfig for Types {
-    type D = Empty;
-    type R = ();
+impl<W: Workload> openraft::RaftTypeConfig for Types<W> {
+    type D = W::Command;
+    type R = W::Response;
     type NodeId = u64;
     type Node = ();
     type Term = u64;
     type LeaderId = impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = impls::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Empty, u64, ()>;
+    type Payload = EntryPayload<W::Command, u64, ()>;
     type Entry = DefaultEntryOf<Self>;
     type Responder<T: openraft::OptionalSend + 'static> = impls::OneshotResponder<Self, T>;
     type Batch<T: openraft::OptionalSend + 'static> = impls::InlineBatch<T>;
@@ -46,28 +47,26 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = impls::BoxedErrorSource;
 }
 
-type Raft = openraft::Raft<Types, Machine>;
+type Raft<W> = openraft::Raft<Types<W>, Machine<W>>;
+type StateSnapshot<W> = SnapshotOf<Types<W>, u64>;
 
-#[derive(Clone, Debug)]
-pub(crate) struct Empty;
-
-impl Display for Empty {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("empty")
-    }
-}
-
-/// Starts three nodes and returns the leader.
-pub(crate) async fn start() -> Raft {
-    let config = Config {
+pub(crate) fn config() -> Config {
+    let mut config = Config {
         election_timeout_min: 200,
         election_timeout_max: 2000,
         purge_batch_size: 1024,
         max_payload_entries: 1024,
         ..Config::default()
     };
-    let config = Arc::new(config.validate().expect("a valid config"));
-    let network = Network::default();
+    if let Some(entries) = snapshot_entries() {
+        config.snapshot_policy = SnapshotPolicy::LogsSinceLast(entries);
+    }
+    config.validate().expect("a valid config")
+}
+
+/// Starts three nodes and returns the leader.
+pub(crate) async fn start<W: Workload>() -> Raft<W> {
+    let (config, network) = (Arc::new(config()), Network::<W>::default());
     for (id, slot) in (0..).zip(&*network.0) {
         let node = Raft::new(id, config.clone(), network.clone(), Log::default(), Machine::default()).await;
         assert!(slot.set(node.expect("the node starts")).is_ok());
@@ -78,73 +77,81 @@ pub(crate) async fn start() -> Raft {
     leader
 }
 
-impl Leader for Raft {
+impl<W: Workload> Leader for Raft<W> {
     async fn write(&self) {
-        self.client_write(Empty).await.expect("the write commits");
+        self.client_write(W::command()).await.expect("the write commits");
+    }
+
+    async fn write_batch(&self, count: usize) {
+        let results = self.client_write_many((0..count).map(|_| W::command())).await;
+        let mut results = results.expect("the node is running");
+        while let Some(result) = results.next().await {
+            result.expect("the node is running").expect("the write commits");
+        }
     }
 }
 
 #[derive(Clone, Default)]
-struct Network(Arc<[OnceLock<Raft>; 3]>);
+struct Network<W: Workload>(Arc<[OnceLock<Raft<W>>; 3]>);
 
-impl Network {
-    fn node(&self, id: u64) -> Raft {
+impl<W: Workload> Network<W> {
+    fn node(&self, id: u64) -> Raft<W> {
         self.0[id as usize].get().expect("all nodes have started").clone()
     }
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Link;
+impl<W: Workload> RaftNetworkFactory<Types<W>> for Network<W> {
+    type Network = Link<W>;
 
-    async fn new_client(&mut self, target: u64, (): &()) -> Link {
+    async fn new_client(&mut self, target: u64, (): &()) -> Link<W> {
         Link(self.node(target))
     }
 }
 
 /// Calls the target directly.
-struct Link(Raft);
+struct Link<W: Workload>(Raft<W>);
 
-impl RaftNetworkV2<Types> for Link {
-    type SnapshotData = ();
+impl<W: Workload> RaftNetworkV2<Types<W>> for Link<W> {
+    type SnapshotData = u64;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<Types<W>>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendEntriesResponse<Types<W>>, RPCError<Types<W>>> {
         Ok(self.0.append_entries(request).await.map_err(Unreachable::from_string)?)
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<Types>,
+        request: VoteRequest<Types<W>>,
         _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    ) -> Result<VoteResponse<Types<W>>, RPCError<Types<W>>> {
         Ok(self.0.vote(request).await.map_err(Unreachable::from_string)?)
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: VoteOf<Types>,
-        snapshot: SnapshotOf<Types, ()>,
+        vote: VoteOf<Types<W>>,
+        snapshot: StateSnapshot<W>,
         _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<Types<W>>, StreamingError<Types<W>>> {
         Ok(self.0.install_full_snapshot(vote, snapshot).await.map_err(Unreachable::from_string)?)
     }
 }
 
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<LogContents>>);
+struct Log<W: Workload>(Arc<Mutex<LogContents<W>>>);
 
 #[derive(Default)]
-struct LogContents {
-    vote: Option<VoteOf<Types>>,
-    purged: Option<LogIdOf<Types>>,
-    entries: VecDeque<EntryOf<Types>>,
+struct LogContents<W: Workload> {
+    vote: Option<VoteOf<Types<W>>>,
+    purged: Option<LogIdOf<Types<W>>>,
+    entries: VecDeque<EntryOf<Types<W>>>,
 }
 
-impl LogContents {
+impl<W: Workload> LogContents<W> {
     /// How many entries precede `index`.
     fn before(&self, index: u64) -> usize {
         let first = self.entries.front().map_or(0, |entry| entry.log_id.index);
@@ -152,11 +159,11 @@ impl LogContents {
     }
 }
 
-impl RaftLogReader<Types> for Log {
+impl<W: Workload> RaftLogReader<Types<W>> for Log<W> {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> io::Result<Vec<EntryOf<Types>>> {
+    ) -> io::Result<Vec<EntryOf<Types<W>>>> {
         let log = lock(&self.0);
         let start = match range.start_bound() {
             Bound::Included(index) => *index,
@@ -171,15 +178,15 @@ impl RaftLogReader<Types> for Log {
         Ok(log.entries.range(log.before(start)..log.before(end.max(start))).cloned().collect())
     }
 
-    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<Types<W>>>> {
         Ok(lock(&self.0).vote)
     }
 }
 
-impl RaftLogStorage<Types> for Log {
+impl<W: Workload> RaftLogStorage<Types<W>> for Log<W> {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types<W>>> {
         let log = lock(&self.0);
         let last_log_id = log.entries.back().map(|entry| entry.log_id).or(log.purged);
         Ok(LogState { last_purged_log_id: log.purged, last_log_id })
@@ -189,29 +196,29 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
+    async fn save_vote(&mut self, vote: &VoteOf<Types<W>>) -> io::Result<()> {
         lock(&self.0).vote = Some(*vote);
         Ok(())
     }
 
-    async fn append<I: IntoIterator<Item = EntryOf<Types>> + Send>(
+    async fn append<I: IntoIterator<Item = EntryOf<Types<W>>> + Send>(
         &mut self,
         entries: I,
-        flushed: IOFlushed<Types>,
+        flushed: IOFlushed<Types<W>>,
     ) -> io::Result<()> {
         lock(&self.0).entries.extend(entries);
         flushed.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
+    async fn truncate_after(&mut self, last: Option<LogIdOf<Types<W>>>) -> io::Result<()> {
         let mut log = lock(&self.0);
         let kept = last.map_or(0, |last| log.before(last.index + 1));
         log.entries.truncate(kept);
         Ok(())
     }
 
-    async fn purge(&mut self, last: LogIdOf<Types>) -> io::Result<()> {
+    async fn purge(&mut self, last: LogIdOf<Types<W>>) -> io::Result<()> {
         let mut log = lock(&self.0);
         let purged = log.before(last.index + 1);
         log.entries.drain(..purged);
@@ -220,42 +227,50 @@ impl RaftLogStorage<Types> for Log {
     }
 }
 
-/// It has no state of its own, so a snapshot is only its metadata.
+/// Its state is one number, which a snapshot holds without encoding.
 #[derive(Clone, Default)]
-pub(crate) struct Machine {
-    applied: SnapshotMetaOf<Types>,
-    snapshot: Arc<Mutex<Option<SnapshotMetaOf<Types>>>>,
+pub(crate) struct Machine<W: Workload> {
+    state: u64,
+    applied: SnapshotMetaOf<Types<W>>,
+    snapshot: Arc<Mutex<Option<StateSnapshot<W>>>>,
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
-    type SnapshotData = ();
+impl<W: Workload> RaftSnapshotBuilder<Types<W>> for Machine<W> {
+    type SnapshotData = u64;
 
-    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
-        *lock(&self.snapshot) = Some(self.applied.clone());
-        Ok(Snapshot { meta: self.applied.clone(), snapshot: () })
+    async fn build_snapshot(&mut self) -> io::Result<StateSnapshot<W>> {
+        let snapshot = Snapshot { meta: self.applied.clone(), snapshot: self.state };
+        Ok(lock(&self.snapshot).insert(snapshot).clone())
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotData = ();
+impl<W: Workload> RaftStateMachine<Types<W>> for Machine<W> {
+    type SnapshotData = u64;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<LogIdOf<Types<W>>>, StoredMembershipOf<Types<W>>)> {
         Ok((self.applied.last_log_id, self.applied.last_membership.clone()))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+        S: Stream<Item = io::Result<EntryResponder<Types<W>>>> + Unpin + Send,
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.applied.last_log_id = Some(entry.log_id);
-            if let EntryPayload::Membership(membership) = entry.payload {
-                self.applied.last_membership = StoredMembership::new(Some(entry.log_id), membership);
-            }
+            let response = match entry.payload {
+                EntryPayload::Normal(command) => W::apply(&mut self.state, command),
+                EntryPayload::Membership(membership) => {
+                    self.applied.last_membership = StoredMembership::new(Some(entry.log_id), membership);
+                    W::Response::default()
+                }
+                EntryPayload::Blank => W::Response::default(),
+            };
             if let Some(responder) = responder {
-                responder.send(());
+                responder.send(response);
             }
         }
         Ok(())
@@ -265,13 +280,13 @@ impl RaftStateMachine<Types> for Machine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
-        self.applied = meta.clone();
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types<W>>, state: u64) -> io::Result<()> {
+        (self.applied, self.state) = (meta.clone(), state);
         self.build_snapshot().await.map(drop)
     }
 
-    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
-        Ok(lock(&self.snapshot).clone().map(|meta| Snapshot { meta, snapshot: () }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<StateSnapshot<W>>> {
+        Ok(lock(&self.snapshot).clone())
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, GetEntriesContext, RaftState, RawNode, Storage, StorageError};
 
-use crate::engine::Group;
+use crate::{COMPACT_AFTER, ENTRIES_KEPT, Group};
 
 pub(crate) const NAME: &str = "raft-rs-0.7.0";
 
@@ -99,14 +99,17 @@ struct Log {
     /// The index and term of the last discarded entry.
     before: (u64, u64),
     entries: VecDeque<Entry>,
+    /// The applied index at the last compaction.
+    compacted_at: u64,
 }
 
 impl Log {
     fn compact(&mut self, applied: u64) {
-        if applied >= self.before.0 + 2 * ENTRIES_KEPT as u64 {
-            let last = &self.entries[ENTRIES_KEPT - 1];
-            self.before = (last.index, last.term);
-            self.entries.drain(..ENTRIES_KEPT);
+        if applied >= self.compacted_at + COMPACT_AFTER {
+            let discarded = (applied - ENTRIES_KEPT - self.before.0) as usize;
+            let last = &self.entries[discarded - 1];
+            (self.before, self.compacted_at) = ((last.index, last.term), applied);
+            self.entries.drain(..discarded);
         }
     }
 
@@ -151,6 +154,3 @@ impl Storage for Log {
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
 }
-
-/// As in our default config.
-const ENTRIES_KEPT: usize = 10_000;
