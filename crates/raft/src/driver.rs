@@ -124,7 +124,7 @@ pub(crate) fn start<S: StateMachine>(
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
-    let disk = Disk::new(storage, snapshots, links, builder.inbox());
+    let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), builder.inbox());
     Ok(Running { driver: builder.start(core, host, disk), published, token, quota })
 }
 

@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::sync::Weak;
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -35,7 +35,8 @@ pub(super) struct Disk {
     unsynced: Option<WriteId>,
     /// The newest one since the last sync, which makes the earlier ones redundant.
     acknowledgement: Option<Acknowledgement>,
-    links: Arc<dyn Links>,
+    /// Weak, so that a stuck disk does not keep a stopped node's protocol registered.
+    links: Weak<dyn Links>,
     monitor: Option<AbortHandle>,
 }
 
@@ -44,7 +45,7 @@ impl Disk {
     pub(super) fn new<S: StateMachine>(
         storage: Box<dyn Storage>,
         snapshots: Snapshots,
-        links: Arc<dyn Links>,
+        links: Weak<dyn Links>,
         inbox: &Inbox<RaftHost<S>>,
     ) -> Self {
         let monitor = storage.health_check().map(|check| {
@@ -116,7 +117,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
             complete(Input::Persisted(newest).into());
             if let Some((to, envelope)) = acknowledgement.take().map(|reply| *reply) {
                 // A refusal counts as message loss.
-                let _ = links.send_envelope(to, envelope);
+                let _ = links.upgrade().map(|links| links.send_envelope(to, envelope));
             }
         }
         Ok(())
