@@ -29,6 +29,9 @@ pub(crate) struct EventLoop<H: Host, S> {
     exit: Exit<H>,
 }
 
+/// When the next turn is due without input, and the key of the input that may wait for it.
+type Next = (Option<Time>, Option<u64>);
+
 pub(crate) struct Settings {
     pub(crate) name: String,
     pub(crate) tick_interval: Option<Duration>,
@@ -99,8 +102,8 @@ impl<H: Host, S: Storage<H>> EventLoop<H, S> {
         }
     }
 
-    /// Runs the steps that [`Host`] documents. Returns when the next turn is due, and the key of deferred input.
-    fn turn(&mut self, batch: &mut Batch<H>) -> Result<(Option<Time>, Option<u64>), StopReason<H::Error>> {
+    /// Runs the steps that [`Host`] documents.
+    fn turn(&mut self, batch: &mut Batch<H>) -> Result<Next, StopReason<H::Error>> {
         self.now = self.now.max(Time::ZERO + self.start.elapsed());
         let Self { core, host, worker, jobs, completions, now, .. } = self;
         let (now, stop) = (*now, batch.stop.take());
