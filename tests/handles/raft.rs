@@ -83,7 +83,7 @@ async fn a_coordinator_in_format_1_is_unhealthy() {
     config.format_version = 1;
     let coordinator = Coordinator::new(alone(config, LockTable::default()).await);
     assert_eq!(coordinator.lock("a", TTL).await.unwrap_err(), LockError::NoClock);
-    // The response comes before the status that shows its entry as applied.
+    // The response may come before the status that shows its entry as applied.
     coordinator.node().wait(|status| status.applied == status.last.index).await.unwrap();
     assert_eq!(coordinator.node().health(), Ok(()));
     assert!(coordinator.health().is_err_and(|why| !why.is_stopped()));

@@ -24,6 +24,7 @@ use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status
 use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
 use crate::state_machine::StateMachine;
+use crate::status::Availability;
 use crate::storage::StorageError;
 use crate::storage::streams::Pace;
 
@@ -114,10 +115,14 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
-    /// The engine may not take a turn for the new index, so it cannot be left to publish it.
+    /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the index itself,
+    /// together with the availability that follows from it.
     fn publish_applied(&self, index: Index) {
         if let Some(publisher) = self.publisher.upgrade() {
-            publish(&publisher, |status| std::mem::replace(&mut status.applied, index) != index);
+            publish(&publisher, |status| {
+                status.availability == Availability::Ready
+                    && std::mem::replace(&mut status.applied, index) != index
+            });
         }
     }
 
