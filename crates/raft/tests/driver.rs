@@ -1,6 +1,8 @@
 //! The driver on tokio's paused clock: memory links, memory storage, no wall clock.
 
+mod batches;
 pub(crate) mod cluster;
+mod deferral;
 mod storages;
 mod uptime;
 
@@ -587,74 +589,4 @@ async fn start_with(hub: &MemoryHub, storage: impl Storage, config: Config) -> N
     let draws = Draws::random().expect("randomness");
     let links = Arc::new(hub.links(1));
     Node::start_with(config, storage, cluster::Journal::default(), links, draws).await.expect("it starts")
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_batch_gets_one_result_for_each_command() {
-    let cluster =
-        Cluster::tuned(3, |config| (config.command_bytes_max, config.proposals_max) = (100, 3)).await;
-    for id in 1..=3 {
-        let (node, before) = (cluster.node(id), (id as usize - 1) * 3);
-        let commands = ["a", &"x".repeat(101), "b", "c", "d"].map(|text| command(text.to_owned()));
-        let expected = [
-            Ok(before + 1),
-            Err(ProposeError::TooLarge { len: 101, max: 100 }),
-            Ok(before + 2),
-            Ok(before + 3),
-            Err(ProposeError::Overloaded("proposals_max")),
-        ];
-        assert_eq!(soon(node.propose_batch(commands)).await, expected);
-        assert_eq!((soon(node.propose_batch(Vec::<Bytes>::new())).await, node.waiting()), (vec![], 0));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_stopped_while_full_is_not_overloaded() {
-    let cluster = Cluster::tuned(3, |config| config.proposals_max = 2).await;
-    let node = cluster.node(cluster.leader().await);
-    cluster.hub.isolate(node.id());
-    let (results, _) = tokio::join!(biased; node.propose_batch(["a", "b"].map(command)), node.shutdown());
-    assert_eq!(results, [Err(ProposeError::Stopped), Err(ProposeError::Stopped)]);
-    assert_eq!(node.propose_batch(["c"].map(command)).await, [Err(ProposeError::NotRunning)]);
-    assert_eq!(node.waiting(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_status_shows_a_write_without_waiting_for_a_heartbeat() {
-    let cluster = Cluster::of(3).await;
-    let leader = cluster.node(cluster.leader().await);
-    for _ in 0..5 {
-        soon(leader.propose(command("a"))).await.unwrap();
-        let (status, now) = (leader.status(), tokio::time::Instant::now());
-        assert_eq!([status.applied, status.commit], [status.last.index; 2]);
-        for node in cluster.running() {
-            node.wait(|seen| seen.applied == status.applied && seen.durable == status.applied).await.unwrap();
-        }
-        assert_eq!(now.elapsed(), Duration::ZERO);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_follower_acknowledges_after_its_sync_and_at_once() {
-    let (hub, mut nodes) = (MemoryHub::new(), Vec::new());
-    for id in 1..=2u64 {
-        let ((disk, seen), links) = (Slow::new(Memory::new(u128::from(id))), Arc::new(hub.links(id)));
-        let (config, draws) = (Config::new(id).bootstrap([1, 2]), Draws { boot: BootId::new(id), seed: id });
-        let node = Node::start_with(config, disk, cluster::Journal::default(), links, draws).await.unwrap();
-        nodes.push((node, seen));
-    }
-    soon(nodes[0].0.propose(command("first"))).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    nodes.sort_by_key(|(node, _)| node.status().role == RoleKind::Leader);
-    let [(_, follower), (leader, _)] = &nodes[..] else { unreachable!() };
-    let (shut, sent, now) = (follower.shut(), hub.sent(), tokio::time::Instant::now());
-    let open = async {
-        while follower.largest.load(Ordering::Relaxed) < 10_000 {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(hub.sent(), sent + 1, "only the append");
-        drop(shut);
-    };
-    let (answer, ()) = tokio::join!(leader.propose(vec![0; 10_000]), open);
-    assert_eq!((answer, now.elapsed()), (Ok(2), Duration::ZERO));
 }
