@@ -12,7 +12,8 @@ use crate::{Aim, Beat, Config, Detector, Error, Phi, PhiConfig};
 /// The defaults are [Akka's](PhiConfig::akka): a threshold of 8, a 3 s acceptable pause and a 100 ms minimum deviation.
 /// A peer that beats once a second is unavailable after about 4.5 s of silence. An outage is not sampled, so it does
 /// not slow later detections. Unlike in Akka, three late heartbeats in a row restart the history at their pace, so a
-/// slower peer is not suspected forever.
+/// slower peer is not suspected forever. Ten in a row at more than twice that pace restart it again, so a peer that was
+/// restarted several times is not trusted for too long afterwards.
 ///
 /// A pause of the local process counts as silence of the peer. Use a [`Monitor`](crate::Monitor) to discount pauses and
 /// to handle duplicates and restarts.
@@ -35,6 +36,10 @@ pub struct PhiAccrual {
     heard: Option<(Instant, Instant)>,
     /// The intervals of the current run of late heartbeats.
     late: Vec<Duration>,
+    /// The interval with which the history was last started.
+    pace: Duration,
+    /// The intervals of the current run of heartbeats that came in under half of a slowed `pace`.
+    early: Vec<Duration>,
 }
 
 impl PhiAccrual {
@@ -81,9 +86,15 @@ impl PhiAccrual {
         } else {
             self.late.push(at - last);
         }
+        if self.pace > self.config.first_interval && at - last < self.pace / 2 {
+            self.early.push(at - last);
+        } else {
+            self.early.clear();
+        }
         if self.late.len() == LATE_MAX {
-            let first_interval = self.late.drain(..).fold(Duration::MAX, Duration::min);
-            self.detector = Phi::new(PhiConfig { first_interval, ..self.config });
+            self.restart(self.late.iter().copied().fold(Duration::MAX, Duration::min));
+        } else if self.early.len() == EARLY_MAX {
+            self.restart(self.early.iter().copied().fold(self.config.first_interval, Duration::max));
         }
         // `Phi` does not use sequence numbers.
         self.detector.heartbeat(Beat::new(Time::ZERO + (at - first), 0));
@@ -120,8 +131,14 @@ impl PhiAccrual {
         self.heard.is_some()
     }
 
+    fn restart(&mut self, pace: Duration) {
+        self.detector = Phi::new(PhiConfig { first_interval: pace, ..self.config });
+        (self.pace, self.late, self.early) = (pace, Vec::new(), Vec::new());
+    }
+
     fn validated(config: PhiConfig, threshold: f64) -> Self {
-        Self { config, threshold, detector: Phi::new(config), heard: None, late: Vec::new() }
+        let (detector, pace) = (Phi::new(config), config.first_interval);
+        Self { config, threshold, detector, heard: None, late: Vec::new(), pace, early: Vec::new() }
     }
 }
 
@@ -139,3 +156,5 @@ fn now() -> Instant {
 const THRESHOLD: f64 = 8.0;
 /// This many late heartbeats in a row are a slower pace, not an outage.
 const LATE_MAX: usize = 3;
+/// This many early heartbeats in a row are a faster pace, not a burst after a delay.
+const EARLY_MAX: usize = 10;

@@ -43,6 +43,26 @@ fn outages_and_stale_heartbeats_do_not_change_the_detection_time() {
 }
 
 #[test]
+fn repeated_restarts_do_not_slow_a_later_detection() {
+    for downtime in [5, 8, 30, 60, 600, 86_400] {
+        for (restarts, beats_between) in [(3, 0), (4, 0), (7, 0), (12, 0), (12, 1), (12, 5)] {
+            let (mut peer, mut now) = (PhiAccrual::new(), Instant::now());
+            false_positives(&mut peer, &mut now, SECOND, 60);
+            for restart in 0..restarts {
+                false_positives(&mut peer, &mut now, SECOND * (downtime + restart % 3), 1);
+                false_positives(&mut peer, &mut now, SECOND, beats_between);
+            }
+            assert_eq!(false_positives(&mut peer, &mut now, SECOND, 600), 0);
+            let case = format!("{restarts} restarts of {downtime} s, {beats_between} heartbeats apart");
+            assert!(
+                peer.is_available_at(now + SECOND * 4) && !peer.is_available_at(now + SECOND * 5),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_slow_peer_is_not_suspected_forever() {
     let (interval, mut now) = (SECOND * 10, Instant::now());
     assert_eq!(false_positives(&mut PhiAccrual::every(interval).unwrap(), &mut now, interval, 900), 0);
