@@ -1,7 +1,9 @@
 //! Identifiers. A process incarnation ([`BootId`]) is distinct from its durable state ([`StoreId`]).
 
 use core::fmt;
+use core::hash::Hasher;
 
+use crate::Fingerprint;
 use crate::text::{self, pad};
 
 macro_rules! identity {
@@ -105,4 +107,24 @@ identity! {
     /// ```
     #[doc(alias("disk id", "storage id"))]
     StoreId(u128), radix 16
+}
+
+impl NodeId {
+    /// Derives an ID from a name that no other node has, such as the host name. Case and surrounding white space do
+    /// not matter.
+    ///
+    /// The ID has 48 bits, and is the same in every release. Two of 1,000 names collide with a chance of 2 in a billion.
+    ///
+    /// ```
+    /// use quorate_core::NodeId;
+    ///
+    /// assert_eq!(NodeId::from_name("db-0"), NodeId::from_name("DB-0\n"));
+    /// assert_eq!(NodeId::from_name("db-0").get(), 41_448_534_490_885);
+    /// ```
+    #[doc(alias("hostname"))]
+    pub fn from_name(name: &str) -> Self {
+        let mut hash = Fingerprint::default();
+        name.trim().bytes().for_each(|byte| hash.write_u8(byte.to_ascii_lowercase()));
+        Self(hash.finish() >> 16)
+    }
 }

@@ -190,6 +190,11 @@ impl Transport for ChannelTransport {
         self.node.remove(peer);
     }
 
+    fn suspend_peer(&self, peer: NodeId) -> bool {
+        self.node.suspend(peer);
+        true
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         let node = address.trim().strip_prefix(SCHEME).and_then(|id| id.parse().ok()).map(NodeId::new);
         let node = node.ok_or_else(|| AddressError::invalid(address, format!("expected {SCHEME}NODE_ID")))?;

@@ -226,7 +226,7 @@ pub enum Refusal {
     /// The other end does not use the quorate protocol.
     #[error("peer does not use the quorate protocol; check the port and that TLS settings match")]
     NotQuorate,
-    /// Authentication failed on either side, usually because of a certificate.
+    /// Authentication failed on either side, usually because of a certificate or a secret.
     #[error("authentication failed: {0}")]
     Untrusted(Mistrust),
 }
@@ -260,6 +260,11 @@ pub enum Mistrust {
     /// The peer rejected this node's credential.
     #[error("peer rejected this node's certificate; see the peer's debug log")]
     OursRefused,
+    /// The nodes use a shared secret, and one of them does not accept the other's.
+    #[error(
+        "the nodes have different secrets; give both the same one, or list the old one during a rotation"
+    )]
+    WrongSecret,
 }
 
 /// An error from registering a handler.

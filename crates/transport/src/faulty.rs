@@ -197,6 +197,14 @@ impl Transport for Faulty {
         self.shared.inner.remove_peer_address(peer);
     }
 
+    fn suspend_peer(&self, peer: NodeId) -> bool {
+        self.shared.inner.suspend_peer(peer)
+    }
+
+    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
+        self.shared.inner.resolve_seed(seed).await
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         // The node at the address is known only afterwards, so a per-peer partition cannot stop the attempt itself.
         let peer = self.shared.inner.dial(address).await?;

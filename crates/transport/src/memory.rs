@@ -97,11 +97,28 @@ impl Transport for MemoryTransport {
         let _ = self.network.set_address(&self.member, peer, None);
     }
 
+    /// This network makes no connection attempts of its own, so there is nothing to stop.
+    fn suspend_peer(&self, _peer: NodeId) -> bool {
+        true
+    }
+
+    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
+        check_address(seed)?;
+        Ok(self.network.resolve(seed))
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        check_address(address)?;
-        let peer = self.network.find(&self.member, address)?;
-        self.network.set_address(&self.member, peer, Some(address))?;
-        Ok(peer)
+        let mut failure = None;
+        for address in self.resolve_seed(address).await? {
+            match self.network.find(&self.member, &address) {
+                Ok(peer) => {
+                    return self.network.set_address(&self.member, peer, Some(&address)).map(|()| peer);
+                }
+                Err(_) if matches!(failure, Some(AddressError::Refused { .. })) => {}
+                Err(error) => failure = Some(error),
+            }
+        }
+        Err(failure.unwrap_or_else(|| AddressError::unreachable(address, "the name has no addresses")))
     }
 }
 

@@ -138,6 +138,14 @@ impl Transport for Metered {
         self.inner.remove_peer_address(peer);
     }
 
+    fn suspend_peer(&self, peer: NodeId) -> bool {
+        self.inner.suspend_peer(peer)
+    }
+
+    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
+        self.inner.resolve_seed(seed).await
+    }
+
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.inner.dial(address).await
     }

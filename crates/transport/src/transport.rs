@@ -244,6 +244,26 @@ pub trait Transport: Send + Sync + 'static {
         let _ = peer;
     }
 
+    /// Stops reconnecting to a peer that seems to be gone, but keeps its address. A later message or call still makes
+    /// a connection attempt, so other protocols on this transport are unaffected. Setting its address ends the
+    /// suspension. The transport may forget the suspended peers that have been unused for longest.
+    ///
+    /// Returns whether the transport supports this. The default does nothing and returns `false`.
+    fn suspend_peer(&self, peer: NodeId) -> bool {
+        let _ = peer;
+        false
+    }
+
+    /// Returns an address for each process behind a seed, such as the records of a DNS name, without connecting to any.
+    /// The transport bounds its time. The default returns the seed itself.
+    ///
+    /// # Errors
+    ///
+    /// An [`AddressError`] if the seed is malformed, or its name does not resolve now.
+    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
+        Ok(vec![seed.to_owned()])
+    }
+
     /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to contact a seed
     /// whose ID is not known. It makes one attempt, which the transport bounds in time.
     ///

@@ -363,3 +363,21 @@ fn check_config_reports_the_field_value_and_range() {
     config.frame_bytes_max = 255;
     assert_eq!(config.check(), Err(InvalidConfig::new("frame_bytes_max", 255, "at least 256")));
 }
+#[tokio::test(start_paused = true)]
+async fn a_suspended_peer_gets_no_frames_until_there_is_a_message() {
+    let broker = Broker::default();
+    let start = |node| broker.start(node, |config| config.peers.clear());
+    let (one, two) = (start(ONE), start(TWO));
+    one.dial("channel:2").await.unwrap();
+    drop(two);
+    assert!(one.suspend_peer(TWO));
+    sleep(60 * SECOND).await;
+    let frames = Arc::new(Mutex::new(0));
+    let counted = frames.clone();
+    broker.filter(move |_, _, frame| (*locked(&counted) += 1, vec![frame]).1);
+    sleep(60 * SECOND).await;
+    assert_eq!(*locked(&frames), 0);
+    let two = start(TWO);
+    let _echo = serve(&two);
+    assert!(one.call(TWO, message(0)).await.is_ok());
+}

@@ -1,6 +1,6 @@
 //! The peer table and the tasks: one reader with the heartbeat timer, one writer per peer, and one per incoming call.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(super) struct Node {
     runtime: Handle,
     /// `None` once closed. Handlers and the channel are never called under this lock.
     peers: Mutex<Option<BTreeMap<NodeId, Peer>>>,
+    /// The suspended peers, the last used first. Lock it after `peers`.
+    suspended: Mutex<VecDeque<NodeId>>,
 }
 
 impl Node {
@@ -42,6 +44,7 @@ impl Node {
             sender: Box::new(sender),
             runtime: Handle::current(),
             peers: Mutex::default(),
+            suspended: Mutex::default(),
         });
         let mut table = node.lock();
         let listed = node.context.config.peers.iter().filter(|peer| **peer != local.node);
@@ -50,12 +53,43 @@ impl Node {
         node
     }
 
-    pub(super) fn send(&self, to: NodeId, message: Message, reply: Option<Reply>) -> Result<u64, SendError> {
-        match self.lock().as_mut().map(|peers| peers.get_mut(&to)) {
-            Some(Some(peer)) => peer.send(message, reply),
-            Some(None) => Err(SendError::UnknownPeer(message)),
-            None => Err(SendError::Closed(message)),
+    pub(super) fn send(
+        self: &Arc<Self>,
+        to: NodeId,
+        message: Message,
+        reply: Option<Reply>,
+    ) -> Result<u64, SendError> {
+        let mut table = self.lock();
+        let Some(peers) = table.as_mut() else { return Err(SendError::Closed(message)) };
+        match peers.get_mut(&to) {
+            Some(peer) => peer.send(message, reply),
+            None if self.forget_suspension(to) => {
+                self.note_suspension(to);
+                peers.entry(to).or_insert(self.new_peer(to, Kept::WhileReachable)).send(message, reply)
+            }
+            None => Err(SendError::UnknownPeer(message)),
         }
+    }
+
+    /// Lets the peer be dropped once it is lost, unless the config lists it. A send adds it again.
+    pub(super) fn suspend(&self, node: NodeId) {
+        let is_listed = self.context.config.peers.contains(&node);
+        if !is_listed && self.with_peer(node, |peer| peer.kept = Kept::WhileReachable).is_some() {
+            self.forget_suspension(node);
+            self.note_suspension(node);
+        }
+    }
+
+    fn note_suspension(&self, node: NodeId) {
+        let mut suspended = self.suspended.lock().unwrap_or_else(PoisonError::into_inner);
+        suspended.truncate(SUSPENDED_MAX - 1);
+        suspended.push_front(node);
+    }
+
+    /// Returns whether the node was suspended.
+    fn forget_suspension(&self, node: NodeId) -> bool {
+        let mut suspended = self.suspended.lock().unwrap_or_else(PoisonError::into_inner);
+        suspended.iter().position(|other| *other == node).and_then(|at| suspended.remove(at)).is_some()
     }
 
     pub(super) fn with_peer<T>(&self, node: NodeId, action: impl FnOnce(&mut Peer) -> T) -> Option<T> {
@@ -73,6 +107,7 @@ impl Node {
     }
 
     pub(super) fn remove(&self, node: NodeId) {
+        self.forget_suspension(node);
         if let Some(mut peer) = self.lock().as_mut().and_then(|peers| peers.remove(&node)) {
             peer.lose(Reason::UnknownPeer);
         }
@@ -226,3 +261,4 @@ impl Drop for CloseOnDrop<'_> {
 
 /// How many events a slow subscriber may be behind.
 const EVENTS_KEPT: usize = 256;
+const SUSPENDED_MAX: usize = 4096;

@@ -116,6 +116,13 @@ impl MemoryNetwork {
         MemoryTransport::new(member, self.0.clone())
     }
 
+    /// Makes `seed` stand for several addresses, as a DNS name does. Both have the form `memory:NAME`.
+    #[doc(alias = "DNS")]
+    pub fn set_seed(&self, seed: &str, addresses: impl IntoIterator<Item = impl ToString>) {
+        let addresses = addresses.into_iter().map(|address| address.to_string()).collect();
+        self.0.lock().seeds.insert(seed.to_owned(), addresses);
+    }
+
     /// Simulates a process crash. Does nothing if the node is not running.
     pub fn crash(&self, node: NodeId) {
         let member = self.0.lock().members.get(&node).cloned();
@@ -206,6 +213,7 @@ struct Net {
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The address that the first node holds for the second, or `None` if it has removed it.
     addresses: BTreeMap<(NodeId, NodeId), Option<String>>,
+    seeds: BTreeMap<String, Vec<String>>,
 }
 
 impl Net {
@@ -274,6 +282,10 @@ impl Shared {
 
     pub(super) fn has_address(&self, at: &Member, peer: NodeId) -> bool {
         self.lock().addresses.get(&(at.identity.node, peer)).is_some_and(Option::is_some)
+    }
+
+    pub(super) fn resolve(&self, seed: &str) -> Vec<String> {
+        self.lock().seeds.get(seed).cloned().unwrap_or_else(|| vec![seed.to_owned()])
     }
 
     /// The node that `from` would meet at an address. A handshake needs both directions.
