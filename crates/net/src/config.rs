@@ -88,6 +88,9 @@ pub struct EndpointConfig {
     pub bulk_idle_max: Duration,
     /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's slot. Further
     /// handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default: 1,024.
+    ///
+    /// Clients cannot lock the cluster's nodes out. A peer whose address this node has is admitted above the limit. Other
+    /// nodes with a listener, which may be joining, can exceed it by an eighth.
     pub connections_max: usize,
     /// Maximum incoming handshakes in progress. At the limit, a new connection evicts a random one. Default: 64.
     pub handshakes_max: usize,

@@ -27,8 +27,8 @@ use crate::{Answer, Resolve, Target, address};
 /// It accepts two address forms:
 ///
 /// - `host:port` resolves A and AAAA records and interleaves the two families.
-/// - `_service._proto.name` resolves SRV records (RFC 2782). Up to 32 targets are followed. Targets without an address
-///   and the target `.` are skipped; if none remains, resolution fails.
+/// - A name without a port, such as `_service._proto.name` or `db.service.consul`, resolves SRV records (RFC 2782).
+///   Up to 32 targets are followed. Targets without an address and the target `.` are skipped; if none remains, resolution fails.
 ///
 /// Answers are cached for their TTL, up to 60 s. Queries use the system's timeout and retries, by default 5 s and
 /// two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.
@@ -189,17 +189,36 @@ impl DnsResolver {
         name(text).is_ok()
     }
 
-    /// Whether a query failed because the server said that there are no such records.
-    pub fn is_absent(error: &io::Error) -> bool {
-        let error = error.get_ref().and_then(|error| error.downcast_ref::<ResolveError>()?.proto());
-        matches!(
-            error.map(|error| error.kind()),
-            Some(ProtoErrorKind::NoRecordsFound {
-                response_code: ResponseCode::NoError | ResponseCode::NXDomain,
+    /// If a query failed because the server said that there are no such records, how long that answer stays valid. It
+    /// is zero without an SOA record (RFC 2308, section 5).
+    pub fn negative_ttl(error: &io::Error) -> Option<Duration> {
+        match kind_of(error)? {
+            // NS records without an SOA record are a referral (section 2.2).
+            ProtoErrorKind::NoRecordsFound {
+                response_code: ResponseCode::NoError,
+                soa: None,
+                ns: Some(_),
                 ..
-            })
-        )
+            } => None,
+            ProtoErrorKind::NoRecordsFound {
+                response_code: ResponseCode::NoError | ResponseCode::NXDomain,
+                soa,
+                ..
+            } => Some(Duration::from_secs(
+                soa.as_ref().map_or(0, |soa| soa.ttl().min(soa.data().minimum())).into(),
+            )),
+            _ => None,
+        }
     }
+
+    /// Whether a query failed because no server answered in time.
+    pub fn is_timeout(error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::TimedOut || matches!(kind_of(error), Some(ProtoErrorKind::Timeout))
+    }
+}
+
+fn kind_of(error: &io::Error) -> Option<&ProtoErrorKind> {
+    Some(error.get_ref()?.downcast_ref::<ResolveError>()?.proto()?.kind())
 }
 
 async fn bounded<T>(query: impl Future<Output = Result<T, ResolveError>>) -> io::Result<T> {
@@ -208,7 +227,10 @@ async fn bounded<T>(query: impl Future<Output = Result<T, ResolveError>>) -> io:
 
 /// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future
 /// cancels the queries.
-async fn gathered<T: 'static>(mut queries: JoinSet<io::Result<T>>, mut until: Instant) -> io::Result<Vec<T>> {
+async fn gathered<T: 'static>(
+    mut queries: JoinSet<io::Result<(T, Duration)>>,
+    mut until: Instant,
+) -> io::Result<Vec<(T, Duration)>> {
     let (mut found, mut failed) = (Vec::new(), None);
     while let Ok(Some(answered)) = timeout_at(until, queries.join_next()).await {
         match answered.map_err(io::Error::other).and_then(|answered| answered) {
@@ -216,10 +238,19 @@ async fn gathered<T: 'static>(mut queries: JoinSet<io::Result<T>>, mut until: In
                 found.push(answer);
                 until = until.min(Instant::now() + STRAGGLERS_MAX);
             }
+            // A failure says more than a missing record.
+            Err(error) if failed.is_some() && DnsResolver::negative_ttl(&error).is_some() => {}
             Err(error) => failed = Some(error),
         }
     }
-    if found.is_empty() { Err(failed.unwrap_or_else(timed_out)) } else { Ok(found) }
+    if found.is_empty() {
+        return Err(failed.unwrap_or_else(timed_out));
+    }
+    if let Some(error) = failed.filter(|error| DnsResolver::negative_ttl(error).is_none()) {
+        tracing::warn!(%error, "a DNS answer is incomplete; using the part that arrived, and asking again soon");
+        found.iter_mut().for_each(|(_, ttl)| *ttl = Duration::ZERO);
+    }
+    Ok(found)
 }
 
 fn timed_out() -> io::Error {
@@ -253,7 +284,10 @@ impl Resolve for DnsResolver {
 
 /// The SRV name, if the address is one.
 fn service_in(address: &str) -> Option<&str> {
-    Some(address::clean(address)).filter(|name| name.starts_with('_') && !name.contains(':'))
+    // A single label or an IP address is more likely to lack its port by mistake.
+    let is_service =
+        |name: &str| name.starts_with('_') || (name.contains('.') && name.parse::<IpAddr>().is_err());
+    Some(address::clean(address)).filter(|name| !name.contains(':') && is_service(name))
 }
 
 /// Allows underscores, which Docker Compose puts in host names.

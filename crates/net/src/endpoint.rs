@@ -2,6 +2,7 @@ mod builder;
 mod bulk;
 mod handle;
 mod peers;
+mod seeds;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -102,6 +103,7 @@ pub(crate) struct Shared {
     pub(crate) boots: Boots,
     /// When this incarnation started, in nanoseconds since the Unix epoch.
     started: u64,
+    has_listener: bool,
     /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
     peers: ArcSwap<Peers>,
     changing: Mutex<Guests>,
@@ -113,7 +115,8 @@ pub(crate) struct Shared {
 impl Shared {
     /// Builds this node's hello for peer `to`.
     pub(crate) fn hello(&self, to: NodeId, class: Class) -> Hello {
-        Hello { started: self.started, ..Hello::new(self.local, to, class, self.config.body_max) }
+        let Self { started, has_listener, .. } = *self;
+        Hello { started, has_listener, ..Hello::new(self.local, to, class, self.config.body_max) }
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
@@ -344,12 +347,26 @@ impl Transport for Endpoint {
         self.remove_peer(peer);
     }
 
+    /// It has no effect on a peer from [`set_peer`](Endpoint::set_peer) or [`Builder::peer`]. Up to 4,096 suspended
+    /// peers keep their address.
+    fn suspend_peer(&self, peer: NodeId) -> bool {
+        self.suspend(peer);
+        true
+    }
+
+    /// It asks the resolver at each call, for up to 30 s, and uses no earlier answer.
+    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
+        self.check_address(seed)?;
+        let resolved = within(RESOLVE_MAX, "resolving", self.shared.connector.resolve_seed(seed)).await;
+        resolved.map_err(|error| AddressError::unreachable(seed, error))
+    }
+
     /// Connects to any node of the cluster at `address`, and returns once it is up. Over TLS or QUIC, the node needs a
     /// certificate for the ID that it claims.
     ///
     /// A known peer keeps its address, and a working connection to it is not disturbed. The call takes at most four
-    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout). If it is cancelled, the peer may have been
-    /// added.
+    /// times [`handshake_timeout`](EndpointConfig::handshake_timeout), or six if a name leads to this node and its
+    /// other addresses are tried. If it is cancelled, the peer may have been added.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.dial_seed(address).await
     }
@@ -368,3 +385,5 @@ impl fmt::Debug for Endpoint {
         write!(f, "Endpoint({} at {})", self.shared.local, self.address)
     }
 }
+
+const RESOLVE_MAX: Duration = Duration::from_secs(30);

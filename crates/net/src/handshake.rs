@@ -129,6 +129,8 @@ pub(crate) struct Hello {
     pub(crate) is_invitable: bool,
     /// Whether the two sides swap roles after the handshake.
     pub(crate) is_reverse: bool,
+    /// Whether the sender accepts connections, and so may be a node that is joining instead of a client.
+    pub(crate) has_listener: bool,
 }
 
 impl Hello {
@@ -150,6 +152,7 @@ impl Hello {
             started: 0,
             is_invitable: false,
             is_reverse: false,
+            has_listener: false,
         }
     }
 
@@ -167,7 +170,8 @@ impl Hello {
         bytes[32..40].copy_from_slice(&self.identity.boot.get().to_le_bytes());
         bytes[40..48].copy_from_slice(&self.expected.get().to_le_bytes());
         bytes[48..52].copy_from_slice(&self.body_max.to_le_bytes());
-        bytes[52] = u8::from(self.is_invitable) | u8::from(self.is_reverse) << 1;
+        bytes[52] =
+            u8::from(self.is_invitable) | u8::from(self.is_reverse) << 1 | u8::from(self.has_listener) << 2;
         bytes[56..64].copy_from_slice(&self.started.to_le_bytes());
         bytes
     }
@@ -202,6 +206,7 @@ impl Hello {
             started,
             is_invitable,
             is_reverse,
+            has_listener: bytes[52] & 4 != 0,
         })
     }
 

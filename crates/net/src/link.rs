@@ -48,6 +48,8 @@ struct State {
     peer_max: usize,
     /// Whether there is a connection to that incarnation.
     connected: bool,
+    /// Whether the link connects only when there is something to send.
+    is_suspended: bool,
     /// Another incarnation of the peer that was seen during the connection.
     heard: Option<BootId>,
     /// Reasons to redial soon: since the last attempt, the address has changed or the peer was seen.
@@ -94,6 +96,8 @@ pub(crate) enum WakeReason {
     Address,
     /// There is something to send.
     Demand,
+    /// There is something to send, or the peer is not suspended.
+    Wanted,
 }
 
 impl WakeReason {
@@ -102,6 +106,7 @@ impl WakeReason {
             Self::Redial => state.met || state.readdressed,
             Self::Address => state.readdressed,
             Self::Demand => !state.queues.is_empty() || state.streams.has_work(),
+            Self::Wanted => !state.is_suspended || Self::Demand.holds(state),
         }
     }
 }
@@ -127,6 +132,7 @@ impl Link {
             boot: None,
             peer_max: usize::MAX,
             connected: false,
+            is_suspended: false,
             heard: None,
             readdressed: false,
             met: false,

@@ -154,7 +154,7 @@ impl Listener {
                 }
             }
         }
-        // Each live connection holds a slot, so the live entries are within this limit.
+        // Each live connection holds a slot, which bounds the live entries.
         if self.newest.len() >= self.shared.config.connections_max {
             self.newest.retain(|_, served| served.is_running());
         }

@@ -234,6 +234,14 @@ impl<C: Connector> Connector for Names<C> {
         self.open(None, address).await
     }
 
+    async fn resolve_seed(&self, address: &str) -> io::Result<Vec<String>> {
+        if let Some(numeric) = numeric(address) {
+            return Ok(vec![numeric.to_string()]);
+        }
+        let answer = ask(&*self.resolver, clean(address), QUERY_MAX).await?;
+        Ok(answer.ordered(&mut self.lock().rng).iter().map(ToString::to_string).collect())
+    }
+
     fn check_address(&self, address: &str) -> io::Result<()> {
         match numeric(address) {
             Some(numeric) => self.inner.check_address(&numeric.to_string()),

@@ -46,13 +46,13 @@ impl Route {
             if !link.dialling() {
                 break;
             }
-            if self.class == Class::Bulk {
-                link.wait(None, WakeReason::Demand).await;
-                // An address change during that wait must not end the attempt.
-                if !link.dialling() {
-                    break;
-                }
+            link.wait(None, if self.class == Class::Bulk { WakeReason::Demand } else { WakeReason::Wanted })
+                .await;
+            // An address change during that wait must not end the attempt.
+            if !link.dialling() {
+                break;
             }
+            self.peer.note_use();
             let attempt = tokio::select! {
                 biased;
                 attempt = self.dial(false) => attempt,

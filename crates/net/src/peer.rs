@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_core::BootId;
 use quorate_transport::Refusal;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::handshake::Class;
 use crate::link::Link;
@@ -16,6 +17,8 @@ pub(crate) struct Peer {
     /// The state of the main link.
     pub(crate) attempt: watch::Sender<Attempt>,
     pub(crate) reach: Reach,
+    /// While the peer is suspended: when it was last suspended or dialled.
+    suspended: Mutex<Option<Instant>>,
     main: Arc<Link>,
     bulk: Arc<Link>,
 }
@@ -45,7 +48,14 @@ impl Peer {
     pub(crate) fn new(location: Location, reach: Reach, config: &EndpointConfig) -> Self {
         let link = || Arc::new(Link::new(config));
         let attempt = watch::Sender::new(Attempt::Pending);
-        Self { location: Mutex::new(location), attempt, reach, main: link(), bulk: link() }
+        Self {
+            location: Mutex::new(location),
+            attempt,
+            reach,
+            suspended: Mutex::default(),
+            main: link(),
+            bulk: link(),
+        }
     }
 
     pub(crate) fn location(&self) -> MutexGuard<'_, Location> {
@@ -54,6 +64,28 @@ impl Peer {
 
     pub(crate) fn address(&self) -> Option<String> {
         self.location().address.clone()
+    }
+
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        let mut suspended = self.suspended();
+        *suspended = is_suspended.then(Instant::now);
+        self.main.set_suspended(is_suspended);
+    }
+
+    pub(crate) fn note_use(&self) {
+        if let Some(used) = &mut *self.suspended() {
+            *used = Instant::now();
+        }
+    }
+
+    /// When a peer that is suspended and not connected was last used.
+    pub(crate) fn idle_since(&self) -> Option<Instant> {
+        let used = *self.suspended();
+        used.filter(|_| !matches!(*self.attempt.borrow(), Attempt::Up(_)))
+    }
+
+    fn suspended(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.suspended.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn link(&self, class: Class) -> &Arc<Link> {

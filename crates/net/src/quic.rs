@@ -280,6 +280,10 @@ impl Connector for QuicConnector {
         self.open(None, address).await
     }
 
+    async fn resolve_seed(&self, address: &str) -> io::Result<Vec<String>> {
+        Ok(lookup(address).await?.iter().map(ToString::to_string).collect())
+    }
+
     fn check_address(&self, address: &str) -> io::Result<()> {
         crate::address::check(address)
     }
@@ -404,6 +408,7 @@ pub(crate) fn refusal_of(error: &ConnectionError) -> Option<Refusal> {
             AlertDescription::BadCertificate if error.reason.contains("not valid for name") => {
                 Refusal::Untrusted(Mistrust::WrongName)
             }
+            AlertDescription::AccessDenied => Refusal::Untrusted(Mistrust::WrongSecret),
             AlertDescription::CertificateRequired => Refusal::Untrusted(Mistrust::Missing),
             AlertDescription::NoApplicationProtocol => Refusal::NotQuorate,
             AlertDescription::BadCertificate

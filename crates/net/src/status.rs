@@ -8,6 +8,8 @@ use quorate_driver::handle::{Observer, Publisher, Stop, Unhealthy};
 use quorate_transport::{PeerEvent, PeerEventSender, PeerEvents, Refusal};
 use tokio::sync::watch;
 
+use crate::throttle::Throttle;
+
 /// The connectivity of an [`Endpoint`](crate::Endpoint), from [`Handle::status`](crate::Handle::status).
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -19,6 +21,9 @@ pub struct EndpointStatus {
     /// Why the listener cannot accept connections, after repeated errors or a panic. It is cleared by the next accepted
     /// connection, or by a second without an error.
     pub listener_error: Option<String>,
+    /// Why the latest incoming connection with a wrong cluster ID, certificate or secret was rejected. The log has its
+    /// origin.
+    pub incoming_refusal: Option<Refusal>,
 }
 
 impl EndpointStatus {
@@ -52,6 +57,7 @@ pub(crate) struct Reporter {
     publisher: Mutex<Option<Publisher<EndpointStatus, PeerEvent>>>,
     pub(crate) observer: Observer<EndpointStatus, PeerEvent>,
     pub(crate) stop: watch::Sender<Option<Stop>>,
+    warnings: Throttle,
 }
 
 impl Reporter {
@@ -62,6 +68,7 @@ impl Reporter {
             observer: publisher.observer(),
             publisher: Mutex::new(Some(publisher)),
             stop: watch::Sender::new(None),
+            warnings: Throttle::default(),
         })
     }
 
@@ -84,6 +91,13 @@ impl Reporter {
 
     pub(crate) fn set_listener_error(&self, error: Option<String>) {
         self.update(|status| std::mem::replace(&mut status.listener_error, error) != status.listener_error);
+    }
+
+    pub(crate) fn incoming_refused(&self, origin: &str, why: Refusal) {
+        self.update(|status| status.incoming_refusal.replace(why) != Some(why));
+        if self.warnings.is_due() {
+            tracing::warn!(origin, error = %why, "an incoming handshake failed");
+        }
     }
 
     /// Reports the stop. The first reason is kept.

@@ -82,6 +82,16 @@ pub trait Connector: Send + Sync + 'static {
         self.connect(NodeId::new(0), address).await
     }
 
+    /// Returns an address for each process behind a name, for
+    /// [`resolve_seed`](quorate_transport::Transport::resolve_seed). The default returns `address` itself.
+    ///
+    /// # Errors
+    ///
+    /// Any I/O error. Do not return an earlier or a partial answer in its place.
+    async fn resolve_seed(&self, address: &str) -> io::Result<Vec<String>> {
+        Ok(vec![address.to_owned()])
+    }
+
     /// Checks the syntax of a peer's address, without I/O. The default accepts any text.
     ///
     /// # Errors

@@ -42,6 +42,10 @@ impl Connector for Tcp {
         tuned(race(addresses, TcpStream::connect).await?)
     }
 
+    async fn resolve_seed(&self, address: &str) -> io::Result<Vec<String>> {
+        Ok(lookup(address).await?.iter().map(ToString::to_string).collect())
+    }
+
     fn check_address(&self, address: &str) -> io::Result<()> {
         crate::address::check(address)
     }

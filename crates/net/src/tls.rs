@@ -1,10 +1,11 @@
-//! Mutual TLS over any byte stream, with certificates bound to node IDs.
+//! Mutual TLS over any byte stream, with a shared secret or with certificates that are bound to node IDs.
 
 mod ahead;
 mod error;
 mod material;
 mod names;
 mod pem;
+mod secret;
 mod verify;
 mod wrap;
 
@@ -16,7 +17,7 @@ use quorate_core::NodeId;
 use quorate_transport::{Mistrust, Refusal};
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{CipherSuite, ClientConfig, ServerConfig};
@@ -29,11 +30,12 @@ pub(crate) use self::error::{refusal_of, refusal_of_config};
 pub use self::material::TlsMaterial;
 use self::names::Identity;
 pub use self::names::{ClusterNames, NodeNames};
+pub use self::secret::Secret;
 use self::verify::{Chains, Verifier, no_name};
 pub use self::wrap::{TlsAcceptor, TlsConnector};
 use crate::Stream;
 
-/// Mutual TLS (mTLS) with certificates bound to node IDs.
+/// Mutual TLS (mTLS) with certificates bound to node IDs, or [with a shared secret](Self::with_secret).
 ///
 /// Create one per node and wrap any connection type with [`connector`](Self::connector) and
 /// [`acceptor`](Self::acceptor). Clones share the certificates.
@@ -67,7 +69,8 @@ pub struct Tls(Arc<Inner>);
 struct Inner {
     /// The key usage that the first certificate lacked. Its successors may lack it too.
     missing_usage: Option<&'static str>,
-    names: Box<dyn NodeNames>,
+    /// `None` with a shared secret, whose holder may claim any node ID.
+    names: Option<Box<dyn NodeNames>>,
     config: TlsConfig,
     current: watch::Sender<Current>,
 }
@@ -78,9 +81,30 @@ pub(crate) struct Current {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
     #[cfg(feature = "quic")]
-    pub(crate) key: Arc<rustls::pki_types::PrivateKeyDer<'static>>,
+    pub(crate) key: Arc<PrivateKeyDer<'static>>,
     /// The number of reloads so far.
     pub(crate) generation: u64,
+}
+
+impl Current {
+    fn new(
+        mut client: ClientConfig,
+        mut server: ServerConfig,
+        #[cfg_attr(not(feature = "quic"), expect(unused_variables))] key: Arc<PrivateKeyDer<'static>>,
+    ) -> Self {
+        client.resumption = Resumption::disabled();
+        client.alpn_protocols = vec![ALPN.to_vec()];
+        server.session_storage = Arc::new(NoServerSessionStorage {});
+        server.send_tls13_tickets = 0;
+        server.alpn_protocols = vec![ALPN.to_vec()];
+        Self {
+            client: Arc::new(client),
+            server: Arc::new(server),
+            #[cfg(feature = "quic")]
+            key,
+            generation: 0,
+        }
+    }
 }
 
 /// [`Tls`] settings that cannot be reloaded.
@@ -144,7 +168,41 @@ impl Tls {
             Err(TlsError::KeyUsage { missing }) => Some(missing),
             _ => None,
         };
-        Ok(Self(Arc::new(Inner { names: Box::new(names), config, current, missing_usage })))
+        Ok(Self(Arc::new(Inner { names: Some(Box::new(names)), config, current, missing_usage })))
+    }
+
+    /// Creates a TLS context that admits the holders of a secret, without certificates. A holder can claim any node ID.
+    ///
+    /// Connections are encrypted with keys of their own, so a leaked secret does not reveal recorded traffic. Both sides
+    /// report a mismatch as [`Mistrust::WrongSecret`].
+    ///
+    /// ```no_run
+    /// use quorate_net::tls::{Secret, Tls};
+    /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
+    /// let tls = Tls::with_secret(&Secret::new(std::env::var("SECRET")?)?)?;
+    /// let endpoint = builder.bind_tls("0.0.0.0:7000", &tls).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`TlsError::Unusable`] if the operating system gives no randomness.
+    pub fn with_secret(secret: &Secret) -> Result<Self, TlsError> {
+        let config = TlsConfig::default();
+        let current = watch::Sender::new(secret.build(Arc::new(provider(config.provider)))?);
+        Ok(Self(Arc::new(Inner { names: None, config, current, missing_usage: None })))
+    }
+
+    /// Replaces the secrets without a restart, as [`reload`](Self::reload) replaces certificates.
+    ///
+    /// # Errors
+    ///
+    /// [`TlsError::OtherKind`] if this context uses certificates, and those of [`with_secret`](Self::with_secret).
+    pub fn reload_secret(&self, secret: &Secret) -> Result<(), TlsError> {
+        if self.0.names.is_some() {
+            return Err(TlsError::OtherKind);
+        }
+        secret.build(Arc::new(provider(self.0.config.provider))).map(|built| self.replace(built))
     }
 
     /// Rotates certificates without a restart.
@@ -155,18 +213,18 @@ impl Tls {
     /// # Errors
     ///
     /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid, a CA's, or lacks a key usage
-    /// that the first one had. The previous material stays in use.
+    /// that the first one had. [`TlsError::OtherKind`] if this context uses a secret. The previous material stays in use.
     #[doc(alias = "rotate")]
     pub fn reload(&self, material: TlsMaterial) -> Result<(), TlsError> {
+        if self.0.names.is_none() {
+            return Err(TlsError::OtherKind);
+        }
         let built = build(&material, self.0.config)?;
         match material.check(&provider(self.0.config.provider)) {
             Err(TlsError::KeyUsage { missing }) if Some(missing) == self.0.missing_usage => {}
             checked => checked?,
         }
-        self.0.current.send_modify(|current| {
-            let generation = current.generation + 1;
-            *current = Current { generation, ..built };
-        });
+        self.replace(built);
         Ok(())
     }
 
@@ -178,6 +236,12 @@ impl Tls {
     /// Wraps an acceptor in TLS.
     pub fn acceptor<A>(&self, inner: A) -> TlsAcceptor<A> {
         TlsAcceptor::new(self.clone(), inner)
+    }
+
+    fn replace(&self, built: Current) {
+        self.0
+            .current
+            .send_modify(|current| *current = Current { generation: current.generation + 1, ..built });
     }
 
     pub(crate) fn current(&self) -> Current {
@@ -193,7 +257,8 @@ impl Tls {
 
     /// The name that the TLS handshake checks when dialling `node`, or a seed.
     pub(crate) fn server_name(&self, node: Option<NodeId>) -> Result<ServerName<'static>, TlsError> {
-        Ok(match node.map(|node| Identity::of(&*self.0.names, node)).transpose()? {
+        let named = self.0.names.as_deref().zip(node);
+        Ok(match named.map(|(names, node)| Identity::of(names, node)).transpose()? {
             Some(Identity::Host(name)) => name,
             Some(Identity::Spiffe(_)) | None => no_name(),
         })
@@ -219,7 +284,8 @@ impl Tls {
     }
 
     fn names_node(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
-        Identity::of(&*self.0.names, node).is_ok_and(|identity| identity.is_in(certificate))
+        let is_named = |names| Identity::of(names, node).is_ok_and(|identity| identity.is_in(certificate));
+        self.0.names.as_deref().is_none_or(is_named)
     }
 }
 
@@ -238,28 +304,16 @@ fn build(material: &TlsMaterial, config: TlsConfig) -> Result<Current, TlsError>
     let chains = Arc::new(Chains::new(material, provider.clone())?);
     let verifier = Arc::new(Verifier { chains, client_proof: config.client_proof });
 
-    let mut client = ClientConfig::builder_with_provider(provider.clone())
+    let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(verifier.clone())
         .with_client_auth_cert(material.chain.clone(), material.key.clone_key())?;
-    client.resumption = Resumption::disabled();
-    client.alpn_protocols = vec![ALPN.to_vec()];
-
-    let mut server = ServerConfig::builder_with_provider(provider)
+    let server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(material.chain.clone(), material.key.clone_key())?;
-    server.session_storage = Arc::new(NoServerSessionStorage {});
-    server.send_tls13_tickets = 0;
-    server.alpn_protocols = vec![ALPN.to_vec()];
-    Ok(Current {
-        client: Arc::new(client),
-        server: Arc::new(server),
-        #[cfg(feature = "quic")]
-        key: material.key.clone(),
-        generation: 0,
-    })
+    Ok(Current::new(client, server, material.key.clone()))
 }
 
 /// The provider is passed explicitly: with two compiled in, rustls panics when choosing a default.

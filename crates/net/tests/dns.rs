@@ -298,13 +298,25 @@ async fn dialling_a_name_of_several_nodes_visits_each() {
     let one = builder(ONE).start(names, lines.listen(addresses[0])).expect("the configuration is valid");
     let _echoing = Echo::register(&one);
     let seeds = [2, 3].map(|id| node(&lines, NodeId::new(id), addresses[id as usize - 1]));
-    assert!(one.dial("seeds:1").await.is_err(), "the first address is its own");
+    assert!(one.dial("seeds:1").await.is_ok(), "its own address, the first, is skipped");
     for seed in &seeds {
         let _echoing = Echo::register(seed);
         assert_eq!(one.dial("seeds:1").await.expect("it listens"), seed.local().node);
         crate::seeds::assert_answers(&one, seed.local().node).await;
         crate::seeds::assert_answers(seed, ONE).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_leads_to_the_dialler_only_if_nobody_else_is_there() {
+    let (lines, book) = (Lines::default(), FakeResolver::of(&["10.0.0.1:1", "10.0.0.9:1", "10.0.0.2:1"]));
+    let one = builder(ONE).start(Names::new(lines.clone(), book), lines.listen("10.0.0.1:1")).unwrap();
+    assert!(one.dial("all.example:1").await.unwrap_err().to_string().contains("own ID"));
+    let _two = node(&lines, TWO, "10.0.0.2:1");
+    for _ in 0..10 {
+        assert_eq!(one.dial("all.example:1").await.unwrap(), TWO);
+    }
+    assert_eq!(one.resolve_seed("all.example:1").await.unwrap().len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -585,7 +597,7 @@ mod server {
         for unknown in ["nobody.test.:1", "_closed._tcp.two.test.", "_none._tcp.two.test."] {
             assert!(soon(resolver.resolve(unknown)).await.is_err(), "{unknown}");
         }
-        for malformed in ["no-port.test", "a.two.test.:port", "a.two.test.:70000", ""] {
+        for malformed in ["no-port", "192.0.2.1", "a.two.test.:port", "a.two.test.:70000", ""] {
             let error = soon(resolver.resolve(malformed)).await.expect_err(malformed);
             assert_eq!(error.kind(), io::ErrorKind::InvalidInput);
         }

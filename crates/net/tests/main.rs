@@ -22,6 +22,8 @@ mod metrics;
 #[cfg(feature = "quic")]
 mod quic;
 mod renewals;
+#[cfg(feature = "tls")]
+mod secret;
 mod seeds;
 mod slow;
 #[cfg(feature = "tls")]

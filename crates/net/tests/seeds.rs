@@ -280,3 +280,38 @@ async fn the_advertised_address_can_be_dialled_or_is_absent() {
         assert!(matches!(started, Err(StartError::AdvertisedAddress { .. })), "{wrong}: {started:?}");
     }
 }
+#[tokio::test(start_paused = true)]
+async fn a_suspended_peer_is_dialled_only_for_a_message() {
+    let lines = Lines::default();
+    let one = start(builder(ONE), &lines, "one");
+    one.set_peer_address(TWO, "two").unwrap();
+    assert!(one.suspend_peer(TWO));
+    sleep(Duration::from_secs(10)).await;
+    let dials = lines.dialled().len();
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(lines.dialled().len(), dials);
+
+    let two = start(builder(TWO), &lines, "two");
+    let _echoing = Echo::register(&two);
+    assert_answers(&one, TWO).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_leave_room_for_peers_and_for_nodes_that_join() {
+    let (lines, mut small) = (Lines::default(), config());
+    small.connections_max = 8;
+    let two = builder_with(TWO, small).start(lines.clone(), lines.listen("two")).unwrap();
+    let mut admitted = Vec::new();
+    for id in 10..30 {
+        let node = match id {
+            ..20 => builder(id.into()).start_client(lines.clone()).unwrap(),
+            _ => start(builder(id.into()), &lines, &id.to_string()),
+        };
+        admitted.extend(node.dial("two").await.ok().map(|_| (id, node)));
+    }
+    assert!(admitted.iter().map(|node| node.0).eq((10..18).chain([20])));
+    let (one, _echoing) = (start(builder(ONE), &lines, "one"), Echo::register(&two));
+    two.set_peer_address(ONE, "one").unwrap();
+    one.dial("two").await.unwrap();
+    assert_answers(&one, TWO).await;
+}

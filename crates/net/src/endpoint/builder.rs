@@ -96,10 +96,25 @@ impl Builder {
     ///
     /// [`StartError::Bind`] if the address cannot be bound, or an error of [`start`](Self::start).
     pub async fn bind(self, address: &str) -> Result<Endpoint, StartError> {
-        self.config.check()?;
-        let bound = Tcp::bind(address).await;
-        let acceptor = bound.map_err(|source| StartError::Bind { address: address.to_owned(), source })?;
+        let acceptor = self.listen(address).await?;
         self.start(Names::new(Tcp, SystemResolver), acceptor)
+    }
+
+    /// Like [`bind`](Self::bind), with TLS over the TCP connections.
+    ///
+    /// # Errors
+    ///
+    /// The same as [`bind`](Self::bind).
+    #[cfg(feature = "tls")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
+    pub async fn bind_tls(self, address: &str, tls: &crate::tls::Tls) -> Result<Endpoint, StartError> {
+        let acceptor = tls.acceptor(self.listen(address).await?);
+        self.start(Names::new(tls.connector(Tcp), SystemResolver), acceptor)
+    }
+
+    async fn listen(&self, address: &str) -> Result<crate::TcpAcceptor, StartError> {
+        self.config.check()?;
+        Tcp::bind(address).await.map_err(|source| StartError::Bind { address: address.to_owned(), source })
     }
 
     /// Starts an endpoint without a listener. The nodes that it connects to can still send to it, over
@@ -170,6 +185,7 @@ impl Builder {
             connector: Arc::new(connector),
             boots: Boots::new(boots_max),
             started: now(),
+            has_listener: !address.is_empty(),
             peers: ArcSwap::default(),
             changing: Mutex::default(),
             invitations,

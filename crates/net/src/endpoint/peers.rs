@@ -1,17 +1,15 @@
 use std::sync::{Arc, MutexGuard};
 
 use quorate_core::{Backoff, Jitter, NodeId};
-use quorate_transport::{AddressError, Reason, Refusal};
-use tokio::time::timeout;
+use quorate_transport::{AddressError, Reason};
 
 use super::Endpoint;
-use crate::frame::FrameReader;
 use crate::guests::Guests;
-use crate::handshake::{self, Class, HandshakeError, Hello, within};
+use crate::handshake::Class;
 use crate::outbound::Route;
-use crate::peer::{Attempt, Location, Peer};
+use crate::peer::{Location, Peer};
 use crate::reach::Reach;
-use crate::{Stream, waiter};
+use crate::waiter;
 
 /// The peer table.
 impl Endpoint {
@@ -63,6 +61,7 @@ impl Endpoint {
             }
             return Ok(());
         };
+        peer.set_suspended(false);
         let mut known = peer.location();
         known.is_pinned = location.is_pinned;
         if known.address != location.address {
@@ -82,84 +81,34 @@ impl Endpoint {
         self.shared.peer(node).or_else(added)
     }
 
-    pub(super) async fn dial_seed(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.check_address(address)?;
-        if *self.closing.borrow() {
-            return Err(AddressError::Closed);
-        }
-        let (stream, theirs) = self.identify(address).await.map_err(|error| match error.refusal() {
-            Some(refusal) => AddressError::refused(address, refusal),
-            None => AddressError::unreachable(address, error),
-        })?;
-        let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
-        let is_new = self.shared.peer(node).is_none();
-        let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
-        let ended = attempts.wait_for(|now| *now == up || !matches!(now, Attempt::Pending | Attempt::Up(_)));
-        let limit = 2 * self.shared.config.handshake_timeout;
-        let error = match timeout(limit, ended).await.ok().and_then(Result::ok).as_deref() {
-            Some(Attempt::Up(_)) => return Ok(node),
-            _ if *self.closing.borrow() => AddressError::Closed,
-            Some(Attempt::Refused(refusal)) => AddressError::refused(address, *refusal),
-            Some(Attempt::Failed(cause)) => AddressError::unreachable(address, cause.as_str()),
-            _ => AddressError::unreachable(address, format!("node {node} did not connect within {limit:?}")),
-        };
+    /// A pinned peer is the application's, and a peer without an address goes when it disconnects.
+    pub(super) fn suspend(&self, node: NodeId) {
         let locked = self.shared.lock_peers();
-        if is_new && self.shared.peer(node).is_some_and(|peer| peer.address().as_deref() == Some(address)) {
-            self.shared.remove_peer(locked, node, Reason::UnknownPeer);
+        let is_learned = |location: &Location| location.address.is_some() && !location.is_pinned;
+        let Some(peer) = self.shared.peer(node).filter(|peer| is_learned(&peer.location())) else { return };
+        peer.set_suspended(true);
+        let peers = self.shared.peers.load_full();
+        if peers.len() > SUSPENDED_MAX {
+            let idle =
+                Vec::from_iter(peers.iter().filter_map(|(node, peer)| Some((peer.idle_since()?, *node))));
+            if let Some((_, oldest)) = idle.iter().min().filter(|_| idle.len() > SUSPENDED_MAX) {
+                self.shared.remove_peer(locked, *oldest, Reason::UnknownPeer);
+            }
         }
-        Err(error)
-    }
-
-    /// Connects and asks which node is there.
-    async fn identify(&self, address: &str) -> Result<(Stream, Hello), HandshakeError> {
-        let shared = &self.shared;
-        let limit = shared.config.handshake_timeout;
-        let mut stream = within(limit, "connecting", shared.connector.connect_seed(address)).await?;
-        let (mut reader, ours) = (FrameReader::new(0), shared.hello(shared.local.node, Class::Main));
-        let theirs =
-            within(limit, "the handshake", handshake::identify(&mut stream, &mut reader, &ours)).await?;
-        if shared.boots.is_old(&theirs.met(shared.boots.arrival())) {
-            return Err(Refusal::Replaced { theirs: theirs.identity.boot }.into());
-        }
-        Ok((stream, theirs))
-    }
-
-    /// Hands an identified stream to its node's link, unless that is connected to the same process.
-    fn adopt(&self, theirs: &Hello, address: &str, stream: Stream) -> Result<Arc<Peer>, AddressError> {
-        let (node, boot) = (theirs.identity.node, theirs.identity.boot);
-        let found = Some(stream.resolved.map_or_else(|| address.to_owned(), |resolved| resolved.to_string()));
-        let locked = self.lock_open().ok_or(AddressError::Closed)?;
-        let Some(peer) = self.shared.peer(node) else {
-            let location =
-                Location { address: Some(address.to_owned()), is_pinned: false, found, opened: Some(stream) };
-            return Ok(self.add_peer(&locked, node, location));
-        };
-        let mut location = peer.location();
-        location.address.get_or_insert_with(|| address.to_owned());
-        let is_up = *peer.attempt.borrow() == Attempt::Up(boot);
-        if !is_up {
-            (location.found, location.opened) = (found, Some(stream));
-            peer.attempt.send_modify(|attempt| {
-                if !matches!(attempt, Attempt::Up(_)) {
-                    *attempt = Attempt::Pending;
-                }
-            });
-        }
-        drop((location, locked));
-        for link in peer.links().filter(|_| !is_up) {
-            link.heard(boot);
-            link.readdressed();
-        }
-        Ok(peer)
     }
 
     /// Locks the table unless the endpoint is closing. A shutdown that begins later finds what is added.
-    fn lock_open(&self) -> Option<MutexGuard<'_, Guests>> {
+    pub(super) fn lock_open(&self) -> Option<MutexGuard<'_, Guests>> {
         let locked = self.shared.lock_peers();
         (!*self.closing.borrow()).then_some(locked)
     }
 
-    fn add_peer(&self, locked: &MutexGuard<'_, Guests>, node: NodeId, location: Location) -> Arc<Peer> {
+    pub(super) fn add_peer(
+        &self,
+        locked: &MutexGuard<'_, Guests>,
+        node: NodeId,
+        location: Location,
+    ) -> Arc<Peer> {
         let config = &self.shared.config;
         let peer = Arc::new(Peer::new(location, Reach::new(node, self.shared.reporter.clone()), config));
         self.shared.change_peers(locked, |peers| peers.insert(node, peer.clone()));
@@ -172,3 +121,6 @@ impl Endpoint {
         peer
     }
 }
+
+/// How many suspended peers keep their address.
+const SUSPENDED_MAX: usize = 4096;

@@ -138,6 +138,13 @@ impl Link {
         state.reopen();
     }
 
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        let mut state = self.lock();
+        if std::mem::replace(&mut state.is_suspended, is_suspended) != is_suspended {
+            state.wake();
+        }
+    }
+
     /// Refuses new messages from now on.
     pub(crate) fn close(&self) {
         let mut state = self.lock();

@@ -8,7 +8,7 @@ use quorate_core::NodeId;
 use quorate_transport::Refusal;
 use tokio::time::timeout;
 
-use super::places::{Place, Places};
+use super::places::{Caller, Place, Places};
 use crate::endpoint::Shared;
 use crate::frame::FrameReader;
 use crate::guests::{Invitation, Visit};
@@ -51,6 +51,9 @@ impl Arriving {
                 if let HandshakeError::Refused(why) = error {
                     telemetry::handshake_failed(Some(why));
                 }
+                if let Some(why @ (Refusal::WrongCluster { .. } | Refusal::Untrusted(_))) = error.refusal() {
+                    self.shared.reporter.incoming_refused(&origin, why);
+                }
             }
             Err(_) => {
                 tracing::debug!(%origin, ?handshake_timeout, "closed incoming connection: handshake timed out")
@@ -65,6 +68,14 @@ impl Arriving {
         opened
             .inspect_err(|error| tracing::debug!(peer = %node, %error, "cannot open a reverse connection"))
             .ok()
+    }
+
+    fn caller(&self, theirs: &Hello) -> Caller {
+        match self.shared.peer(theirs.identity.node).and_then(|peer| peer.address()) {
+            Some(_) => Caller::Peer,
+            None if theirs.has_listener => Caller::Server,
+            None => Caller::Client,
+        }
     }
 
     /// Returns `None` for a reverse connection, which goes to the link that asked for it.
@@ -86,7 +97,8 @@ impl Arriving {
             match (theirs.is_reverse, is_anonymous) {
                 (true, true) => return Rejection::Distrust,
                 (true, false) => link = shared.lock_peers().take_invited(node, theirs.class),
-                (false, _) => place = places.take(node, theirs.class),
+                (false, true) => place = places.take(node, theirs.class, Caller::Client),
+                (false, false) => place = places.take(node, theirs.class, self.caller(theirs)),
             }
             if place.is_some() && theirs.is_invitable && !is_anonymous {
                 visit = Some(Visit::new(shared.clone(), node));
@@ -119,7 +131,7 @@ impl Arriving {
             location.found.clone().or_else(|| location.address.clone())
         });
         let address = address.ok_or_else(|| io::Error::other("the peer was removed"))?;
-        let place = places.take(node, class).ok_or(Refusal::Full)?;
+        let place = places.take(node, class, Caller::Peer).ok_or(Refusal::Full)?;
         let mut stream = shared.connect(node, &address).await?;
         let (mut reader, ours) =
             (FrameReader::new(0), Hello { is_reverse: true, ..shared.hello(node, class) });

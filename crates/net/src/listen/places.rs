@@ -20,6 +20,16 @@ struct State {
     warnings: Throttle,
 }
 
+/// Who asks for a slot. Clients must not be able to keep a cluster's nodes apart.
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    /// This node has its address. The peer table bounds their number, so each has room.
+    Peer,
+    /// It has a listener, so it may be joining. These share a reserve above the limit.
+    Server,
+    Client,
+}
+
 /// A share of a slot, released on drop.
 pub(super) struct Place {
     places: Arc<Places>,
@@ -31,11 +41,16 @@ impl Places {
         Self { state: Mutex::default(), max }
     }
 
-    /// Acquires a slot for a connection. `None` if other peers hold them all.
-    pub(super) fn take(self: &Arc<Self>, node: NodeId, class: Class) -> Option<Place> {
+    /// Acquires a slot for a connection. `None` if others hold all that this caller may use.
+    pub(super) fn take(self: &Arc<Self>, node: NodeId, class: Class, caller: Caller) -> Option<Place> {
         let mut state = self.lock();
         let key = (node, class);
-        if !state.taken.contains_key(&key) && state.taken.len() >= self.max {
+        let max = match caller {
+            Caller::Peer => usize::MAX,
+            Caller::Server => self.max.saturating_add(self.max / 8),
+            Caller::Client => self.max,
+        };
+        if !state.taken.contains_key(&key) && state.taken.len() >= max {
             if state.warnings.is_due() {
                 tracing::warn!(
                     peer = %node, connections_max = self.max,
@@ -73,14 +88,14 @@ mod tests {
     fn connections_of_one_peer_and_class_share_a_slot() {
         let places = Arc::new(Places::new(2));
         let (one, two) = (NodeId::new(1), NodeId::new(2));
-        let first = places.take(one, Class::Main);
-        let renewed = places.take(one, Class::Main);
-        let bulk = places.take(one, Class::Bulk);
+        let first = places.take(one, Class::Main, Caller::Client);
+        let renewed = places.take(one, Class::Main, Caller::Client);
+        let bulk = places.take(one, Class::Bulk, Caller::Client);
         assert!(first.is_some() && renewed.is_some() && bulk.is_some());
-        assert!(places.take(two, Class::Main).is_none());
+        assert!(places.take(two, Class::Main, Caller::Client).is_none());
         drop(first);
-        assert!(places.take(two, Class::Main).is_none());
+        assert!(places.take(two, Class::Main, Caller::Client).is_none());
         drop(renewed);
-        assert!(places.take(two, Class::Main).is_some());
+        assert!(places.take(two, Class::Main, Caller::Client).is_some());
     }
 }

@@ -63,7 +63,7 @@ pub struct Target {
     pub priority: u16,
     /// The relative chance of being tried first among targets of equal priority.
     pub weight: u16,
-    /// The addresses in order of preference. Only the first 16 are used.
+    /// The addresses in order of preference. Only the first 64 are used.
     pub addresses: Vec<SocketAddr>,
 }
 
@@ -147,7 +147,7 @@ impl Resolve for SystemResolver {
 }
 
 const TARGETS_MAX: usize = 32;
-const ADDRESSES_MAX: usize = 16;
+const ADDRESSES_MAX: usize = 64;
 
 #[cfg(test)]
 mod tests {

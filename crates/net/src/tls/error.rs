@@ -9,7 +9,7 @@ use rustls::server::VerifierBuilderError;
 use rustls::{AlertDescription, CertificateError};
 use thiserror::Error;
 
-/// An error in the certificates, key or node names of a [`Tls`](crate::Tls). Previously loaded material stays in use.
+/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded material stays in use.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -77,6 +77,16 @@ pub enum TlsError {
     /// The first certificate of the chain is marked as a certificate authority.
     #[error("the node's certificate is a CA certificate; reissue it with basicConstraints=CA:FALSE")]
     CaCertificate,
+    /// The text is no usable [`Secret`](super::Secret).
+    #[error("invalid shared secret: {reason}; generate one with `openssl rand -hex 32`")]
+    #[non_exhaustive]
+    Secret {
+        /// What is wrong with it.
+        reason: &'static str,
+    },
+    /// A reload would change between certificates and a shared secret.
+    #[error("not reloaded: changing between certificates and a shared secret needs a new `Tls`")]
+    OtherKind,
 }
 
 impl TlsError {
@@ -158,6 +168,7 @@ fn mistrust_of(error: &CertificateError) -> Mistrust {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             Mistrust::WrongName
         }
+        CertificateError::ApplicationVerificationFailure => Mistrust::WrongSecret,
         _ => Mistrust::Invalid,
     }
 }
@@ -168,13 +179,13 @@ pub(crate) fn refusal_of_alert(alert: AlertDescription) -> Option<Refusal> {
         AlertDescription::CertificateRequired | AlertDescription::NoCertificate => {
             Refusal::Untrusted(Mistrust::Missing)
         }
+        AlertDescription::AccessDenied => Refusal::Untrusted(Mistrust::WrongSecret),
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateRevoked
         | AlertDescription::CertificateExpired
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnknownCA
-        | AlertDescription::AccessDenied
         | AlertDescription::DecryptError => Refusal::Untrusted(Mistrust::OursRefused),
         AlertDescription::HandshakeFailure
         | AlertDescription::ProtocolVersion

@@ -66,6 +66,10 @@ impl<C: Connector> Connector for TlsConnector<C> {
         self.open(None, address).await
     }
 
+    async fn resolve_seed(&self, address: &str) -> io::Result<Vec<String>> {
+        self.inner.resolve_seed(address).await
+    }
+
     fn check_address(&self, address: &str) -> io::Result<()> {
         self.inner.check_address(address)
     }

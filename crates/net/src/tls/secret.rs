@@ -1,0 +1,230 @@
+//! TLS between the holders of one secret. Each derives the same Ed25519 key from it, and presents that as a raw public
+//! key (RFC 7250).
+
+use std::fmt;
+use std::sync::Arc;
+
+use ring::hkdf;
+use rustls::client::AlwaysResolvesClientRawPublicKeys;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, PeerIncompatible,
+    ServerConfig, SignatureScheme,
+};
+
+use super::{Current, TlsError};
+use crate::address::trim;
+
+/// The secrets that admit a node to a cluster, for [`Tls::with_secret`](super::Tls::with_secret).
+///
+/// A node uses the first one and accepts all of them, which allows a
+/// [rotation](crate::manual::operations#rotate-a-secret). `Debug` prints none.
+///
+/// ```
+/// use quorate_net::tls::{Secret, TlsError};
+///
+/// // Generate one with `openssl rand -hex 32`.
+/// let (old, new) = ("1f".repeat(32), "2e".repeat(32));
+/// let _both = Secret::new(format!("{old},{new}"))?;
+/// assert!(matches!(Secret::new("password"), Err(TlsError::Secret { .. })));
+/// # Ok::<(), TlsError>(())
+/// ```
+#[doc(alias("PSK", "pre-shared key", "token", "password"))]
+#[derive(Clone)]
+pub struct Secret {
+    /// The private key of each secret. There is at least one.
+    seeds: Vec<[u8; 32]>,
+}
+
+impl Secret {
+    /// Reads one to eight secrets that are separated by commas or white space. Quotes around the list or a secret, and a
+    /// byte order mark, are ignored.
+    ///
+    /// Each must be random text of at least 32 characters. Any client can get a public key against which to test
+    /// guesses, so a passphrase is not enough.
+    ///
+    /// # Errors
+    ///
+    /// [`TlsError::Secret`] if there is none, there are too many, or one is too short or not printable ASCII.
+    pub fn new(text: impl AsRef<str>) -> Result<Self, TlsError> {
+        let words = trim(text.as_ref()).split(|letter: char| letter == ',' || letter.is_whitespace());
+        let secrets =
+            Vec::from_iter(words.map(|word| word.trim_matches(['"', '\''])).filter(|word| !word.is_empty()));
+        let reason = if secrets.is_empty() {
+            "it is empty"
+        } else if secrets.iter().any(|secret| !secret.bytes().all(|byte| byte.is_ascii_graphic())) {
+            "it has a character that is not printable ASCII"
+        } else if secrets.iter().any(|secret| secret.len() < LEN_MIN) {
+            "each one needs at least 32 characters, without spaces or commas"
+        } else if secrets.len() > SECRETS_MAX {
+            "it lists more than 8"
+        } else {
+            return Ok(Self { seeds: secrets.into_iter().map(derive).collect() });
+        };
+        Err(TlsError::Secret { reason })
+    }
+
+    pub(super) fn build(&self, provider: Arc<CryptoProvider>) -> Result<Current, TlsError> {
+        let load = |seed: &[u8; 32]| {
+            let key = provider.key_provider.load_private_key(pkcs8(seed))?;
+            let public = key.public_key().ok_or(Error::General("the key has no public key".to_owned()))?;
+            Ok::<_, Error>(CertifiedKey::new(vec![public.to_vec().into()], key))
+        };
+        let mut keys = self.seeds.iter().map(load).collect::<Result<Vec<_>, _>>()?;
+        let accepted = keys.iter().flat_map(|key| key.cert.clone()).collect();
+        let verifier =
+            Arc::new(Verifier { accepted, algorithms: provider.signature_verification_algorithms });
+        let own = Arc::new(keys.swap_remove(0));
+        // QUIC's stateless resets need a key that no other node has.
+        let mut unique = [0; 32];
+        provider.secure_random.fill(&mut unique).map_err(Error::from)?;
+
+        let client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone())
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
+        let server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
+        Ok(Current::new(client, server, Arc::new(pkcs8(&unique))))
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secret").field("count", &self.seeds.len()).finish_non_exhaustive()
+    }
+}
+
+/// Accepts a peer that signs the handshake with one of these keys.
+#[derive(Debug)]
+struct Verifier {
+    accepted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    /// rustls sends the alert `access_denied` for this error, which tells the peer the cause.
+    fn check(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
+        match self.accepted.contains(key) {
+            true => Ok(()),
+            false => Err(CertificateError::ApplicationVerificationFailure.into()),
+        }
+    }
+}
+
+/// The methods that both verifier traits have.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            Err(PeerIncompatible::Tls12NotOffered.into())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            key: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature_with_raw_key(message, &key.as_ref().into(), signature, &self.algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            vec![SignatureScheme::ED25519]
+        }
+
+        fn requires_raw_public_keys(&self) -> bool {
+            true
+        }
+    };
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.check(key).map(|()| ServerCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check(key).map(|()| ClientCertVerified::assertion())
+    }
+
+    verify_signatures!();
+}
+
+/// The cluster ID is left out, so that a node of another cluster gets far enough to be told so.
+fn derive(secret: &str) -> [u8; 32] {
+    let mut seed = [0; 32];
+    let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, b"quorate shared secret 1").extract(secret.as_bytes());
+    let expanded = extracted.expand(&[b"ed25519"], hkdf::HKDF_SHA256).and_then(|key| key.fill(&mut seed));
+    expanded.expect("the output is as long as the hash");
+    seed
+}
+
+/// An Ed25519 private key as in RFC 8410, section 7.
+fn pkcs8(seed: &[u8; 32]) -> PrivateKeyDer<'static> {
+    let header = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    PrivatePkcs8KeyDer::from([&header[..], seed].concat()).into()
+}
+
+const LEN_MIN: usize = 32;
+const SECRETS_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn the_derivation_is_frozen() {
+        let seed = derive(&"0".repeat(32)).map(|byte| format!("{byte:02x}")).concat();
+        assert_eq!(seed, "3d170483817c66f666cecfa3aa233ea9ee33e06b80f2cde56acfbc581ffe9e7c");
+    }
+
+    proptest! {
+        #[test]
+        fn a_list_is_read_however_it_was_saved(
+            secrets in prop::collection::vec("[A-Za-z0-9+/=]{32,70}", 1..=8),
+            separator in "(,|, | |\n|\r\n|\",\")",
+            (before, after) in prop::sample::select(vec![("", "\n"), ("\u{feff}", "\r\n"), ("\"", "\""), (" '", "' ")]),
+            noise: String,
+        ) {
+            let read = Secret::new(format!("{before}{}{after}", secrets.join(&separator))).unwrap();
+            prop_assert_eq!(read.seeds, Vec::from_iter(secrets.iter().map(|secret| derive(secret))));
+            prop_assert!(Secret::new(&noise).is_err() || noise.len() >= LEN_MIN);
+        }
+    }
+}
