@@ -13,6 +13,7 @@ pub struct Backend<T> {
     pub(crate) value: T,
     pub(crate) weight: u32,
     pub(crate) zone: Option<String>,
+    pub(crate) priority: u16,
 }
 
 impl<T> Backend<T> {
@@ -26,7 +27,7 @@ impl<T> Backend<T> {
 
     /// Creates a backend of weight 1 in no zone, for a value such as a client or a connection pool.
     pub fn named(name: impl Into<String>, value: T) -> Self {
-        Self { name: name.into(), value, weight: 1, zone: None }
+        Self { name: name.into(), value, weight: 1, zone: None, priority: 0 }
     }
 
     /// Sets the share of requests relative to other backends. A backend of weight 0 gets none.
@@ -39,6 +40,19 @@ impl<T> Backend<T> {
     #[must_use]
     pub fn with_zone(self, zone: impl Into<String>) -> Self {
         Self { zone: Some(zone.into()), ..self }
+    }
+
+    /// Sets the failover tier, as in SRV records. A backend gets first attempts only while none with a lower number is
+    /// usable. Default 0.
+    #[must_use]
+    #[doc(alias("backup", "standby"))]
+    pub fn with_priority(self, priority: u16) -> Self {
+        Self { priority, ..self }
+    }
+
+    /// The failover tier.
+    pub fn priority(&self) -> u16 {
+        self.priority
     }
 
     /// The name that identifies the backend.

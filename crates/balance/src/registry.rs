@@ -1,6 +1,6 @@
 //! The backend list with its health, from which routes are built. Picks never touch it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -29,6 +29,7 @@ pub(crate) struct Entry<T> {
     pub(crate) slot: Arc<Slot<T>>,
     weight: u32,
     zone: Option<String>,
+    priority: u16,
     /// Set by `Balancer::drain`.
     is_drained: bool,
     /// Never `Draining`.
@@ -69,11 +70,12 @@ impl<T> Registry<T> {
             self.entries.keys().copied().filter(|id| !backends.contains_key(id)).collect();
         gone.iter().for_each(|id| self.health.remove(*id));
         let gone = gone.iter().filter_map(|id| self.entries.remove(id)).collect();
-        for (id, Backend { name, value, weight, zone }) in backends {
+        for (id, Backend { name, value, weight, zone, priority }) in backends {
             let entry = self.entries.entry(id).or_insert_with(|| Entry {
                 slot: Arc::new(create(id, name, value)),
                 weight,
                 zone: None,
+                priority,
                 is_drained: false,
                 health: BackendState::Unchecked,
                 fails_checks: false,
@@ -83,7 +85,7 @@ impl<T> Registry<T> {
                 is_initial,
                 reported: None,
             });
-            (entry.weight, entry.zone) = (weight, zone);
+            (entry.weight, entry.zone, entry.priority) = (weight, zone, priority);
             self.health.insert(now, id);
             self.health.set_draining(now, id, entry.is_draining());
         }
@@ -203,7 +205,8 @@ impl<T> Registry<T> {
         }
     }
 
-    /// Builds the tiers: the local zone, the other zones, backends that await their first check, and the last resorts.
+    /// Builds the tiers: for each priority the local zone and the other zones, then the backends that await their first
+    /// check, and the last resorts.
     pub(crate) fn routes(&self, config: &Config, previous: &Routes<T>, random: &Random) -> Routes<T> {
         let is_usable = |entry: &Entry<T>| match entry.health {
             BackendState::Healthy => true,
@@ -216,36 +219,46 @@ impl<T> Registry<T> {
             Policy::RoundRobin => entry.weight.min(1),
             _ => entry.weight,
         };
-        let (mut local_healthy, mut local_total) = (0, 0);
+        // For each priority: the local zone's healthy and total weight, and whether a backend is healthy.
+        let (mut local, mut working) = (BTreeMap::<u16, (u64, u64)>::new(), BTreeSet::new());
+        let is_healthy = |entry: &Entry<T>| is_usable(entry) && !is_throttled(entry) && !entry.is_drained;
+        for entry in self.entries.values().filter(|it| is_healthy(it) && it.health == BackendState::Healthy) {
+            working.extend((entry.weight > 0).then_some(entry.priority));
+        }
         // New backends that await a check are no loss of capacity.
         for entry in self.entries.values().filter(|it| is_local(it) && it.health != BackendState::Unchecked) {
-            let weight = u64::from(weight(entry));
-            local_total += weight;
-            local_healthy +=
-                if is_usable(entry) && !is_throttled(entry) && !entry.is_drained { weight } else { 0 };
+            let ((healthy, total), weight) =
+                (local.entry(entry.priority).or_default(), u64::from(weight(entry)));
+            *total += weight;
+            *healthy += if is_healthy(entry) { weight } else { 0 };
         }
-        let prefers_local = config.zone_failover_below.is_reached(local_healthy, local_total);
 
-        let mut tiers = [const { Vec::new() }; 5];
+        let mut tiers = BTreeMap::<_, Vec<_>>::new();
         for entry in self.entries.values().filter(|entry| !entry.is_draining()) {
+            // The cap on ejections can leave failing backends in service. They share the first tier that works, where
+            // their few requests show when they have recovered.
+            let priority = working.first().map_or(entry.priority, |first| entry.priority.max(*first));
+            let (healthy, total) = local.get(&priority).copied().unwrap_or_default();
+            let is_remote = config.zone_failover_below.is_reached(healthy, total) && !is_local(entry);
             let tier = match entry.health {
-                _ if is_usable(entry) => usize::from(prefers_local && !is_local(entry)),
-                BackendState::Unchecked => 2,
-                _ => 3 + usize::from(entry.fails_checks),
+                _ if is_usable(entry) => (0, priority, is_remote),
+                BackendState::Unchecked => (1, entry.priority, false),
+                _ => (LAST_RESORT + u8::from(entry.fails_checks), entry.priority, false),
             };
             let step = match entry.health {
                 _ if is_throttled(entry) => 1,
                 BackendState::Ejected => STEPS,
                 _ => entry.step,
             };
-            tiers[tier].push(Candidate { slot: &entry.slot, weight: weight(entry), step });
+            tiers.entry(tier).or_default().push(Candidate { slot: &entry.slot, weight: weight(entry), step });
         }
         let affinity = (config.policy == Policy::Affinity).then(|| {
             let weights: Vec<_> = self.entries.iter().map(|(id, entry)| (*id, entry.weight)).collect();
             Affinity::new(&weights, previous.affinity.as_ref())
         });
-        let [tiers, last_resort] = [&tiers[..3], &tiers[3..]]
-            .map(|tiers| tiers.iter().filter_map(|tier| Tier::new(tier, previous, random)).collect());
+        let last_resort = tiers.split_off(&(LAST_RESORT, 0, false));
+        let [tiers, last_resort] = [tiers, last_resort]
+            .map(|tiers| tiers.values().filter_map(|tier| Tier::new(tier, previous, random)).collect());
         Routes { tiers, last_resort, affinity, backends: self.entries.len() }
     }
 }
@@ -327,3 +340,5 @@ fn entry_of<'a, T>(
 
 const STEPS: u32 = 10;
 const SUCCESSES_MAX: u64 = 4_096;
+/// The first rank of the tiers that are out of service.
+const LAST_RESORT: u8 = 2;

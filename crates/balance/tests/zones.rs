@@ -45,3 +45,18 @@ fn without_local_backends_all_zones_are_equal() {
         assert_eq!(counts(&zoned(Policy::RoundRobin, zone), 12), [2; 6]);
     }
 }
+#[tokio::test(start_paused = true)]
+async fn a_priority_serves_only_while_those_before_it_fail() {
+    let balancer = zoned(Policy::RoundRobin, Some("a"));
+    let backend = |(id, zone, priority)| Backend::new(id).with_zone(zone).with_priority(priority);
+    balancer.update([(0, "b", 1), (1, "b", 1), (2, "a", 5), (3, "b", 5)].map(backend)).unwrap();
+    assert_eq!(counts(&balancer, 12), [6, 6, 0, 0]);
+    let mut tried = Tried::new();
+    assert_eq!([(); 4].map(|()| *balancer.pick_untried(&mut tried).unwrap())[2..], [2, 3]);
+    eject(&balancer, 0);
+    assert_eq!(counts(&balancer, 12), [0, 12, 0, 0]);
+    eject(&balancer, 1);
+    assert_eq!(counts(&balancer, 12), [0, 0, 12, 0]);
+    pass(30_100).await;
+    assert_eq!(counts(&balancer, 12), [6, 6, 0, 0]);
+}

@@ -249,12 +249,12 @@ impl Builder {
 }
 
 fn parse(backend: Backend<impl Display>) -> Result<Backend<Authority>, Error> {
-    let Backend { name, value, weight, zone } = backend;
+    let Backend { name, value, weight, zone, priority } = backend;
     let text = value.to_string();
     let is_valid =
         |address: &Authority| address.port().is_some() && !address.host().is_empty() && !text.contains('@');
     match text.parse().ok().filter(is_valid) {
-        Some(value) => Ok(Backend { name, value, weight, zone }),
+        Some(value) => Ok(Backend { name, value, weight, zone, priority }),
         None => Err(Error::Config { field: "backends", range: "host:port", value: format!("{text:?}") }),
     }
 }
