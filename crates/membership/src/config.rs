@@ -68,7 +68,7 @@ pub struct Config {
     /// The time limit of one full sync, including the connection to a seed. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sync_timeout: Duration,
-    /// How long a leaving node waits for an acknowledgement. Default: 2 s.
+    /// How long a leave, a removal or a flush waits for an acknowledgement. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub leave_timeout: Duration,
     /// How long a failed or departed member is remembered. A longer partition heals only through the seeds. Default:

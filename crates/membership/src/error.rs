@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{HasOutcome, Outcome};
+use quorate_core::{HasOutcome, NodeId, Outcome};
 use quorate_transport::{AddressError, CallError, RegisterError};
 
 use crate::METADATA_MAX;
@@ -47,6 +47,30 @@ pub enum Error {
     /// The node has stopped, or too many requests are queued. The call had no effect.
     #[error(transparent)]
     NotQueued(quorate_driver::Error),
+    /// A [`join`](crate::Membership::join) failed.
+    #[error("cannot join through {address}: {cause}")]
+    #[non_exhaustive]
+    Join {
+        /// The address that was tried.
+        address: String,
+        /// Why it failed.
+        #[source]
+        cause: SeedError,
+    },
+    /// The node is this one, or is neither a member nor remembered as failed.
+    #[error(
+        "not removed: node {0} is not another member or a failed one; a node removes itself with `leave`"
+    )]
+    UnknownNode(NodeId),
+    /// The metadata key has an owner on this node.
+    #[error(
+        "metadata key {0:?} not claimed: it has an owner on this node; use that `MetadataKey` or drop it"
+    )]
+    KeyTaken(String),
+    /// No member answered within [`leave_timeout`](crate::Config::leave_timeout). The change still spreads by gossip
+    /// while this node runs.
+    #[error("outcome unknown: no member acknowledged the change; it spreads if this node reaches one later")]
+    Unacknowledged,
 }
 
 impl Error {
@@ -54,7 +78,10 @@ impl Error {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Config { .. } | Self::MetadataTooLarge { .. } | Self::Register(_) => Outcome::NotDone,
+            Self::UnknownNode(_) | Self::KeyTaken(_) => Outcome::NotDone,
+            Self::Join { cause: SeedError::Dial(_), .. } => Outcome::NotDone,
             Self::NotJoined { .. } | Self::LeaveUnacknowledged => Outcome::Unknown,
+            Self::Join { .. } | Self::Unacknowledged => Outcome::Unknown,
             Self::NotQueued(error) => error.outcome(),
         }
     }

@@ -5,15 +5,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::NodeId;
 
+use crate::metadata::decode;
+
 /// A node in the cluster. Clones share the address and metadata.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Member {
     pub(crate) id: NodeId,
     pub(crate) address: Arc<str>,
+    /// As sent: plain or keyed.
     pub(crate) metadata: Bytes,
+    plain: Bytes,
 }
 
 impl Member {
+    pub(crate) fn new(id: NodeId, address: Arc<str>, metadata: Bytes) -> Self {
+        let plain =
+            decode(&metadata).map_or_else(|| metadata.clone(), |(plain, _)| metadata.slice_ref(plain));
+        Self { id, address, metadata, plain }
+    }
+
     /// The node's ID, which stays the same across restarts and addresses.
     pub fn id(&self) -> NodeId {
         self.id
@@ -24,9 +34,15 @@ impl Member {
         &self.address
     }
 
-    /// The bytes that the node published, such as its zone or its service ports.
+    /// The bytes that the node published without a key, such as its zone or its service ports.
     pub fn metadata(&self) -> &Bytes {
-        &self.metadata
+        &self.plain
+    }
+
+    /// The value that the node published under a [key](crate::Membership::claim_key).
+    pub fn value(&self, key: &str) -> Option<&[u8]> {
+        let (_, entries) = decode(&self.metadata)?;
+        entries.into_iter().find(|[name, _]| *name == key.as_bytes()).map(|[_, value]| value)
     }
 }
 
@@ -101,7 +117,7 @@ pub enum Event {
     /// A member did not refute a suspicion in time, and was removed.
     #[doc(alias("dead", "down"))]
     Failed(Member),
-    /// A member left gracefully, and was removed.
+    /// A member left gracefully, or a member or failed node was [removed](crate::Membership::remove) by force.
     Left(Member),
     /// Another process uses the local node's ID. The cluster ignores this one until the other fails or leaves.
     #[doc(alias = "duplicate")]

@@ -1,6 +1,6 @@
 use std::hash::{Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,8 +10,9 @@ use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
 use quorate_driver::{Driver, Handle};
 use quorate_transport::Transport;
 
-use crate::config::{check_metadata, invalid};
-use crate::host::{Published, SwimHost};
+use crate::config::{check_address, invalid};
+use crate::host::{Published, Request, SwimHost};
+use crate::metadata::{Metadata, MetadataKey};
 use crate::swim::Swim;
 use crate::{Config, Error, Event, Members, MembershipStatus};
 
@@ -25,10 +26,37 @@ use crate::{Config, Error, Event, Members, MembershipStatus};
 pub struct Membership(Arc<Inner>);
 
 #[derive(Debug)]
-struct Inner {
+pub(crate) struct Inner {
     id: NodeId,
     driver: Driver<SwimHost>,
     published: Published,
+    /// Locked until a change is queued, which keeps the changes in order.
+    metadata: Mutex<Metadata>,
+}
+
+impl Inner {
+    /// Applies a change if its result fits and can be queued.
+    pub(crate) fn change_metadata(&self, change: impl FnOnce(&mut Metadata)) -> Result<(), Error> {
+        let mut metadata = self.metadata();
+        let mut changed = metadata.clone();
+        change(&mut changed);
+        self.publish(&changed).map(|()| *metadata = changed)
+    }
+
+    pub(crate) fn release_key(&self, key: &str) {
+        let mut metadata = self.metadata();
+        metadata.keys.remove(key);
+        // If the queue is full, the next change or flush sends the removal.
+        let _ = self.publish(&metadata);
+    }
+
+    fn publish(&self, metadata: &Metadata) -> Result<(), Error> {
+        self.driver.send(Request::SetMetadata(metadata.encode()?)).map_err(Error::NotQueued)
+    }
+
+    fn metadata(&self) -> MutexGuard<'_, Metadata> {
+        self.metadata.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Membership {
@@ -42,14 +70,16 @@ impl Membership {
     /// # Panics
     ///
     /// Panics outside a Tokio runtime, or if the runtime's timer is not enabled.
-    pub fn start(transport: Arc<dyn Transport>, config: Config) -> Result<Self, Error> {
+    pub fn start(transport: Arc<dyn Transport>, mut config: Config) -> Result<Self, Error> {
         let address = advertised_address(&*transport)?;
         let mut seed = Fingerprint::default();
         (transport.local(), &address).hash(&mut seed);
         let id = transport.local().node;
+        let metadata = Metadata::new(config.metadata.clone());
+        config.metadata = metadata.encode()?;
         let core = Swim::new(id, &address, config.clone(), Time::ZERO, Rng::from_seed(seed.finish()))?;
         let (driver, published) = SwimHost::start(transport, core, config)?;
-        Ok(Self(Arc::new(Inner { id, driver, published })))
+        Ok(Self(Arc::new(Inner { id, driver, published, metadata: Mutex::new(metadata) })))
     }
 
     /// Waits until this node has met another member. A node with no seed but itself is a new cluster, and has joined.
@@ -72,6 +102,48 @@ impl Membership {
                 Err(Error::NotJoined { timeout, seeds })
             }
         }
+    }
+
+    /// Merges this node's cluster with that of the node at `address`, and returns that node's ID. Once it returns,
+    /// [`members`](Self::members) has the other node's members, and that node knows this one.
+    ///
+    /// It makes one attempt of at most [`Config::sync_timeout`], and does not add the address to the seeds.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the attempt continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Join`] with the cause, [`Error::Config`] for a malformed address, or [`Error::NotQueued`].
+    pub async fn join(&self, address: impl ToString) -> Result<NodeId, Error> {
+        let address = address.to_string().trim().to_owned();
+        check_address("address", &address)?;
+        let joined = self.0.driver.call(|reply| Request::Join(address.as_str().into(), reply)).await;
+        let node = joined.map_err(Error::NotQueued)?.map_err(|cause| Error::Join { address, cause })?;
+        self.0.driver.call(Request::Barrier).await.map_err(Error::NotQueued)?;
+        Ok(node)
+    }
+
+    /// Removes a node that will not return, without waiting for the failure detector. All members see
+    /// [`Event::Left`], even if it had already failed, and stop trying to reach it.
+    ///
+    /// It returns once another member knows, and can be repeated. A node that is still running joins again.
+    ///
+    /// # Cancel safety
+    ///
+    /// Once polled, the removal continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::UnknownNode`], [`Error::Unacknowledged`] or [`Error::NotQueued`].
+    #[doc(alias("force leave", "force-leave", "forget"))]
+    pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
+        let node = node.into();
+        if !self.0.driver.call(|reply| Request::Remove(node, reply)).await.map_err(Error::NotQueued)? {
+            return Err(Error::UnknownNode(node));
+        }
+        self.confirm(node).await
     }
 
     /// The local node's ID.
@@ -100,15 +172,69 @@ impl Membership {
         events.map(|event| event.unwrap_or_else(|lagged| Event::Lagged { count: lagged.missed })).boxed()
     }
 
-    /// Replaces this node's metadata without waiting. Other members may skip a value that is soon replaced.
+    /// Replaces this node's [plain metadata](crate::Member::metadata) without waiting, and leaves its keys alone. Other
+    /// members may skip a value that is soon replaced.
     ///
     /// # Errors
     ///
     /// [`Error::MetadataTooLarge`] or [`Error::NotQueued`].
     pub fn set_metadata(&self, metadata: impl Into<Bytes>) -> Result<(), Error> {
-        let metadata = metadata.into();
-        check_metadata(&metadata)?;
-        self.0.driver.send(metadata).map_err(Error::NotQueued)
+        let plain = metadata.into();
+        self.0.change_metadata(|metadata| metadata.plain = plain)
+    }
+
+    /// Becomes the only owner of a metadata key on this node, so that parts of a program cannot overwrite each other.
+    ///
+    /// The keys and the plain metadata share [`METADATA_MAX`](crate::METADATA_MAX) bytes. The keyed form takes 6 of them,
+    /// and each key 4 more than its name and value. Names that begin with `quorate.` are reserved.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), quorate_membership::Error> {
+    /// # let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
+    /// # let node = quorate_membership::Membership::start(transport, Default::default())?;
+    /// let zone = node.claim_key("zone")?;
+    /// zone.set("eu-1")?;
+    /// node.flush().await?;
+    /// assert_eq!(node.members()[0].value("zone"), Some(&b"eu-1"[..]));
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::KeyTaken`], or [`Error::Config`] unless the key has 1 to 255 bytes.
+    #[doc(alias("tag", "label"))]
+    pub fn claim_key(&self, key: &str) -> Result<MetadataKey, Error> {
+        if !(1..=255).contains(&key.len()) {
+            return Err(invalid("key", key, "1 to 255 bytes"));
+        }
+        let (mut metadata, key) = (self.0.metadata(), Arc::<str>::from(key));
+        if metadata.keys.contains_key(&key) {
+            return Err(Error::KeyTaken(key.to_string()));
+        }
+        metadata.keys.insert(key.clone(), None);
+        Ok(MetadataKey { node: Arc::downgrade(&self.0), key })
+    }
+
+    /// Waits until another member has this node's current metadata, which then spreads even if this process exits. A
+    /// node without other members does not wait: it succeeds unless it remembers one that has failed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unacknowledged`] or [`Error::NotQueued`].
+    pub async fn flush(&self) -> Result<(), Error> {
+        self.0.change_metadata(|_| {})?;
+        self.confirm(self.0.id).await
+    }
+
+    async fn confirm(&self, about: NodeId) -> Result<(), Error> {
+        let confirmed = self.0.driver.call(|reply| Request::Confirm(about, reply)).await;
+        self.0.driver.call(Request::Barrier).await.map_err(|_| Error::Unacknowledged)?;
+        confirmed.unwrap_or(false).then_some(()).ok_or(Error::Unacknowledged)
     }
 
     /// Tells the cluster that this node is leaving, and stops the node. Call it before shutting down the transport.

@@ -22,6 +22,7 @@
 //! ```
 
 mod broadcasts;
+mod confirmations;
 mod io;
 mod local;
 mod packet;
@@ -38,6 +39,7 @@ use std::time::Duration;
 use quorate_core::{Core, Fingerprint, Liveness, NodeId, Rng, Time};
 
 use self::broadcasts::Broadcasts;
+use self::confirmations::{Confirmation, Confirmations};
 pub use self::io::{Input, Output};
 use self::local::{Local, Reaction, Role};
 use self::packet::{Claim, Digest, Kind, Update, Version};
@@ -59,6 +61,7 @@ pub struct Swim {
     relays: Relays,
     schedule: Schedule,
     leave: Option<Leave>,
+    confirmations: Confirmations,
     /// The number of the last ping.
     sequence: u64,
     next_gossip: Time,
@@ -86,7 +89,7 @@ impl Swim {
     pub fn new(id: NodeId, address: &str, config: Config, now: Time, mut rng: Rng) -> Result<Self, Error> {
         config.validate()?;
         check_address("address", address)?;
-        let member = Member { id, address: address.into(), metadata: config.metadata.clone() };
+        let member = Member::new(id, address.into(), config.metadata.clone());
         let local = Local::new(member, rng.next_u64() as u32);
         let mut broadcasts = Broadcasts::default();
         broadcasts.push(local.update());
@@ -98,6 +101,7 @@ impl Swim {
             relays: Relays::default(),
             schedule: Schedule::new(now, address, &config, rng.fork()),
             leave: None,
+            confirmations: Confirmations::default(),
             sequence: 0,
             next_gossip: now,
             resume_at: None,
@@ -129,8 +133,17 @@ impl Swim {
         self.table.entry(node).is_some()
     }
 
+    /// Whether `node` is another node that is alive or suspected.
+    pub(crate) fn is_peer(&self, node: NodeId) -> bool {
+        self.table.entry(node).is_some_and(|entry| entry.is_live())
+    }
+
     fn on_message(&mut self, from: NodeId, packet: &Packet) {
         self.merge(&packet.updates);
+        if let Kind::Ack { sequence } = packet.kind {
+            let confirmed = self.confirmations.ack(sequence);
+            self.outputs.extend(confirmed.map(|id| Output::Confirmed { id, acknowledged: true }));
+        }
         match packet.kind {
             Kind::Ack { sequence } if self.leave.is_some_and(|leave| leave.sequence == sequence) => {
                 self.finish_leave(true);
@@ -233,6 +246,7 @@ impl Swim {
     /// `is_late` means that the process was paused, so replies may be waiting unread.
     fn on_timer(&mut self, is_late: bool) {
         let now = self.now;
+        self.continue_confirmations();
         if self.local.role == Role::Left {
             return self.continue_leave();
         }
@@ -261,6 +275,42 @@ impl Swim {
                 self.probe(step);
             }
             self.gossip();
+        }
+    }
+
+    fn start_confirmation(&mut self, id: u64, about: NodeId) {
+        self.sequence += 1;
+        let (sequence, next, deadline) = (self.sequence, self.now, self.now + self.config.leave_timeout);
+        if !self.confirmations.start(Confirmation { id, about, sequence, next, deadline }) {
+            self.outputs.push_back(Output::Confirmed { id, acknowledged: false });
+        }
+    }
+
+    fn continue_confirmations(&mut self) {
+        for Confirmation { id, about, sequence, deadline, .. } in
+            self.confirmations.due(self.now, &self.config)
+        {
+            let is_alone = self.table.peers() == 0;
+            if is_alone || deadline <= self.now || self.local.role != Role::Active {
+                self.confirmations.ack(sequence);
+                // A member that has failed may only be cut off, and still hold this node's old record.
+                let is_own = self.table.entry(about).is_none();
+                let acknowledged =
+                    is_alone && !(is_own && self.table.entries().any(|entry| entry.state == State::Dead));
+                self.outputs.push_back(Output::Confirmed { id, acknowledged });
+                continue;
+            }
+            let update = self.table.entry(about).map_or_else(|| self.local.update(), |entry| entry.record());
+            for to in self.table.sample(self.transmissions_max(), Some(about), &mut self.rng) {
+                let packet = Packet { kind: self.ping_kind(sequence), updates: vec![update.clone()] };
+                self.outputs.extend(self.address(to).map(|address| Output::Send { to, address, packet }));
+            }
+        }
+    }
+
+    fn remove(&mut self, node: NodeId) {
+        if let Some(version) = self.table.entry(node).map(|entry| entry.version) {
+            self.merge(&[Update { node, version, claim: Claim::Left }]);
         }
     }
 
@@ -342,8 +392,11 @@ impl Swim {
     }
 
     fn request_sync(&mut self, (to, address): sync::Target) {
-        let packet = sync::request(&self.local, &self.table);
-        self.outputs.push_back(Output::Request { to, address, packet });
+        self.outputs.push_back(Output::Request { to, address, packet: self.sync_request() });
+    }
+
+    pub(crate) fn sync_request(&self) -> Packet {
+        sync::request(&self.local, &self.table)
     }
 
     /// Returns the ping's sequence number.
@@ -366,8 +419,7 @@ impl Swim {
     fn send_to(&mut self, to: NodeId, address: Arc<str>, kind: Kind) {
         let mut updates = self.broadcasts.take(self.transmissions_max());
         // Lifeguard's buddy system: each packet tells its receiver what it has to refute.
-        let accused =
-            self.table.entry(to).filter(|entry| matches!(entry.state, State::Suspect | State::Dead));
+        let accused = self.table.entry(to).filter(|entry| entry.state != State::Alive);
         updates.extend(accused.map(|entry| entry.update()));
         self.outputs.push_back(Output::Send { to, address, packet: Packet { kind, updates } });
     }
@@ -400,6 +452,9 @@ impl Core for Swim {
                 }
             }
             Input::Leave => self.start_leave(),
+            Input::Join(address) => self.request_sync((None, address)),
+            Input::Remove(node) => self.remove(node),
+            Input::Confirm { id, about } => self.start_confirmation(id, about),
         }
     }
 
@@ -410,11 +465,12 @@ impl Core for Swim {
     fn deadline(&self) -> Option<Time> {
         let probing = [Some(self.prober.deadline()), self.relays.deadline(), self.gossip_deadline()];
         let probing = probing.into_iter().flatten().filter(|_| self.local.role == Role::Active);
-        match self.local.role {
+        let deadline = match self.local.role {
             Role::Left => self.leave.map(|leave| leave.deadline.min(self.next_gossip)),
             _ if self.resume_at.is_some() => self.resume_at,
             _ => probing.chain(self.table.deadline()).chain([self.schedule.deadline()]).min(),
-        }
+        };
+        deadline.into_iter().chain(self.confirmations.deadline()).min()
     }
 
     fn fingerprint(&self) -> u64 {

@@ -11,30 +11,30 @@ use quorate_membership::{
 use quorate_transport::{CallError, ClusterId, MemoryConfig, MemoryNetwork, Message, StatusCode, Transport};
 use tokio::time::{sleep, timeout};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-fn network() -> MemoryNetwork {
+pub(crate) fn network() -> MemoryNetwork {
     let mut config = MemoryConfig::default();
     config.require_addresses = true;
     MemoryNetwork::with_config(ClusterId::new(1), config)
 }
 
-fn seeded() -> Config {
+pub(crate) fn seeded() -> Config {
     Config::default().with_seeds(["memory:1"])
 }
 
-fn start(network: &MemoryNetwork, id: u64, config: Config) -> Membership {
+pub(crate) fn start(network: &MemoryNetwork, id: u64, config: Config) -> Membership {
     Membership::start(Arc::new(network.join(id.into())), config).expect("the config is valid")
 }
 
-async fn cluster(network: &MemoryNetwork, size: u64) -> Vec<Membership> {
+pub(crate) async fn cluster(network: &MemoryNetwork, size: u64) -> Vec<Membership> {
     let nodes: Vec<_> = (1..=size).map(|id| start(network, id, seeded())).collect();
     converge(&nodes, 10 * SECOND).await;
     nodes
 }
 
 /// Waits until each node sees exactly these nodes, as they see themselves.
-async fn converge(nodes: &[Membership], within: Duration) {
+pub(crate) async fn converge(nodes: &[Membership], within: Duration) {
     let own = |node: &Membership| node.members().member(node.id()).cloned().expect("a node lists itself");
     let agree = || nodes.iter().all(|node| node.members().into_iter().eq(nodes.iter().map(own)));
     let wait = async {

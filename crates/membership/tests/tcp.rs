@@ -4,13 +4,14 @@
 mod ten_processes;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use quorate_membership::{Config, Error, Event, Handle, Membership, SeedError};
-use quorate_net::{ClusterId, Endpoint};
+use quorate_membership::{Config, Error, Event, Handle, Membership, NodeId, SeedError};
+use quorate_net::{ClusterId, Connector, Endpoint, Stream, Tcp};
 use quorate_transport::{AddressError, Refusal};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -48,6 +49,35 @@ async fn seed_of_another_cluster_is_reported_and_not_joined() {
     let error = timeout(PATIENCE, dial_error).await.unwrap();
     assert!(matches!(*error, AddressError::Refused { refusal: Refusal::WrongCluster { .. }, .. }), "{error}");
     assert_eq!((seed.members().len(), node.members().len()), (1, 1));
+}
+
+#[tokio::test]
+async fn nodes_that_have_left_are_not_dialled() {
+    struct Counting(Arc<AtomicUsize>);
+    #[async_trait::async_trait]
+    impl Connector for Counting {
+        async fn connect(&self, node: NodeId, address: &str) -> std::io::Result<Stream> {
+            self.0.fetch_add(1, Relaxed);
+            Tcp.connect(node, address).await
+        }
+    }
+    let (dials, acceptor) = (Arc::new(AtomicUsize::new(0)), Tcp::bind("127.0.0.1:0").await.unwrap());
+    let builder = Endpoint::builder(ClusterId::new(1), 1.into());
+    let seed = Arc::new(builder.start(Counting(dials.clone()), acceptor).unwrap());
+    let survivor = Membership::start(seed.clone(), Config::default()).unwrap();
+    for id in 2..=101 {
+        let endpoint = endpoint(1, id).await;
+        let node = start(&endpoint, seed.local_addr());
+        node.joined(PATIENCE).await.unwrap();
+        node.leave().await.unwrap();
+        endpoint.shutdown().await;
+    }
+    assert_eq!(survivor.members().len(), 1);
+    tokio::time::pause();
+    sleep(Duration::from_secs(60)).await;
+    dials.store(0, Relaxed);
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(dials.load(Relaxed), 0);
 }
 
 #[tokio::test]

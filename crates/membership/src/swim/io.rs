@@ -39,6 +39,17 @@ pub enum Input {
     SetMetadata(Bytes),
     /// Starts a graceful leave, which ends with [`Output::Left`].
     Leave,
+    /// Syncs once with whichever node is at this address.
+    Join(Arc<str>),
+    /// Declares that another node has left. One that is running refutes it.
+    Remove(NodeId),
+    /// Tells members what this node knows about a node until one acknowledges it. It ends with [`Output::Confirmed`].
+    Confirm {
+        /// Any number, to match the output.
+        id: u64,
+        /// This node, for its metadata, or one that it has removed.
+        about: NodeId,
+    },
 }
 
 /// An output of [`Swim`](super::Swim). Packets may be lost, delayed, duplicated and reordered.
@@ -72,6 +83,14 @@ pub enum Output {
     },
     /// This node's view changed.
     Event(Event),
+    /// An [`Input::Confirm`] has ended.
+    #[non_exhaustive]
+    Confirmed {
+        /// The number from the input.
+        id: u64,
+        /// Whether a member acknowledged it within `leave_timeout`, or there was none to tell.
+        acknowledged: bool,
+    },
     /// The leave has ended, and the node can be dropped.
     #[non_exhaustive]
     Left {

@@ -51,7 +51,7 @@ impl Local {
     pub(super) fn set_metadata(&mut self, metadata: Bytes) -> bool {
         let is_change = self.role != Role::Left && self.member.metadata != metadata;
         if is_change {
-            self.member.metadata = metadata;
+            self.member = Member::new(self.member.id, self.member.address.clone(), metadata);
             self.raise_above(self.version);
         }
         is_change

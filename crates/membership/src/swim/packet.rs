@@ -203,11 +203,11 @@ impl Update {
     fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (node, version) = (NodeId::new(reader.varint()?), read_version(reader)?);
         let claim = match reader.u8()? {
-            0 => Claim::Alive(Member {
-                id: node,
-                address: read_address(reader)?,
-                metadata: Bytes::copy_from_slice(read_sized(reader, "metadata", METADATA_MAX)?),
-            }),
+            0 => Claim::Alive(Member::new(
+                node,
+                read_address(reader)?,
+                Bytes::copy_from_slice(read_sized(reader, "metadata", METADATA_MAX)?),
+            )),
             1 => Claim::Suspect { accuser: None },
             2 => Claim::Suspect { accuser: Some(reader.varint()?.into()) },
             3 => Claim::Dead,

@@ -89,6 +89,12 @@ impl Table {
         let entry = self.entries.get_mut(&node).filter(|entry| entry.version <= version)?;
         let is_newer = entry.version < version;
         if !entry.is_live() {
+            // A node that leaves by itself raises its version, so this is a forced removal.
+            if !is_newer && entry.state == State::Dead && update.claim == Claim::Left {
+                entry.state = State::Left;
+                self.events.push(Event::Left(entry.member.clone()));
+                return Some(update.clone());
+            }
             if is_newer && !update.is_live() {
                 entry.version = version;
                 entry.state = if update.claim == Claim::Left { State::Left } else { State::Dead };

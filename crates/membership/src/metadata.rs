@@ -1,0 +1,144 @@
+//! Keyed metadata: several owners share a node's 1,024 bytes. The [design](crate::manual::design) has the layout.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use bytes::{BufMut, Bytes};
+use quorate_core::wire::Reader;
+
+use crate::Error;
+use crate::config::check_metadata;
+use crate::membership::Inner;
+
+/// The right to set one key of a node's metadata, from [`Membership::claim_key`](crate::Membership::claim_key).
+///
+/// Dropping it removes the key. It does not keep the node running.
+#[derive(Debug)]
+#[must_use = "dropping it removes the key"]
+pub struct MetadataKey {
+    pub(crate) node: Weak<Inner>,
+    pub(crate) key: Arc<str>,
+}
+
+impl MetadataKey {
+    /// Replaces the key's value without waiting. Others read it with [`Member::value`](crate::Member::value).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::MetadataTooLarge`] if the node's metadata would not fit, or [`Error::NotQueued`]. The old value stays.
+    pub fn set(&self, value: impl Into<Bytes>) -> Result<(), Error> {
+        self.publish(Value { bytes: value.into(), may_be_plain: false })
+    }
+
+    /// Like `set`, but while the node has no other metadata, the value is sent as its plain metadata. Release 0.1.1 of
+    /// `quorate-discovery` reads it there.
+    #[doc(hidden)]
+    pub fn set_plain_while_alone(&self, value: impl Into<Bytes>) -> Result<(), Error> {
+        self.publish(Value { bytes: value.into(), may_be_plain: true })
+    }
+
+    fn publish(&self, value: Value) -> Result<(), Error> {
+        let node = self.node.upgrade().ok_or(Error::NotQueued(quorate_driver::Error::NotRunning))?;
+        node.change_metadata(|metadata| drop(metadata.keys.insert(self.key.clone(), Some(value))))
+    }
+}
+
+impl Drop for MetadataKey {
+    fn drop(&mut self) {
+        if let Some(node) = self.node.upgrade() {
+            node.release_key(&self.key);
+        }
+    }
+}
+
+/// The local node's metadata.
+#[derive(Clone, Debug)]
+pub(crate) struct Metadata {
+    pub(crate) plain: Bytes,
+    /// The claimed keys. One without a value is not sent.
+    pub(crate) keys: BTreeMap<Arc<str>, Option<Value>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Value {
+    bytes: Bytes,
+    may_be_plain: bool,
+}
+
+impl Metadata {
+    pub(crate) fn new(plain: Bytes) -> Self {
+        Self { plain, keys: BTreeMap::new() }
+    }
+
+    pub(crate) fn encode(&self) -> Result<Bytes, Error> {
+        let values = Vec::from_iter(self.keys.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
+        let encoded = match values[..] {
+            // Plain bytes that look like keyed ones are wrapped too.
+            [] if decode(&self.plain).is_none() => self.plain.clone(),
+            [(_, value)] if value.may_be_plain && self.plain.is_empty() => value.bytes.clone(),
+            _ => {
+                let mut out = MAGIC.to_vec();
+                put(&mut out, &self.plain);
+                for (key, value) in values {
+                    put(&mut out, key.as_bytes());
+                    put(&mut out, &value.bytes);
+                }
+                out.into()
+            }
+        };
+        check_metadata(&encoded).map(|()| encoded)
+    }
+}
+
+/// A length above 16 bits is cut, but then the whole is too large to be sent.
+fn put(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u16_le(bytes.len() as u16);
+    out.put_slice(bytes);
+}
+
+/// The plain bytes and the entries of keyed metadata, or `None` if all of it is plain.
+pub(crate) fn decode(encoded: &[u8]) -> Option<(&[u8], Vec<[&[u8]; 2]>)> {
+    fn sized<'a>(reader: &mut Reader<&'a [u8]>) -> Option<&'a [u8]> {
+        let len = reader.u16().ok()?;
+        reader.bytes(len.into()).ok()
+    }
+    let mut reader = Reader::new(encoded.strip_prefix(MAGIC)?);
+    let (plain, mut entries) = (sized(&mut reader)?, Vec::new());
+    while !reader.is_empty() {
+        entries.push([sized(&mut reader)?, sized(&mut reader)?]);
+    }
+    Some((plain, entries))
+}
+
+/// Not UTF-8. The last byte is the version.
+const MAGIC: &[u8] = b"\xffqk\x01";
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn keyed(plain: &[u8], key: &str, value: &[u8]) -> Bytes {
+        let value = Value { bytes: Bytes::copy_from_slice(value), may_be_plain: false };
+        Metadata { plain: Bytes::copy_from_slice(plain), keys: [(key.into(), Some(value))].into() }
+            .encode()
+            .unwrap()
+    }
+
+    #[test]
+    fn version_1_is_frozen() {
+        assert_eq!(keyed(b"p", "k", b"vv"), &b"\xffqk\x01\x01\0p\x01\0k\x02\0vv"[..]);
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_round_trip_even_if_they_look_keyed(plain: Vec<u8>, key in ".{1,20}", value: Vec<u8>) {
+            let encoded = keyed(&plain, &key, &value);
+            prop_assert_eq!(decode(&encoded), Some((&plain[..], vec![[key.as_bytes(), &value[..]]])));
+            for plain in [encoded, [MAGIC, &value].concat().into()] {
+                let sent = Metadata::new(plain.clone()).encode().unwrap();
+                prop_assert_eq!(decode(&sent).map_or(&sent[..], |decoded| decoded.0), &plain[..]);
+            }
+        }
+    }
+}
