@@ -191,7 +191,9 @@ impl Host for StoreHost {
         match output {
             Output::Send { to, message, urgency } => {
                 let (head, slices) = self.encoder.encode(&message);
-                driver::send(&self.network, to, head, slices, urgency);
+                if !driver::send(&self.network, to, head, slices, urgency) {
+                    self.addresses.restore(to);
+                }
             }
             Output::Reply { id, result } => {
                 #[cfg(feature = "metrics")]

@@ -56,6 +56,13 @@ async fn ask(
             failed.take().map(|failed| failed.try_send((seed.clone(), error.to_string())));
         }
         sleep(RETRY).await;
+        // A name may lead to another node that is still joining.
+        for address in
+            transport.resolve_seed(&seed).await.iter().flatten().filter(|address| **address != seed)
+        {
+            let _ = timeout(RETRY_MAX, seek(&*transport, protocol, address)).await;
+            sleep(RETRY).await;
+        }
     }
 }
 
@@ -109,6 +116,11 @@ impl AddressBook {
             });
         }
         Self { transport, known: BTreeMap::new(), _dialling: dialling }
+    }
+
+    /// Makes the next update set an address again, which another protocol has removed from the transport.
+    pub(super) fn restore(&mut self, node: NodeId) {
+        self.known.remove(&node);
     }
 
     pub(super) fn update(&mut self, Addresses(addresses): &Addresses) {

@@ -56,10 +56,11 @@ pub fn connect<H: Host>(
         .map_err(|error| StartError::Transport(error.to_string()))
 }
 
-/// Sends a message or drops it. The core resends what still matters.
-pub fn send(network: &Network, to: NodeId, head: Bytes, slices: Vec<Bytes>, urgency: Urgency) {
+/// Sends a message or drops it. The core resends what still matters. Returns whether the transport knows the peer.
+pub fn send(network: &Network, to: NodeId, head: Bytes, slices: Vec<Bytes>, urgency: Urgency) -> bool {
     let lane = if urgency == Urgency::Bulk { Lane::Bulk } else { Lane::Normal };
-    let _ = network.send(to, network.message(Body::with_slices(head, slices)).on_lane(lane));
+    let sent = network.send(to, network.message(Body::with_slices(head, slices)).on_lane(lane));
+    !matches!(sent, Err(quorate_transport::SendError::UnknownPeer(_)))
 }
 
 /// Rejects a transport that belongs to another node.

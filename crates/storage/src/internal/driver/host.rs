@@ -250,7 +250,7 @@ impl<C: Hosted> Host for WorkHost<C> {
 
     fn output(&mut self, output: C::Output, cx: &mut Context<'_, Self>) {
         match C::effect(output) {
-            Effect::Send { to, head, slices, urgency } => send(&self.network, to, head, slices, urgency),
+            Effect::Send { to, head, slices, urgency } => _ = send(&self.network, to, head, slices, urgency),
             Effect::Work(work) => cx.submit(Job::Work(work)),
             Effect::Reply { id, result } => {
                 if let Some(waiting) = self.waiting.remove(&id) {
