@@ -15,6 +15,7 @@ use crate::error::{ConfigError, SettingError, UnusableAddress};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use crate::node::Draws;
+use crate::seed::Seed;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
 ///
@@ -41,6 +42,13 @@ pub use crate::node::Draws;
 /// election_timeout_max = "2s"
 /// ```
 ///
+/// With a [`Seed`] in place of the list:
+///
+/// ```toml
+/// node = 1
+/// seed = { addresses = ["db.example.org:7000"], size = 3, autopilot = { remove_after = "10m" } }
+/// ```
+///
 /// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead: `bootstrap`, a list of
 /// IDs, and `addresses`, in the form of `members`. Saving fails if a voter in `bootstrap` has an opaque value.
 #[derive(Clone, Debug)]
@@ -55,6 +63,8 @@ pub struct Config {
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
     pub addresses: BTreeMap<NodeId, String>,
+    /// Finds the other nodes behind a name, in place of a member list. Set by [`Config::seed()`]. Only `Node` acts on it.
+    pub seed: Option<Seed>,
     /// The first entry of [`Config::members`] that gave an ID a second address.
     pub(crate) repeated: Option<UnusableAddress>,
     /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
@@ -205,13 +215,14 @@ pub struct Config {
 
 impl Config {
     /// The defaults. On an empty storage the node waits for an existing cluster to contact it. To form a new
-    /// cluster, add [`Config::members`].
+    /// cluster, add [`Config::seed()`] or [`Config::members`].
     pub fn new(node: impl Into<NodeId>) -> Self {
         Self {
             node: node.into(),
             group: 0,
             bootstrap: None,
             addresses: BTreeMap::new(),
+            seed: None,
             repeated: None,
             bootstrap_requires_all: false,
             bootstrap_wait: Duration::from_millis(2500),
@@ -256,6 +267,19 @@ impl Config {
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,
         }
+    }
+
+    /// Forms or joins the cluster of the processes behind a name. All of them can run the same program with the same
+    /// settings. [Deployment](crate::manual::deployment) states what a seed must list.
+    #[must_use]
+    pub fn seed(self, seed: Seed) -> Self {
+        Self { seed: Some(seed), ..self }
+    }
+
+    /// Sets the [group's ID](#structfield.group).
+    #[must_use]
+    pub fn group(self, group: u64) -> Self {
+        Self { group, ..self }
     }
 
     /// Lists the cluster's members and their addresses. Keep it for restarts and after a lost disk.

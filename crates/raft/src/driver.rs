@@ -7,6 +7,7 @@ mod disk;
 mod metrics;
 mod observer;
 mod queue;
+pub(crate) mod seed;
 mod stop;
 mod watchdog;
 mod work;
@@ -25,6 +26,7 @@ use self::applier::Worker;
 pub(crate) use self::applier::guarded;
 use self::disk::{Disk, DiskJob};
 use self::observer::Observer;
+use self::seed::SeedRequest;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
 use self::work::{AdminReply, Job, Replies, Waiting};
@@ -49,6 +51,8 @@ pub(crate) struct RaftHost<S: StateMachine> {
     /// Whether the storage's thread sends a follower's acknowledgements.
     disk_acknowledges: bool,
     applier: JoinHandle<()>,
+    /// The task of a node with a seed.
+    seeding: Option<JoinHandle<()>>,
     jobs: queue::Sender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
     quota: Arc<Quota>,
@@ -111,6 +115,7 @@ pub(crate) fn start<S: StateMachine>(
         links: Arc::clone(&links),
         disk_acknowledges: storage.blocks() && links.sends_from_any_thread(),
         applier: tokio::spawn(worker.run(Box::new(applier))),
+        seeding: None,
         jobs,
         proposals: Waiting::new(),
         quota: Arc::clone(&quota),
@@ -164,6 +169,10 @@ impl<S: StateMachine> Host for RaftHost<S> {
             }
             Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
             Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
+            Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
+            Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
+            Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
+            Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
         }
     }
 
@@ -232,7 +241,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
             }
             Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
-            Request::LocalMembers(_) | Request::Backup(..) => {}
+            Request::Seed(SeedRequest::Own(task)) => task.abort(),
+            Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
         }
     }
 
@@ -245,8 +255,12 @@ impl<S: StateMachine> Host for RaftHost<S> {
         self.links.stop();
         self.snapshots.close();
         // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
-        let applier = self.applier;
-        async { drop(applier.await) }
+        let (applier, seeding) = (self.applier, self.seeding.inspect(JoinHandle::abort));
+        async {
+            for task in seeding.into_iter().chain([applier]) {
+                drop(task.await);
+            }
+        }
     }
 }
 

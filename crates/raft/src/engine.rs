@@ -21,6 +21,8 @@ mod proposals;
 mod readiness;
 mod reads;
 mod replication;
+#[cfg(feature = "driver")]
+mod seeded;
 mod sleep;
 mod snapshots;
 mod stamped;
@@ -42,6 +44,8 @@ pub use self::command::EncodedCommand;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
 pub use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
+#[cfg(feature = "driver")]
+pub(crate) use self::seeded::{Formation, Overview};
 pub use self::stamped::Proposal;
 pub(crate) use self::status::Status;
 pub use self::tasks::{SnapshotDone, SnapshotTask};

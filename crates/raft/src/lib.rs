@@ -6,6 +6,7 @@
 //! [large state]: manual::large_state
 //! [locks]: manual::locks
 //! [groups]: manual::groups
+//! [deployment]: manual::deployment
 //! [operations]: manual::operations
 //! [design]: manual::design
 //! [testing]: manual::testing
@@ -36,6 +37,7 @@ pub mod members;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub mod recovery;
+pub mod seed;
 pub mod session;
 pub mod state_machine;
 pub mod status;
@@ -70,6 +72,8 @@ pub use quorate_core::{NodeId, Outcome};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::Handle;
+#[doc(inline)]
+pub use seed::Seed;
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
 #[doc(inline)]

@@ -152,6 +152,12 @@ pub trait Links: Send + Sync + 'static {
     fn sends_from_any_thread(&self) -> bool {
         false
     }
+
+    /// The links over a transport, which a [`Seed`](crate::Seed) needs. A wrapper of [`TransportLinks`] should forward
+    /// it. The default is `None`.
+    fn transport_links(&self) -> Option<TransportLinks> {
+        None
+    }
 }
 
 /// A node's queue of incoming messages. Clones share the queue.

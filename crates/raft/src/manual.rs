@@ -6,6 +6,12 @@
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
 pub mod changing_the_state_machine {}
 
+/// [operations]: crate::manual::operations
+/// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
+///
+#[doc = include_str!("../docs/deployment.md")]
+pub mod deployment {}
+
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
@@ -23,6 +29,7 @@ pub mod large_state {}
 #[doc = include_str!("../docs/locks.md")]
 pub mod locks {}
 
+/// [deployment]: crate::manual::deployment
 /// [large state]: crate::manual::large_state
 /// [changing the state machine]: crate::manual::changing_the_state_machine
 ///

@@ -21,13 +21,16 @@ use tokio::task::spawn_blocking;
 pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
+use crate::driver::seed::{self, Seeding};
 use crate::driver::{self, Gauge, Quota, RaftHost, Running, Stop, StopReason};
 use crate::engine::{Applier, Engine, Event, Status};
 use crate::error::{SettingError, StartError};
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
+use crate::seed::Doubt;
 use crate::state_machine::StateMachine;
+use crate::status::Availability;
 use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
@@ -76,7 +79,8 @@ pub struct Node<S: StateMachine>(Arc<Shared<S>>);
 
 struct Shared<S: StateMachine> {
     node: NodeId,
-    driver: Driver<RaftHost<S>>,
+    driver: Arc<Driver<RaftHost<S>>>,
+    seeding: Option<Seeding>,
     published: Observer<Status, Event>,
     token: watch::Receiver<ReadToken>,
     command_bytes_max: usize,
@@ -112,7 +116,8 @@ impl Draws {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Starts a node whose group is the only Raft group on `transport`. See the [example](Node).
+    /// Starts a node. See the [example](Node). Nodes that are given the same `transport` share it, if each has its own
+    /// [`Config::group`](Config::group()).
     ///
     /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
     /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
@@ -141,7 +146,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Starts a node with explicit [`Links`] and random values. See the [example](TransportGroups).
     ///
-    /// Use it for several groups on one transport ([`TransportGroups`]), for custom links, and in tests.
+    /// Use it with [`TransportGroups`], for custom links, and in tests.
     /// `draws.boot` must be new for this node and group.
     ///
     /// # Cancel safety
@@ -161,6 +166,7 @@ impl<S: StateMachine> Node<S> {
         // Only an empty node is refused for this, so that it does not keep a member from restarting.
         let repeated = config.repeated.take();
         config.check().map_err(rejected)?;
+        let seed_links = seed::check(&config, links.as_ref())?;
         fit(&mut config, links.message_bytes_max(), storage.entry_bytes_max()).map_err(rejected)?;
         if !links.supports_envelopes() {
             tracing::warn!("these links keep the cluster in format 1; see `Links::supports_envelopes`");
@@ -179,11 +185,14 @@ impl<S: StateMachine> Node<S> {
         let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
         let Running { driver, published, token, quota } =
             driver::start(&config, core, storage, applier, links)?;
+        let driver = Arc::new(driver);
+        let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
         let mut prefix = Fingerprint::default();
         (config.node, draws.boot, draws.seed).hash(&mut prefix);
         let node = Self(Arc::new(Shared {
             node: config.node,
             driver,
+            seeding,
             published,
             token,
             command_bytes_max: config.command_bytes_max,
@@ -261,6 +270,12 @@ impl<S: StateMachine> Node<S> {
     /// The node stops even if the future is dropped, once it was polled.
     pub async fn shutdown(&self) -> StopReason {
         StopReason::of(self.0.driver.shutdown().await)
+    }
+
+    /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
+    /// is ready.
+    pub fn doubt(&self) -> Option<Doubt> {
+        self.0.seeding.as_ref()?.doubt().filter(|_| self.status().availability != Availability::Ready)
     }
 
     /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.

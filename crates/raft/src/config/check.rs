@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::time::Duration;
 
 use quorate_core::{InvalidConfig, NodeId};
 
 use super::Config;
 use crate::error::{SettingError, UnusableAddress};
 use crate::membership::is_valid_address;
+use crate::seed::Seed;
 
 /// The text of a rule.
 struct Rule {
@@ -66,6 +68,7 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
     Rule::new("must be 1 or 2", "1 or 2").require(matches!(version, 1 | 2), "format_version", version)?;
     Rule::new("must be 0 or 1", "0 or 1").require(revision <= 1, "format_revision", revision)?;
     check_timing(config)?;
+    config.seed.as_ref().map_or(Ok(()), |seed| check_seed(config, seed))?;
     let limits = [
         (config.command_bytes_max, "command_bytes_max"),
         (config.proposals_max, "proposals_max"),
@@ -113,6 +116,49 @@ fn check_members(config: &Config) -> Result<(), Violation> {
                 .require_with(false, "addresses", address, || format!(" for nodes {other} and {node}"));
         }
     }
+    Ok(())
+}
+
+fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
+    macro_rules! require {
+        ($field:literal, $value:expr, $allowed:literal, $holds:expr) => {
+            Rule::new(concat!("must be ", $allowed), $allowed).require($holds, $field, &$value)?
+        };
+    }
+    let Seed { addresses, size, stale_max, interval, zone, .. } = seed;
+    let is_text = |text: &String| (1..=255).contains(&text.len()) && is_valid_address(text);
+    let (has_list, hour) =
+        (config.bootstrap.is_some() || !config.addresses.is_empty(), Duration::from_secs(3600));
+    require!("addresses", config.addresses, "empty with a seed, as must `bootstrap`", !has_list);
+    require!("format_version", config.format_version, "2 with a seed", config.format_version == 2);
+    require!("sleep_after", config.sleep_after, "absent with a seed", config.sleep_after.is_none());
+    let are_names = (1..=32).contains(&addresses.len()) && addresses.iter().all(is_text);
+    require!("seed.addresses", addresses, "1 to 32 names or addresses of up to 255 bytes", are_names);
+    require!("seed.size", size, "1 to 15", (1..=15).contains(size));
+    require!("seed.stale_max", stale_max, "at most a day", *stale_max <= 24 * hour);
+    require!(
+        "seed.interval",
+        interval,
+        "1 ms to an hour",
+        (Duration::from_millis(1)..=hour).contains(interval)
+    );
+    require!(
+        "seed.zone",
+        zone,
+        "1 to 255 bytes without control characters",
+        zone.as_ref().is_none_or(is_text)
+    );
+    let Some(autopilot) = seed.autopilot else { return Ok(()) };
+    let (voters, stable, remove) =
+        (autopilot.voters.unwrap_or(1), autopilot.stable_after, autopilot.remove_after);
+    require!("seed.autopilot.voters", voters, "1 to 15", (1..=15).contains(&voters));
+    require!(
+        "seed.autopilot.stable_after",
+        stable,
+        "at least three times seed.interval",
+        stable >= 3 * *interval
+    );
+    require!("seed.autopilot.remove_after", remove, "at least stable_after", remove >= stable);
     Ok(())
 }
 

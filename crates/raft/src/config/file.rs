@@ -7,6 +7,7 @@ use quorate_core::config::duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::Config;
+use crate::seed::Seed;
 
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -26,6 +27,7 @@ macro_rules! file {
             bootstrap: Option<Vec<NodeId>>,
             addresses: Option<Vec<Member>>,
             bootstrap_requires_all: Option<bool>,
+            seed: Option<Seed>,
             $($(#[$attribute])* $field: $type,)*
         }
 
@@ -35,14 +37,15 @@ macro_rules! file {
                 // The pattern is exhaustive, so that a new field of `Config` cannot be left out.
                 let Config {
                     node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
-                    repeated: _, configuration_bytes_max: _, entry_bytes_max: _, $($field,)*
+                    seed: _, repeated: _, configuration_bytes_max: _, entry_bytes_max: _, $($field,)*
                 } = *config;
                 let (node, members, bootstrap, addresses, bootstrap_requires_all) = Default::default();
-                Self { node, members, bootstrap, addresses, bootstrap_requires_all, $($field,)* }
+                let seed = config.seed.clone();
+                Self { node, members, bootstrap, addresses, bootstrap_requires_all, seed, $($field,)* }
             }
 
             fn settings(&self, node: NodeId) -> Config {
-                Config { $($field: self.$field,)* ..Config::new(node) }
+                Config { seed: self.seed.clone(), $($field: self.$field,)* ..Config::new(node) }
             }
         }
     };

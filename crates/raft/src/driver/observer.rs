@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::engine::{Event, Status};
 use crate::membership::Members;
 use crate::read_token::ReadToken;
+use crate::seed::{Doubt, Reason};
 
 pub(super) struct Observer {
     pub(super) node: NodeId,
@@ -109,6 +110,18 @@ impl Observer {
             Event::ClockAhead { by } => {
                 warn!(%node, ?by, "this leader's clock is ahead of a majority's; stamping the majority's time");
             }
+            Event::Waiting(
+                doubt @ (Doubt::Listening | Doubt::TooFew { .. } | Doubt::OtherView(_) | Doubt::NotAdded(_)),
+            ) => {
+                info!(%node, "waiting: {doubt}")
+            }
+            Event::Waiting(doubt) => warn!(%node, "waiting: {doubt}"),
+            Event::Decided(decision)
+                if decision.error.is_some() || decision.reason == Reason::QuorumAtRisk =>
+            {
+                warn!(%node, "decision: {decision}")
+            }
+            Event::Decided(decision) => info!(%node, "decision: {decision}"),
             event => debug!(%node, ?event),
         }
     }

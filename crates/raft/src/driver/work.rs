@@ -5,6 +5,7 @@ use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use super::StopReason;
+use super::seed::SeedRequest;
 use crate::config::Config;
 use crate::engine::io::Committed;
 use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView};
@@ -99,6 +100,7 @@ pub(crate) enum Request<S: StateMachine> {
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
     Backup(BackupJob),
+    Seed(SeedRequest),
 }
 
 /// Writes a backup and answers its caller. It gets the cluster's lineage, and a view or the reason why there is none.

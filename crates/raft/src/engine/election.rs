@@ -50,7 +50,8 @@ impl VoteRequest {
     /// learner may not have heard of its promotion. In format 1 the voter checks both stores.
     fn is_eligible(&self, state: &State) -> bool {
         let is_known = state.hard().stores.get(&self.candidate).is_none_or(|known| *known == self.store);
-        self.format_2 || (is_known && state.hard().standing == Standing::Voter)
+        (self.format_2 || (is_known && state.hard().standing == Standing::Voter))
+            && bootstrap::may_vote(state, self.candidate, self.last)
     }
 }
 

@@ -5,6 +5,7 @@ use quorate_core::{NodeId, StoreId};
 use crate::entry::{EntryId, Index, Term};
 use crate::error::Misconfiguration;
 use crate::membership::Members;
+use crate::seed::{Decision, Doubt};
 
 /// A change on a node, for logs, metrics and tests. Ignoring events is safe.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -108,6 +109,11 @@ pub enum Event {
         /// The difference.
         by: Duration,
     },
+    /// A node with a [`Seed`](crate::Seed) has a new reason why it has not formed or joined a cluster.
+    Waiting(Doubt),
+    /// On a leader with a [`Seed`](crate::Seed): it has changed the members, or tried to.
+    #[doc(alias = "autopilot")]
+    Decided(Box<Decision>),
 }
 
 /// A node's Raft role (Raft, figure 4; Ongaro's thesis, section 9.6).

@@ -1,13 +1,15 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
-use quorate_transport::{AddressError, Body, Incoming, Lane, ProtocolId, Transport};
+use quorate_transport::{
+    AddressError, Body, Incoming, Lane, ProtocolId, SendError, Status, StatusCode, Transport,
+};
 use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
@@ -24,8 +26,8 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 
 /// Multiplexes Raft groups over one transport, with one channel for each group.
 ///
-/// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. For a single group,
-/// use [`Node::start`](crate::Node::start).
+/// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. [`Node::start`](crate::Node::start)
+/// uses it too, so its nodes and these groups can share a transport.
 ///
 /// Groups with [`Config::sleep_after`] share their heartbeats: each peer gets one message for all of them. That uses
 /// the `heartbeat_interval` and `election_timeout_max` of the first such group.
@@ -77,8 +79,8 @@ struct Groups {
     router: Arc<Router>,
     /// Whether the task that sends the coalesced heartbeats was started.
     coalesces: AtomicBool,
-    /// The peers whose address a group has set, with that group unless there were several.
-    addressed: RwLock<BTreeMap<NodeId, Option<u64>>>,
+    /// The peers whose address a group has set: that group unless there were several, and the latest address.
+    addressed: RwLock<BTreeMap<NodeId, (Option<u64>, String)>>,
     /// The task that follows the transport's events. Dropping the set ends it.
     strangers: OnceLock<JoinSet<()>>,
 }
@@ -95,6 +97,14 @@ impl Groups {
             },
         ));
         task
+    }
+
+    /// Gossip removes a failed member's address from a transport that cannot suspend it.
+    #[cold]
+    fn restore_address(&self, node: NodeId) {
+        let address = self.addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
+        // The transport has accepted this address before.
+        let _ = address.map(|(_, address)| self.network.transport().set_peer_address(node, &address));
     }
 
     fn send_batches(&self, batches: impl IntoIterator<Item = (NodeId, Bytes)>) {
@@ -122,28 +132,47 @@ async fn send_heartbeats(groups: Weak<Groups>, tick: Duration, timeout: Duration
 struct Router {
     inboxes: RwLock<BTreeMap<u64, Inbox>>,
     heartbeats: Heartbeats,
+    /// What answers the calls of each group that has a seed.
+    responders: RwLock<BTreeMap<u64, Responder>>,
 }
 
+type Responder = Box<dyn Fn(NodeId, &[u8]) -> Result<Bytes, quorate_core::wire::Error> + Send + Sync>;
+
+/// The groups of each transport in this process, by its memory address. A transport takes one handler for the protocol.
+static REGISTERED: Mutex<Vec<(usize, Weak<Groups>)>> = Mutex::new(Vec::new());
+
 impl TransportGroups {
-    /// Registers [`RAFT_PROTOCOL`] with the transport.
+    /// Registers [`RAFT_PROTOCOL`] with the transport, or returns the groups that already use this `Arc` or a clone of it.
     ///
     /// # Errors
     ///
-    /// [`StartError::Transport`] if the protocol is already registered or the transport is closed.
+    /// [`StartError::Transport`] if something else has registered the protocol, or the transport is closed.
     pub fn new(transport: Arc<dyn Transport>) -> Result<Self, StartError> {
+        let mut registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+        let address = Arc::as_ptr(&transport).addr();
+        registered.retain(|(_, groups)| groups.strong_count() > 0);
+        let mut existing =
+            registered.iter().filter(|(of, _)| *of == address).filter_map(|(_, groups)| groups.upgrade());
+        if let Some(groups) = existing.find(|groups| !groups.network.is_closed()) {
+            return Ok(Self(groups));
+        }
         let router = Arc::new(Router::default());
-        let receiver = Arc::clone(&router);
-        let network = Network::receive(transport, RAFT_PROTOCOL, move |from, message| {
-            receiver.receive(from.node, message)
-        })
-        .map_err(|error| StartError::Transport(error.to_string()))?;
-        Ok(Self(Arc::new(Groups {
-            network,
+        let (receiver, responder) = (Arc::clone(&router), Arc::clone(&router));
+        let network = Network::serve(
+            transport,
+            RAFT_PROTOCOL,
+            move |from, message| receiver.receive(from.node, message),
+            move |from, call| responder.respond(from.node, &call).map(std::future::ready),
+        );
+        let groups = Arc::new(Groups {
+            network: network.map_err(|error| StartError::Transport(error.to_string()))?,
             router,
             coalesces: false.into(),
             addressed: RwLock::default(),
             strangers: OnceLock::new(),
-        })))
+        });
+        registered.push((address, Arc::downgrade(&groups)));
+        Ok(Self(groups))
     }
 
     /// Returns the links for a group. Pass the value of [`Config::group`](crate::Config::group).
@@ -168,12 +197,27 @@ pub struct TransportLinks {
     group: u64,
 }
 
+impl TransportLinks {
+    pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
+        self.groups.0.network.transport()
+    }
+
+    /// Answers the calls on this group's channel until the links stop.
+    pub(crate) fn answer_calls(
+        &self,
+        respond: impl Fn(NodeId, &[u8]) -> Result<Bytes, quorate_core::wire::Error> + Send + Sync + 'static,
+    ) {
+        let mut responders = self.groups.0.router.responders.write().unwrap_or_else(PoisonError::into_inner);
+        responders.insert(self.group, Box::new(respond));
+    }
+}
+
 impl Links for TransportLinks {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
         let mut inboxes = self.groups.0.router.inboxes.write().unwrap_or_else(PoisonError::into_inner);
         if inboxes.contains_key(&self.group) {
             return Err(StartError::Transport(format!(
-                "group {} is already running on this transport",
+                "group {} is already running on this transport; give each Raft node on it its own `Config::group`",
                 self.group
             )));
         }
@@ -215,14 +259,21 @@ impl Links for TransportLinks {
         }
         let body = Body::with_slices(header, slices);
         let message = groups.network.message(body).on_channel(self.group).on_lane(lane);
-        groups.network.send(to, message).map_err(|_| Box::new(envelope))
+        groups.network.send(to, message).map_err(|error| {
+            if let SendError::UnknownPeer(_) = error {
+                groups.restore_address(to);
+            }
+            Box::new(envelope)
+        })
     }
 
     fn set_address(&self, node: NodeId, address: &str) {
         match self.groups.0.network.transport().set_peer_address(node, address) {
             Ok(()) => {
                 let mut addressed = self.groups.0.addressed.write().unwrap_or_else(PoisonError::into_inner);
-                addressed.entry(node).or_insert(Some(self.group)).take_if(|group| *group != self.group);
+                let (group, known) = addressed.entry(node).or_insert((Some(self.group), String::new()));
+                group.take_if(|group| *group != self.group);
+                address.clone_into(known);
             }
             Err(AddressError::Unsupported) => {}
             Err(error) => tracing::warn!(
@@ -242,7 +293,12 @@ impl Links for TransportLinks {
     fn knows_peer(&self, node: NodeId) -> bool {
         let Groups { network, addressed, .. } = &*self.groups.0;
         network.transport().has_peer_address(node)
-            && addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node) != Some(&Some(self.group))
+            && addressed.read().unwrap_or_else(PoisonError::into_inner).get(&node).map(|(group, _)| *group)
+                != Some(Some(self.group))
+    }
+
+    fn transport_links(&self) -> Option<TransportLinks> {
+        Some(self.clone())
     }
 
     fn duplicate_nodes(&self) -> Vec<NodeId> {
@@ -252,6 +308,7 @@ impl Links for TransportLinks {
     fn stop(&self) {
         let groups = &self.groups.0;
         groups.router.inboxes.write().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
+        groups.router.responders.write().unwrap_or_else(PoisonError::into_inner).remove(&self.group);
         groups.send_batches(groups.router.heartbeats.stopped(self.group));
     }
 
@@ -266,6 +323,17 @@ impl Router {
             Some(&heartbeats::TAG) => self.route_batch(from, message.body),
             _ => self.route(from, message.channel, message.body),
         }
+    }
+
+    fn respond(&self, from: NodeId, call: &Incoming) -> Result<Result<Body, Status>, WireError> {
+        let responders = self.responders.read().unwrap_or_else(PoisonError::into_inner);
+        Ok(match responders.get(&call.channel) {
+            Some(respond) => Ok(respond(from, &call.body)?.into()),
+            None => Err(Status::new(
+                StatusCode::Unsupported,
+                format!("it runs no Raft group {} with a seed", call.channel),
+            )),
+        })
     }
 
     fn inbox(&self, group: u64) -> Option<Inbox> {

@@ -31,6 +31,7 @@ pub struct Change {
     repeated: Option<UnusableAddress>,
     /// The entries without an address that can work only for a node that is already a member.
     unaddressed: Vec<UnusableAddress>,
+    allows_shared_addresses: bool,
 }
 
 impl Change {
@@ -72,6 +73,12 @@ impl Change {
     pub fn if_version(mut self, version: u64) -> Self {
         self.expected_version = Some(version);
         self
+    }
+
+    /// For addresses that the nodes have reported themselves, and that are therefore no typing mistake.
+    #[cfg(feature = "driver")]
+    pub(crate) fn allow_shared_addresses(self) -> Self {
+        Self { allows_shared_addresses: true, ..self }
     }
 
     #[cfg(feature = "driver")]
@@ -144,7 +151,9 @@ impl Change {
             }
             (member.address, member.address_is_explicit) = (address.clone(), true);
         }
-        for (node, address) in self.addresses.iter().filter(|(_, address)| !address.is_empty()) {
+        for (node, address) in
+            self.addresses.iter().filter(|(_, address)| !address.is_empty() && !self.allows_shared_addresses)
+        {
             let uses = |member: &MemberRecord| member.goal != Goal::Removed && member.address == *address;
             if let Some((owner, _)) = next.members.iter().find(|(id, member)| *id != node && uses(member)) {
                 return Err(AdminError::AddressInUse(*owner));

@@ -6,9 +6,10 @@ use tokio::sync::{broadcast, oneshot};
 
 use super::Node;
 use crate::driver::Request;
+use crate::driver::seed::Seeding;
 use crate::engine::{AdminRequest, Event, Proposal};
 use crate::entry::EntryId;
-use crate::error::{AdminError, ProposeError};
+use crate::error::{AdminError, Misconfiguration, ProposeError};
 use crate::membership::{Change, Members};
 use crate::state_machine::StateMachine;
 
@@ -39,6 +40,27 @@ impl<S: StateMachine> Node<S> {
     /// the change then completes. To cancel the change, remove that node.
     pub async fn change_members(&self, change: Change) -> Result<Members, AdminError> {
         self.admin(AdminRequest::Change(change)).await
+    }
+
+    /// Removes this node from its cluster, for a process that will not return. An
+    /// [autopilot](crate::seed::Autopilot) does not add it again until it restarts. Shut the node down afterwards.
+    ///
+    /// # Cancel safety
+    ///
+    /// The removal continues if the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// As for [`change_members`](Self::change_members). It can be repeated, also after the node was removed.
+    #[doc(alias("decommission"))]
+    pub async fn leave(&self) -> Result<(), AdminError> {
+        self.0.seeding.iter().for_each(Seeding::leave);
+        match self.change_members(Change::new().remove(self.id())).await {
+            Err(
+                AdminError::UnknownMember(_) | AdminError::Misconfigured(Misconfiguration::NotMember { .. }),
+            ) => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     /// Fetches the committed member list from the leader, with each member's role and lag.

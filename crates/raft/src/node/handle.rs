@@ -32,6 +32,9 @@ impl<S: StateMachine> Handle for Node<S> {
     /// after an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.driver.health()?;
+        if let Some(doubt) = self.doubt() {
+            return Err(Unhealthy::new(doubt.to_string()));
+        }
         Err(Unhealthy::new(match Node::status(self).availability {
             Availability::Ready => return Ok(()),
             Availability::NoLeader => "no leader is known; check that a majority is reachable",

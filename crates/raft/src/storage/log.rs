@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_core::NodeId;
 use quorate_wal::{Directory, Disk, Error as WalError, StreamId};
 
 use self::files::Files;
@@ -21,6 +22,7 @@ use super::{
     StorageError, Write,
 };
 use crate::entry::{Entry, EntryId, Index};
+use crate::identity::Identity;
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///
@@ -115,6 +117,25 @@ impl<D: Disk> Log<D> {
     /// The groups' nodes share one writer thread, and each sync makes all their writes durable.
     pub fn group(&self, group: u64) -> Self {
         Self::on(Arc::clone(&self.wal), Arc::clone(&self.shared), self.limits, group)
+    }
+
+    /// An ID for the node that runs on this log, which needs no configuration: the one that the log records, or else one
+    /// of 48 random bits that lasts as long as the directory. A node on a new disk is thus a new node.
+    ///
+    /// A log that release 0.1.0 wrote last records none; keep giving that node its ID.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError::Damaged`] if the recorded state cannot be read.
+    pub fn node_id(&self) -> Result<NodeId, StorageError> {
+        let wal = lock(&self.wal);
+        for state in [self.stream()].into_iter().chain(wal.streams()).filter_map(|stream| wal.state(stream)) {
+            let (hard, _) = decode_state(state).map_err(|error| damaged("the hard state", error))?;
+            if let Some(identity) = Identity::read(&hard) {
+                return Ok(identity.node);
+            }
+        }
+        Ok(NodeId::new((wal.store_id().get() >> 80) as u64))
     }
 
     /// The groups that have stored data, in order.

@@ -14,7 +14,7 @@ use crate::entry::{EntryId, EntryPayload};
 use crate::envelope::{Header, LogState};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
-use crate::membership::Configuration;
+use crate::membership::{Configuration, Goal};
 use crate::message::Payload;
 use crate::storage::Standing;
 
@@ -33,6 +33,9 @@ pub(crate) fn note_existing_cluster(state: &mut State, header: &Header) {
 /// The nodes that must all vote to form the cluster, or `None` if it must not form now.
 pub(crate) fn electorate(state: &mut State) -> Option<Vec<NodeId>> {
     let ours = state.config.initial_members();
+    if state.config.seed.is_some() {
+        return ours.iter().all(|node| *node == state.node() || agrees(state, *node)).then_some(ours);
+    }
     let hellos: Vec<_> = ours.iter().filter_map(|node| Some((*node, state.recent_hello(*node)?))).collect();
     if hellos.iter().any(|(_, hello)| hello.joining) {
         return None;
@@ -61,9 +64,27 @@ pub(crate) fn electorate(state: &mut State) -> Option<Vec<NodeId>> {
     None
 }
 
+/// With a seed, the lists change while processes start. An empty candidate then needs this node's list.
+pub(crate) fn may_vote(state: &State, candidate: NodeId, last: EntryId) -> bool {
+    state.config.seed.is_none() || last.index > 0 || (is_allowed(state) && agrees(state, candidate))
+}
+
+fn agrees(state: &State, node: NodeId) -> bool {
+    state
+        .recent_hello(node)
+        .is_some_and(|hello| !hello.joining && hello.bootstrap == state.config.initial_members())
+}
+
 /// Appends the first entry, as the winner of the first election.
 pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>) {
-    let Some(first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return };
+    let Some(mut first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return };
+    if let Some(seed) = &state.config.seed {
+        let others = first.members.iter_mut().filter(|(node, _)| **node != state.node());
+        for (node, surplus) in others.skip(seed.size - 1) {
+            surplus.goal = Goal::Learner;
+            first.voters.remove(node);
+        }
+    }
     let instance = Instance::fresh(state.unique());
     let revision = versions::first_revision(state, votes.keys().copied());
     append_first_configuration(state, Configuration { revision, ..first }, instance, votes);
@@ -103,7 +124,7 @@ fn append_first_configuration(
 ) {
     first.instance = Some(instance);
     for (node, member) in &mut first.members {
-        first.voters.insert(*node, stores.get(node).copied());
+        first.voters.entry(*node).and_modify(|store| *store = stores.get(node).copied());
         state.contacts.address(*node).clone_into(&mut member.address);
     }
     state.set_identity(Identity { instance: Some(instance), ..state.identity() });

@@ -1,0 +1,37 @@
+//! A replicated counter whose processes are identical. Each needs `SEED`, a name that resolves to all of them, and `SECRET`.
+
+use std::env::var;
+
+use quorate_net::Endpoint;
+use quorate_net::tls::{Secret, Tls};
+use quorate_raft::seed::Autopilot;
+use quorate_raft::{ApplyContext, Config, Log, Node, Seed, SerdeStateMachine};
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Counter(u64);
+
+impl SerdeStateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
+        self.0 = self.0.saturating_add(amount);
+        self.0
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (log, tls) = (Log::open("data")?, Tls::with_secret(&Secret::new(var("SECRET")?)?)?);
+    let (id, listen) = (log.node_id()?, var("LISTEN").unwrap_or("0.0.0.0:7000".to_owned()));
+    let endpoint = Endpoint::builder(1.into(), id).bind_tls(&listen, &tls).await?;
+    let config = Config::new(id).seed(Seed::new(var("SEED")?, 3).with_autopilot(Autopilot::default()));
+    let node = Node::start(config, log, Counter(0), std::sync::Arc::new(endpoint)).await?;
+    while tokio::time::timeout(std::time::Duration::from_secs(1), node.stopped()).await.is_err() {
+        match node.doubt() {
+            Some(doubt) => println!("waiting: {doubt}"),
+            None => println!("total: {:?}", node.propose(1).await),
+        }
+    }
+    Err(node.stopped().await.into())
+}

@@ -1,0 +1,144 @@
+//! What a leader remembers between its decisions, and how it turns one into a request.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use tokio::time::Instant;
+
+use super::Board;
+use super::autopilot::{Condition, Member, Planner};
+use crate::engine::AdminRequest;
+use crate::entry::Term;
+use crate::membership::{Change, Report};
+use crate::seed::{Action, Autopilot, Reason, Seed};
+
+/// One term's observations. A new leader starts all timers again.
+#[derive(Default)]
+pub(super) struct Leader {
+    pub(super) term: Term,
+    timers: BTreeMap<NodeId, Timers>,
+    /// The actions that have failed or changed nothing, and since when they are not repeated.
+    held: Vec<(Action, Instant)>,
+}
+
+/// Since when each has been true without a break.
+#[derive(Clone, Copy, Default)]
+struct Timers {
+    keeps_up: Option<Instant>,
+    /// It is silent, or a voter whose vote does not count.
+    fails: Option<Instant>,
+    is_silent: Option<Instant>,
+}
+
+impl Leader {
+    pub(super) fn new(term: Term) -> Self {
+        Self { term, ..Self::default() }
+    }
+
+    pub(super) fn observe(&mut self, report: &Report) {
+        let (now, configuration) = (Instant::now(), &report.configuration);
+        self.timers.retain(|node, _| configuration.members.contains_key(node));
+        for node in configuration.members.keys() {
+            let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
+            let fails = replica.is_none()
+                || (configuration.voters.contains_key(node) && !report.is_healthy_voter(*node));
+            let timers = self.timers.entry(*node).or_default();
+            let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
+            for (since, holds) in [
+                (&mut timers.keeps_up, keeps_up),
+                (&mut timers.fails, fails),
+                (&mut timers.is_silent, replica.is_none()),
+            ] {
+                *since = holds.then(|| since.unwrap_or(now));
+            }
+        }
+    }
+
+    pub(super) fn decide(
+        &mut self,
+        id: NodeId,
+        seed: &Seed,
+        report: &Report,
+        board: &Board,
+    ) -> Option<(Action, Reason)> {
+        let (settings, members) = (seed.autopilot.unwrap_or_default(), &report.configuration.members);
+        let mut steps = Vec::new();
+        for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
+            let address = theirs.address.clone();
+            match members.get(&node) {
+                _ if address.is_empty() => {}
+                Some(member) if member.address != address => {
+                    steps.push((Action::SetAddress(node, address), Reason::Moved))
+                }
+                None if theirs.wants_to_join && seed.autopilot.is_some() => {
+                    steps.push((Action::Add(node, address), Reason::Joined))
+                }
+                _ => {}
+            }
+        }
+        if seed.autopilot.is_some() {
+            let members =
+                Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, board)));
+            steps.extend(
+                Planner { leader: id, target: settings.voters.unwrap_or(seed.size), members: &members }
+                    .steps(),
+            );
+        }
+        self.held.retain(|(action, since)| match action {
+            Action::Keep(_) => steps.iter().any(|step| step.0 == *action),
+            _ => since.elapsed() < settings.stable_after,
+        });
+        steps.into_iter().find(|(action, _)| self.held.iter().all(|(held, _)| held != action))
+    }
+
+    /// Lets the other steps go first for a while.
+    pub(super) fn hold(&mut self, action: Action) {
+        self.held.push((action, Instant::now()));
+    }
+
+    fn member(
+        &self,
+        id: NodeId,
+        leader: NodeId,
+        settings: &Autopilot,
+        report: &Report,
+        board: &Board,
+    ) -> Member {
+        let Timers { keeps_up, fails, is_silent } = self.timers.get(&id).copied().unwrap_or_default();
+        let lasts =
+            |since: Option<Instant>, time: Duration| since.is_some_and(|since| since.elapsed() >= time);
+        let condition = match fails {
+            _ if lasts(is_silent, settings.remove_after) => Condition::Dead,
+            _ if lasts(fails, settings.stable_after) => Condition::Unavailable,
+            Some(_) => Condition::Failing,
+            None if lasts(keeps_up, settings.stable_after) => Condition::Stable,
+            None => Condition::Recovering,
+        };
+        let said = if id == leader { Some(&board.own) } else { board.heard.get(&id).map(|(_, said)| said) };
+        Member {
+            id,
+            zone: said.map(|said| said.zone.clone()).unwrap_or_default(),
+            priority: said.map_or(0, |said| said.priority),
+            is_voter: report.configuration.voters.contains_key(&id),
+            is_changing: report.configuration.members.get(&id).is_some_and(|member| member.pending.is_some()),
+            condition,
+        }
+    }
+}
+
+/// The request for an action that was chosen at this version of the configuration, unless it changes nothing.
+pub(super) fn request(action: &Action, version: u64) -> Option<AdminRequest> {
+    // A new process often gets the address of a dead member.
+    let change = Change::new().if_version(version).allow_shared_addresses();
+    Some(AdminRequest::Change(match action {
+        Action::Add(node, address) => change.add_learner(*node, address),
+        Action::SetAddress(node, address) => change.set_address(*node, address),
+        Action::Promote(nodes) => nodes.iter().fold(change, |change, node| change.add_voter(*node, "")),
+        Action::Demote(node) => change.add_learner(*node, ""),
+        Action::Swap { voter, learner } => change.add_learner(*voter, "").add_voter(*learner, ""),
+        Action::Remove(node) => change.remove(*node),
+        Action::TransferLeadership(node) => return Some(AdminRequest::TransferLeadership(*node)),
+        Action::Keep(_) => return None,
+    }))
+}

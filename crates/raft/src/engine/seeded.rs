@@ -1,0 +1,63 @@
+//! What the task of a node with a seed may read and change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::NodeId;
+
+use super::state::Role;
+use super::{Engine, Status, admin};
+use crate::identity::{Identity, Instance};
+use crate::membership::Report;
+
+pub(crate) struct Overview {
+    pub(crate) status: Status,
+    /// The cluster whose log is on this node's disk.
+    pub(crate) instance: Option<Instance>,
+    pub(crate) has_seen_cluster: bool,
+    /// The members of the newest configuration.
+    pub(crate) members: BTreeSet<NodeId>,
+    /// On a leader that has heard from its peers.
+    pub(crate) report: Option<Report>,
+}
+
+/// Whether an empty node takes part in forming a cluster.
+pub(crate) enum Formation {
+    /// With these nodes, including itself.
+    With(BTreeMap<NodeId, String>),
+    Wait,
+    /// A cluster exists. The node remembers this across restarts.
+    Never,
+}
+
+impl Engine {
+    pub(crate) fn overview(&self) -> Overview {
+        let (state, identity) = (&self.state, self.state.identity());
+        Overview {
+            status: self.status(),
+            instance: identity.instance.filter(|_| state.log.stable() > 0),
+            has_seen_cluster: identity.joining || state.log.stable() > 0,
+            members: state.configuration().members.keys().copied().collect(),
+            report: admin::answer_query(state),
+        }
+    }
+
+    pub(crate) fn form(&mut self, formation: Formation) {
+        let state = &mut self.state;
+        let is_empty = state.log.last() == 0;
+        let members = match formation {
+            Formation::With(members) if is_empty => members,
+            Formation::Never if is_empty => {
+                state.set_identity(Identity { joining: true, ..state.identity() });
+                BTreeMap::new()
+            }
+            _ => BTreeMap::new(),
+        };
+        members.iter().for_each(|(node, address)| state.set_address(*node, 0, address));
+        let list = (!members.is_empty()).then(|| members.into_keys().collect());
+        // A campaign is for one list.
+        if std::mem::replace(&mut state.config.bootstrap, list) != state.config.bootstrap && is_empty {
+            state.set_role(Role::Follower);
+        }
+        state.dirty = true;
+    }
+}

@@ -1,0 +1,12 @@
+//! A cluster that forms from one name, and manages its own members. [Deployment](crate::manual::deployment) is the guide.
+
+mod config;
+mod decision;
+mod doubt;
+
+pub use self::config::{Autopilot, Seed};
+pub use self::decision::{Action, Decision, Reason};
+pub use self::doubt::Doubt;
+
+/// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
+pub(crate) const ADDRESSES_MAX: usize = 31;

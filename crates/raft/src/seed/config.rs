@@ -1,0 +1,138 @@
+use std::time::Duration;
+
+#[cfg(feature = "serde")]
+use quorate_core::config::duration;
+
+/// How identical processes find each other and form one cluster, for [`Config::seed`](crate::Config::seed()).
+///
+/// ```
+/// use quorate_raft::seed::Autopilot;
+/// use quorate_raft::{Config, Seed};
+///
+/// let seed = Seed::new("db.example.org:7000", 3).with_zone("eu-1a").with_autopilot(Autopilot::default());
+/// Config::new(1).seed(seed).check()?;
+/// # Ok::<(), quorate_raft::error::SettingError>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
+#[doc(alias("bootstrap_expect", "retry_join", "DNS", "discovery"))]
+#[non_exhaustive]
+pub struct Seed {
+    /// One to 32 names or addresses that together list **all** processes, including this one and those that are down.
+    pub addresses: Vec<String>,
+    /// How many processes a new cluster needs, and how many of them vote at first: 1 to 15. Default 3.
+    pub size: usize,
+    /// Whether this node may take part in forming a new cluster. Turn it off once the cluster exists, and no mistake in
+    /// DNS can form another. On by default.
+    pub may_bootstrap: bool,
+    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long before it
+    /// believes that an address is gone. At most a day. Default 30 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub stale_max: Duration,
+    /// The time between a node's reports to the leader, and between its searches while it has none: 1 ms to an hour.
+    /// Searches slow down to five times this. Default 1 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub interval: Duration,
+    /// This node's failure domain, of 1 to 255 bytes. The autopilot spreads the voters over zones. Default none.
+    pub zone: Option<String>,
+    /// The autopilot prefers voters, and then a leader, with a higher number. Default 0.
+    pub leader_priority: u8,
+    /// Lets the leader add, promote and remove members. Set it on all nodes. Default off.
+    pub autopilot: Option<Autopilot>,
+}
+
+/// The settings by which a leader manages the members. The leader's own values count.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
+#[non_exhaustive]
+pub struct Autopilot {
+    /// The number of voters to keep, 1 to 15. Other members are learners. The default, `None`, is [`Seed::size`].
+    pub voters: Option<usize>,
+    /// How long a learner must keep up before it gets a vote, and how long a voter must be unavailable before a learner
+    /// takes its vote. At least three times [`Seed::interval`]. Default 10 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub stable_after: Duration,
+    /// How long a member must be silent before it is removed. At least `stable_after`. One that returns later is added
+    /// again. Default 5 minutes.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub remove_after: Duration,
+}
+
+impl Seed {
+    /// Uses a name that resolves to all processes, such as `db.example.org:7000`, or several names or addresses that are
+    /// separated by commas or white space. A new cluster waits for `size` processes.
+    pub fn new(seed: impl AsRef<str>, size: usize) -> Self {
+        let parts = seed.as_ref().split(|letter: char| letter == ',' || letter.is_whitespace());
+        let addresses =
+            parts.map(|part| part.trim_matches(['"', '\'', '\u{feff}'])).filter(|part| !part.is_empty());
+        Self { addresses: addresses.map(str::to_owned).collect(), size, ..Self::default() }
+    }
+
+    /// Sets [`zone`](Self::zone).
+    #[must_use]
+    pub fn with_zone(self, zone: impl Into<String>) -> Self {
+        Self { zone: Some(zone.into()), ..self }
+    }
+
+    /// Sets [`leader_priority`](Self::leader_priority).
+    #[must_use]
+    pub fn with_leader_priority(self, leader_priority: u8) -> Self {
+        Self { leader_priority, ..self }
+    }
+
+    /// Sets [`autopilot`](Self::autopilot).
+    #[must_use]
+    pub fn with_autopilot(self, autopilot: Autopilot) -> Self {
+        Self { autopilot: Some(autopilot), ..self }
+    }
+}
+
+impl Autopilot {
+    /// Sets [`voters`](Self::voters).
+    #[must_use]
+    pub fn with_voters(self, voters: usize) -> Self {
+        Self { voters: Some(voters), ..self }
+    }
+
+    /// Sets [`stable_after`](Self::stable_after).
+    #[must_use]
+    pub fn with_stable_after(self, stable_after: Duration) -> Self {
+        Self { stable_after, ..self }
+    }
+
+    /// Sets [`remove_after`](Self::remove_after).
+    #[must_use]
+    pub fn with_remove_after(self, remove_after: Duration) -> Self {
+        Self { remove_after, ..self }
+    }
+}
+
+/// It has no addresses, so it fails the check until they are set.
+impl Default for Seed {
+    fn default() -> Self {
+        Self {
+            addresses: Vec::new(),
+            size: 3,
+            may_bootstrap: true,
+            stale_max: Duration::from_secs(30),
+            interval: Duration::from_secs(1),
+            zone: None,
+            leader_priority: 0,
+            autopilot: None,
+        }
+    }
+}
+
+impl Default for Autopilot {
+    fn default() -> Self {
+        Self { voters: None, stable_after: Duration::from_secs(10), remove_after: Duration::from_secs(300) }
+    }
+}
