@@ -2,7 +2,7 @@ use quorate_balance::Backend;
 
 use crate::Instance;
 
-/// Lets a balancer follow a [`Watch`](crate::Watch). The backend is the address, with the weight and the zone.
+/// Lets a balancer follow a [`Watch`](crate::Watch). The backend is the address, with the weight, priority and zone.
 ///
 /// ```
 /// use quorate_balance::{Balancer, Policy};
@@ -17,7 +17,8 @@ use crate::Instance;
 #[cfg_attr(docsrs, doc(cfg(feature = "balance")))]
 impl From<Instance> for Backend<String> {
     fn from(instance: Instance) -> Self {
-        let backend = Self::new(instance.address).with_weight(instance.weight);
+        let backend =
+            Self::new(instance.address).with_weight(instance.weight).with_priority(instance.priority);
         match instance.zone {
             Some(zone) => backend.with_zone(zone),
             None => backend,

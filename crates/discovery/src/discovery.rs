@@ -6,6 +6,7 @@ use quorate_core::{Backoff, Jitter, Rng};
 
 use crate::instance::check_name;
 use crate::provider::{Lease, Provider};
+use crate::registration::Stored;
 use crate::{Error, Instance, Registration, Watch};
 
 /// Registers instances and watches services through one [`Provider`]. Clones share it.
@@ -13,12 +14,26 @@ use crate::{Error, Instance, Registration, Watch};
 /// Each watch and each registration runs on a Tokio task of its own. See the [example](crate).
 #[derive(Clone)]
 #[doc(alias("service discovery"))]
-pub struct Discovery(Arc<dyn Provider>);
+pub struct Discovery {
+    provider: Arc<dyn Provider>,
+    grace: Duration,
+}
 
 impl Discovery {
     /// Wraps a provider.
     pub fn new(provider: impl Provider) -> Self {
-        Self(Arc::new(provider))
+        Self { provider: Arc::new(provider), grace: Duration::ZERO }
+    }
+
+    /// Makes later watches keep the instances that the source no longer lists after an outage, for this long. A source
+    /// that lost its data, or expired all leases, then does not empty the lists before the instances have registered
+    /// again. Use the instances' TTL. By default there is no grace period.
+    ///
+    /// An instance that stopped during the outage also stays that long.
+    #[must_use]
+    #[doc(alias("self-preservation"))]
+    pub fn with_grace_period(self, grace: Duration) -> Self {
+        Self { grace, ..self }
     }
 
     /// Watches a service, whose name is any text of 1 to 255 bytes. It need not exist yet.
@@ -33,8 +48,8 @@ impl Discovery {
     #[doc(alias("subscribe", "resolve"))]
     pub fn watch(&self, service: &str) -> Result<Watch, Error> {
         check_name("service", service)?;
-        self.0.check_service(service)?;
-        Ok(Watch::start(Arc::clone(&self.0), service.to_owned()))
+        self.provider.check_service(service)?;
+        Ok(Watch::start(Arc::clone(&self.provider), service.to_owned(), self.grace))
     }
 
     /// Lists an instance until the returned guard is dropped, or for `ttl` after the process dies.
@@ -49,7 +64,7 @@ impl Discovery {
     /// # Errors
     ///
     /// [`Error::Invalid`], [`Error::ReadOnly`] and [`Error::Refused`] at once. [`Error::Unavailable`] after
-    /// retrying for ten seconds.
+    /// retrying for ten seconds; [`register_in_background`](Self::register_in_background) does not give up.
     #[doc(alias("announce", "advertise"))]
     pub async fn register(
         &self,
@@ -57,13 +72,32 @@ impl Discovery {
         instance: Instance,
         ttl: Duration,
     ) -> Result<Registration, Error> {
-        Registration::start(Arc::clone(&self.0), Lease::new(service, instance, ttl)?).await
+        Registration::start(Arc::clone(&self.provider), Lease::new(service, instance, ttl)?).await
+    }
+
+    /// Like [`register`](Self::register), but returns at once and retries until the source has the instance. A service
+    /// can then start before its registry. [`Registration::error`] is `None` once it is listed.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`]. A read-only provider stops the registration with [`Error::ReadOnly`].
+    ///
+    /// # Panics
+    ///
+    /// If called outside a Tokio runtime.
+    pub fn register_in_background(
+        &self,
+        service: &str,
+        instance: Instance,
+        ttl: Duration,
+    ) -> Result<Registration, Error> {
+        Ok(Registration::spawn(Arc::clone(&self.provider), Lease::new(service, instance, ttl)?, Stored::No))
     }
 }
 
 impl From<Arc<dyn Provider>> for Discovery {
     fn from(provider: Arc<dyn Provider>) -> Self {
-        Self(provider)
+        Self { provider, grace: Duration::ZERO }
     }
 }
 

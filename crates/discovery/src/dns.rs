@@ -20,23 +20,27 @@ use crate::{Error, Instance};
 /// The service's name selects the records:
 ///
 /// - `host:port` gives an instance for each A and AAAA record.
-/// - `_service._proto.name` gives one for each address of each SRV target (RFC 2782), with the record's port,
-///   priority and weight.
+/// - A name without a port, such as `_service._proto.name` or `orders.service.consul`, gives one for each address of
+///   each SRV target (RFC 2782), with the record's port and priority. A target's addresses share its weight.
 ///
-/// An instance's ID is its address. TTLs are held between one second and one hour. A timeout, a server failure or a
-/// name without records keeps the last good addresses. Only the SRV target `.` empties a list.
+/// An instance's ID is its address. TTLs are held between one second and one hour. A timeout or a server failure keeps
+/// the last good addresses. So does a name without records, unless you choose
+/// [`with_negative_answers`](Self::with_negative_answers), as most programs should.
 ///
 /// Queries have the timeouts of `quorate_net::DnsResolver`.
 ///
 /// ```no_run
 /// use quorate_discovery::{Discovery, Dns};
 /// # fn main() -> Result<(), quorate_discovery::Error> {
-/// let watch = Discovery::new(Dns::system()?).watch("_http._tcp.orders.example.org")?;
+/// let watch = Discovery::new(Dns::system()?.with_negative_answers()).watch("_http._tcp.orders.example.org")?;
 /// # Ok(()) }
 /// ```
 #[doc(alias = "SRV")]
 #[derive(Clone, Debug)]
-pub struct Dns(DnsResolver);
+pub struct Dns {
+    resolver: DnsResolver,
+    trusts_negative_answers: bool,
+}
 
 /// An SRV record, or its equivalent for `host:port`.
 struct Target {
@@ -50,7 +54,9 @@ struct Target {
 type Addresses = BTreeMap<(String, bool), Vec<IpAddr>>;
 
 /// A family, and its addresses with their TTL.
-type Answer = (bool, io::Result<(Vec<IpAddr>, Duration)>);
+type Answer = (bool, Records<IpAddr>);
+
+type Records<T> = io::Result<(Vec<T>, Duration)>;
 
 /// What one refresh has learned besides addresses.
 struct Round {
@@ -80,16 +86,35 @@ impl Dns {
         Ok(Self::new(&DnsResolver::with_servers(servers)))
     }
 
+    /// Removes the addresses of a name that the server says does not exist or has no records (RFC 2308). It is asked
+    /// again when the negative TTL of the zone's SOA record ends.
+    ///
+    /// Without this, such a name keeps its last addresses. That suits a name server that answers NXDOMAIN while it
+    /// starts.
+    #[must_use]
+    #[doc(alias = "NXDOMAIN")]
+    pub fn with_negative_answers(self) -> Self {
+        Self { trusts_negative_answers: true, ..self }
+    }
+
     fn new(resolver: &DnsResolver) -> Self {
         // Each watch is its own cache, and must reach the server when it refreshes.
-        Self(resolver.uncached())
+        Self { resolver: resolver.uncached(), trusts_negative_answers: false }
+    }
+
+    /// Turns a negative answer that is to be believed into an empty one.
+    fn believe<T>(&self, answer: Records<T>) -> Records<T> {
+        match answer.as_ref().err().and_then(DnsResolver::negative_ttl) {
+            Some(ttl) if self.trusts_negative_answers => Ok((Vec::new(), ttl)),
+            _ => answer,
+        }
     }
 
     async fn targets(&self, name: &str, port: Option<u16>, round: &mut Round) -> io::Result<Vec<Target>> {
         if let Some(port) = port {
             return Ok(vec![Target { host: name.to_owned(), port, priority: 0, weight: 1 }]);
         }
-        let (records, ttl) = self.0.query_srv(name).await?;
+        let (records, ttl) = self.believe(self.resolver.query_srv(name).await)?;
         round.note(ttl);
         let targets = records.iter().map(|record| Target {
             host: record.host(),
@@ -101,7 +126,7 @@ impl Dns {
     }
 
     async fn both_families(&self, host: &str) -> [Answer; 2] {
-        let query = async |is_ipv6| (is_ipv6, self.0.query_addresses(host, is_ipv6).await);
+        let query = async |is_ipv6| (is_ipv6, self.resolver.query_addresses(host, is_ipv6).await);
         let (ipv4, ipv6) = (pin!(query(false)), pin!(query(true)));
         let (first, other) = select(ipv4, ipv6).await.into_inner();
         let limit = if first.1.is_ok() { OTHER_FAMILY_MAX } else { Duration::MAX };
@@ -120,15 +145,20 @@ impl Dns {
             let exists = answers.iter().any(|(_, answer)| answer.is_ok());
             for (family, answer) in answers {
                 let key = (host.clone(), family);
-                match answer {
+                match if exists { answer } else { self.believe(answer) } {
                     Ok((addresses, ttl)) => {
                         round.note(ttl);
                         known.insert(key, addresses);
                     }
-                    // Some servers never answer for a family that the host does not have.
-                    Err(error) if exists && (DnsResolver::is_absent(&error) || !known.contains_key(&key)) => {
-                        known.remove(&key);
+                    Err(error) if exists && DnsResolver::negative_ttl(&error).is_some() => {
+                        _ = known.remove(&key)
                     }
+                    // Some servers never answer for the IPv6 addresses of a host that has none.
+                    Err(error)
+                        if exists
+                            && family
+                            && DnsResolver::is_timeout(&error)
+                            && !known.contains_key(&key) => {}
                     Err(error) => round.error = Some(error),
                 }
             }
@@ -144,23 +174,29 @@ impl Provider for Dns {
         let mut backoff = jittered(2 * TTL_MIN, RETRY_MAX);
         loop {
             let mut round = Round { expires: Instant::now() + TTL_MAX, error: None };
-            match self.targets(name, port, &mut round).await {
+            let found = match self.targets(name, port, &mut round).await {
                 Ok(targets) => {
                     self.refresh(&targets, &mut known, &mut round).await;
-                    if targets.is_empty() || !known.is_empty() {
-                        publisher.publish(instances(&targets, &known));
-                    }
+                    (targets.is_empty() || !known.is_empty()).then(|| instances(&targets, &known))
                 }
-                Err(error) => round.error = Some(error),
-            }
+                Err(error) => {
+                    round.error = Some(error);
+                    None
+                }
+            };
             // Refresh up to a tenth early, so that clients that started together drift apart.
             let ttl = round.expires.saturating_duration_since(Instant::now());
             let mut pause = ttl - ttl / 5 + backoff.jittered(ttl / 5);
-            if let Some(error) = round.error {
-                publisher.fail(Error::unavailable(error));
-                pause = pause.min(backoff.next_pause());
-            } else {
-                backoff.reset();
+            match round.error {
+                Some(_) => pause = pause.min(backoff.next_pause()),
+                None => backoff.reset(),
+            }
+            match (found, round.error.map(Error::unavailable)) {
+                // A list that is empty while a query has failed proves nothing.
+                (Some(found), error) if !found.is_empty() || error.is_none() => {
+                    publisher.publish_with_error(found, error)
+                }
+                (_, error) => error.into_iter().for_each(|error| publisher.fail(error)),
             }
             sleep(pause.max(TTL_MIN)).await;
         }
@@ -179,13 +215,13 @@ impl Round {
 
 /// The name to look up, and the port unless it names SRV records.
 fn parse(service: &str) -> Result<(&str, Option<u16>), Error> {
-    let invalid = || Error::invalid("service", service, "must be a DNS name:port or _service._proto.name");
+    let invalid =
+        || Error::invalid("service", service, "must be a DNS name with a port, or the name of SRV records");
     let (name, port) = match service.contains(':') {
         true => split_address("service", service).map(|(host, port)| (host, Some(port)))?,
-        false if service.starts_with('_') => (service, None),
-        false => return Err(invalid()),
+        false => (service, None),
     };
-    if service.parse::<SocketAddr>().is_ok() {
+    if service.parse::<SocketAddr>().is_ok() || service.parse::<IpAddr>().is_ok() {
         return Err(Error::invalid("service", service, "is an IP address; list it in the `Static` provider"));
     }
     if DnsResolver::is_name(name) { Ok((name, port)) } else { Err(invalid()) }
@@ -194,16 +230,24 @@ fn parse(service: &str) -> Result<(&str, Option<u16>), Error> {
 fn instances(targets: &[Target], known: &Addresses) -> Vec<Instance> {
     // To a balancer, weight 0 means no requests. In RFC 2782 it means very few.
     let scale = if targets.iter().any(|target| target.weight == 0) { 100 } else { 1 };
+    let addresses = |target: &Target| {
+        let families = [false, true].map(|family| known.get(&(target.host.clone(), family)));
+        Vec::from_iter(families.into_iter().flatten().flatten().map(|ip| SocketAddr::new(*ip, target.port)))
+    };
+    let targets = Vec::from_iter(targets.iter().map(|target| (target, addresses(target))));
+    // A common multiple of the address counts keeps the shares exact.
+    let divides =
+        |parts: &u32| targets.iter().all(|(_, addresses)| *parts % addresses.len().max(1) as u32 == 0);
+    let most = targets.iter().map(|(_, addresses)| addresses.len() as u32).max().unwrap_or(0).max(1);
+    let parts = (most..=PARTS_MAX).step_by(most as usize).find(divides).unwrap_or(most);
     let mut instances = Vec::new();
-    for target in targets {
-        let weight = (u32::from(target.weight) * scale).max(1);
-        for family in [false, true] {
-            for ip in known.get(&(target.host.clone(), family)).into_iter().flatten() {
-                let address = SocketAddr::new(*ip, target.port).to_string();
-                instances.push(
-                    Instance::new(&address, &address).with_weight(weight).with_priority(target.priority),
-                );
-            }
+    for (target, addresses) in &targets {
+        let share =
+            u64::from(target.weight.max(1)) * if target.weight == 0 { 1 } else { scale } * u64::from(parts);
+        for address in addresses.iter().map(ToString::to_string) {
+            let weight = u32::try_from(share / addresses.len() as u64).unwrap_or(u32::MAX);
+            instances
+                .push(Instance::new(&address, &address).with_weight(weight).with_priority(target.priority));
         }
     }
     // Servers rotate their records. Of two with one address, the preferred one must come last each time.
@@ -217,3 +261,5 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long the answer for one address family waits for the other.
 const OTHER_FAMILY_MAX: Duration = Duration::from_secs(4);
 const HOSTS_IN_FLIGHT_MAX: usize = 16;
+/// The most parts into which a weight is divided to be exact.
+const PARTS_MAX: u32 = 120;

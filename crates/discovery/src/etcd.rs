@@ -7,16 +7,16 @@
 //! # Ok(()) }
 //! ```
 
+mod listing;
 mod record;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
 #[doc(no_inline)]
 pub use etcd_client;
-use etcd_client::{Client, ConnectOptions, EventType, GetOptions, KeyValue, PutOptions, WatchOptions};
+use etcd_client::{Client, Compare, CompareOp, ConnectOptions, KeyValue, PutOptions, Txn, TxnOp};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
 use tokio::time::{sleep, timeout};
@@ -58,7 +58,7 @@ impl Etcd {
     }
 
     /// Connection options with which a client notices a dead member, or one that is cut off from the leader. With a
-    /// user name, the client also logs in again when its token has expired or etcd has restarted.
+    /// user name, any client logs in again when etcd rejects its token.
     pub fn options() -> ConnectOptions {
         ConnectOptions::new()
             .with_require_leader(true)
@@ -79,6 +79,19 @@ impl Etcd {
         format!("{}/{service}/{id}", self.prefix)
     }
 
+    /// Makes one attempt, and another with a new token if etcd has rejected the old one.
+    async fn logged_in<T, F>(&self, attempt: &impl Fn(Client) -> F) -> Result<T, etcd_client::Error>
+    where
+        F: Future<Output = Result<T, etcd_client::Error>>,
+    {
+        match attempt(self.client.clone()).await {
+            Err(error) if STALE_TOKEN.iter().any(|text| error.to_string().contains(text)) => {}
+            result => return result,
+        }
+        self.client.refresh_token().await?;
+        attempt(self.client.clone()).await
+    }
+
     /// Makes an idempotent call. The client picks a member at random, also a dead one, so a failed or slow attempt
     /// is followed by another while the earlier ones continue.
     async fn call<T, F>(&self, attempt: impl Fn(Client) -> F) -> Result<T, Error>
@@ -90,7 +103,7 @@ impl Etcd {
         loop {
             if left > 0 {
                 left -= 1;
-                attempts.push(timeout(CALL_MAX, attempt(self.client.clone())));
+                attempts.push(timeout(CALL_MAX, self.logged_in(&attempt)));
             }
             tokio::select! {
                 Some(result) = attempts.next() => {
@@ -111,51 +124,7 @@ impl Etcd {
 #[async_trait]
 impl Provider for Etcd {
     async fn follow(&self, service: &str, publisher: &Publisher) -> Result<(), Error> {
-        let prefix = &*self.key(service, "");
-        let list = async |mut client: Client| client.get(prefix, Some(GetOptions::new().with_prefix())).await;
-        let listed = self.call(list).await?;
-        let mut instances = BTreeMap::new();
-        for stored in listed.kvs() {
-            instances.insert(stored.key().to_vec(), read(prefix, stored));
-        }
-        publisher.publish(instances.values().flatten().cloned());
-
-        let revision = listed.header().map_or(0, |header| header.revision());
-        // Newer servers answer no progress request while a watch starts above the store's revision. Replaying the
-        // listed revision changes nothing.
-        let options = &WatchOptions::new().with_prefix().with_start_revision(revision);
-        let mut stream =
-            self.call(|mut client| async move { client.watch(prefix, Some(options.clone())).await }).await?;
-        loop {
-            let response = match timeout(PROBE_AFTER, stream.message()).await {
-                Ok(response) => response,
-                Err(_) => {
-                    stream.request_progress().await.map_err(convert)?;
-                    timeout(CALL_MAX, stream.message()).await.map_err(silent)?
-                }
-            };
-            let response =
-                response.map_err(convert)?.ok_or_else(|| Error::unavailable("etcd ended the watch"))?;
-            if response.compact_revision() > 0 {
-                tracing::debug!(service, "the watch's revision was compacted; listing again");
-                return Ok(());
-            } else if response.canceled() {
-                return Err(Error::unavailable(format!(
-                    "etcd cancelled the watch: {}",
-                    response.cancel_reason()
-                )));
-            }
-            for event in response.events() {
-                let Some(stored) = event.kv() else { continue };
-                match event.event_type() {
-                    EventType::Put => instances.insert(stored.key().to_vec(), read(prefix, stored)),
-                    EventType::Delete => instances.remove(stored.key()),
-                };
-            }
-            if !response.events().is_empty() {
-                publisher.publish(instances.values().flatten().cloned());
-            }
-        }
+        listing::follow(self, &self.key(service, ""), publisher).await
     }
 
     async fn put(&self, lease: &Lease) -> Result<(), Error> {
@@ -181,10 +150,10 @@ impl Provider for Etcd {
         let id = lease.token as i64;
         let (prefix, key) = (self.key(&lease.service, ""), &*self.key(&lease.service, &lease.instance.id));
         let alive = self.call(|mut client| async move { keep_alive(&mut client, id).await }).await?;
-        // A lease outlives a key that was deleted or overwritten.
+        // A lease outlives a key that was deleted or overwritten. `etcdctl put` leaves the key without one.
         let found = self.call(|mut client| async move { client.get(key, None).await }).await?;
-        let stored =
-            found.kvs().first().and_then(|stored| Some((stored.lease() as u64, read(&prefix, stored)?)));
+        let leased = found.kvs().first().filter(|stored| stored.lease() != 0);
+        let stored = leased.and_then(|stored| Some((stored.lease() as u64, read(&prefix, stored)?)));
         Ok(match lease.compare(stored.as_ref().map(|(token, instance)| (*token, instance))) {
             Renewal::Current if !alive => Renewal::Outdated,
             renewal => renewal,
@@ -192,8 +161,14 @@ impl Provider for Etcd {
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        let (id, key) = (lease.token as i64, &*self.key(&lease.service, &lease.instance.id));
         self.call(|mut client| async move {
-            match client.lease_revoke(lease.token as i64).await {
+            // An edit since the last renewal has detached the key from the lease.
+            if keep_alive(&mut client, id).await? {
+                let is_detached = [Compare::lease(key, CompareOp::Equal, 0)];
+                client.txn(Txn::new().when(is_detached).and_then([TxnOp::delete(key, None)])).await?;
+            }
+            match client.lease_revoke(id).await {
                 Err(etcd_client::Error::GRpcStatus(status)) if status.code() as i32 == NOT_FOUND => Ok(()),
                 result => result.map(drop),
             }
@@ -230,6 +205,10 @@ fn is_connection_failure(error: &etcd_client::Error) -> bool {
 
 fn convert(error: etcd_client::Error) -> Error {
     match error {
+        // The users or roles have changed again since the new login.
+        etcd_client::Error::GRpcStatus(status) if status.message().ends_with(" is old") => {
+            Error::unavailable(status.message().to_owned())
+        }
         etcd_client::Error::GRpcStatus(status) if DENIED.contains(&(status.code() as i32)) => {
             Error::Refused(status.message().to_owned())
         }
@@ -252,8 +231,13 @@ const HEDGE_AFTER: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: usize = 4;
 /// Further attempts after failed connections. An attempt of several requests often meets a dead member in one of them.
 const REDIALS_MAX: usize = 12;
-/// How long a watch may be silent before it is probed.
-const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// How etcd says that a token is unknown, has expired, or is older than a change of users or roles.
+const STALE_TOKEN: [&str; 4] = [
+    "invalid auth token",
+    "revision of auth store is old",
+    "revision in header is old",
+    "user name is empty",
+];
 /// gRPC status codes, which `etcd-client` does not re-export.
 const NOT_FOUND: i32 = 5;
 /// `INVALID_ARGUMENT`, which etcd uses for missing credentials, and `PERMISSION_DENIED`.

@@ -6,20 +6,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_membership::{METADATA_MAX, Member, Membership};
+use quorate_membership::{METADATA_MAX, Member, Membership, MetadataKey};
 use quorate_transport::Transport;
 use tokio::task::AbortHandle;
 
 use crate::provider::{Lease, Provider, Publisher, Renewal};
 use crate::{Error, wire};
 
-/// A provider without a central registry: each node gossips its instances as its [`Member::metadata`].
+/// A provider without a central registry: each node gossips its instances in its metadata.
 ///
-/// It owns the node's metadata, so create one for each node and clone it. A node's instances must fit in
-/// [`METADATA_MAX`] bytes; each takes about 50 plus its text.
+/// It owns one metadata key, so create one for each node and clone it. A node's instances and its other metadata must
+/// fit in [`METADATA_MAX`] bytes; an instance takes about 50 plus its text. A deregistration returns once another
+/// member knows of it.
 ///
 /// The instances of a dead node leave when the membership declares it failed, whatever their TTL. A node that reaches
-/// no other member cannot tell their failure from its own, so it keeps the last good list. Once the membership
+/// no other member cannot tell their failure from its own, so it keeps the last good list; bound that with
+/// [`with_isolation_max`](Self::with_isolation_max). Once the membership
 /// has stopped, the watches and registrations report a stop through [`Handle`](crate::Handle).
 ///
 /// ```
@@ -31,18 +33,23 @@ use crate::{Error, wire};
 /// # let transport = Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
 ///
 /// let membership = Membership::start(transport.clone(), Config::default())?;
-/// let discovery = Discovery::new(Gossip::new(membership, transport));
+/// let discovery = Discovery::new(Gossip::new(membership, transport).with_isolation_max(Duration::from_secs(60)));
 /// let instance = Instance::new("orders-1", "10.0.0.7:8080");
 /// let _registration = discovery.register("orders", instance, Duration::from_secs(10)).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct Gossip(Arc<Node>);
+pub struct Gossip {
+    node: Arc<Node>,
+    isolation_max: Duration,
+}
 
 struct Node {
     membership: Membership,
     transport: Arc<dyn Transport>,
     local: Mutex<BTreeMap<(String, String), Local>>,
+    /// Claimed while the node has instances. Lock it after `local`.
+    key: Mutex<Option<MetadataKey>>,
 }
 
 /// A lease and its generation. Of the claims on one instance ID, the highest generation and then token wins.
@@ -56,12 +63,32 @@ struct Local {
 impl Gossip {
     /// Uses a running membership and the transport that it was started on.
     pub fn new(membership: Membership, transport: Arc<dyn Transport>) -> Self {
-        Self(Arc::new(Node { membership, transport, local: Mutex::default() }))
+        let node = Node { membership, transport, local: Mutex::default(), key: Mutex::default() };
+        Self { node: Arc::new(node), isolation_max: Duration::MAX }
+    }
+
+    /// Limits how long a node that reaches no other member keeps listing the failed members' instances. A minute suits
+    /// most programs. By default there is no limit, so if all other nodes crash, their instances stay.
+    #[must_use]
+    pub fn with_isolation_max(self, limit: Duration) -> Self {
+        Self { isolation_max: limit, ..self }
+    }
+
+    fn store(&self, lease: &Lease) -> Result<(), Error> {
+        let (mut local, key) = (self.node.local(), key(lease));
+        let generation = match local.get(&key) {
+            Some(own) if own.claim.1.token == lease.token => own.claim.0,
+            own => self.node.winner(lease, own).map_or(0, |(generation, _)| generation.saturating_add(1)),
+        };
+        let claim = (generation, lease.clone());
+        self.node.advertise(&local, &key, Some(&claim))?;
+        local.insert(key, Local { claim, expiry: self.expire_later(lease) });
+        Ok(())
     }
 
     /// Starts a timer that withdraws the lease.
     fn expire_later(&self, lease: &Lease) -> AbortHandle {
-        let (node, lease) = (Arc::downgrade(&self.0), lease.clone());
+        let (node, lease) = (Arc::downgrade(&self.node), lease.clone());
         let timer = tokio::spawn(async move {
             tokio::time::sleep(lease.ttl).await;
             if let Some(Err(error)) = node.upgrade().map(|node| node.withdraw(&lease)) {
@@ -88,14 +115,6 @@ impl Node {
             .max_by_key(|(generation, lease)| (*generation, lease.token))
     }
 
-    fn is_advertised(&self, claim: &Claim) -> bool {
-        let members = self.membership.members();
-        let own = members.iter().find(|member| member.id() == self.membership.id());
-        own.is_none_or(|own| {
-            claims(own, &claim.1.service).iter().any(|(_, lease)| lease.token == claim.1.token)
-        })
-    }
-
     /// Gossips the local claims, with the one under `key` replaced or left out.
     fn advertise(
         &self,
@@ -104,15 +123,22 @@ impl Node {
         claim: Option<&Claim>,
     ) -> Result<(), Error> {
         let others = local.iter().filter(|(other, _)| *other != key).map(|(_, local)| &local.claim);
-        let metadata = wire::encode(&Vec::from_iter(others.chain(claim).cloned()));
-        if metadata.len() > METADATA_MAX {
-            return Err(Error::Refused(format!(
-                "this node's instances need {} bytes of gossip metadata, over the limit of {METADATA_MAX}; use \
-                 fewer labels or a registry",
-                metadata.len()
-            )));
+        let claims = Vec::from_iter(others.chain(claim).cloned());
+        let mut owned = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        if claims.is_empty() {
+            *owned = None;
+            return Ok(());
         }
-        self.membership.set_metadata(metadata).map_err(Error::unavailable)
+        let key = owned.take().map_or_else(|| self.membership.claim_key(KEY), Ok).map_err(|_| {
+            Error::Refused("another `Gossip` has instances on this node; clone that one".to_owned())
+        })?;
+        owned.insert(key).set_plain_while_alone(wire::encode(&claims)).map_err(|error| match error {
+            quorate_membership::Error::MetadataTooLarge { len, .. } => Error::Refused(format!(
+                "this node's instances and other metadata need {len} bytes, over gossip's limit of {METADATA_MAX}; \
+                 use fewer labels or a registry"
+            )),
+            error => Error::unavailable(error),
+        })
     }
 
     fn withdraw(&self, lease: &Lease) -> Result<(), Error> {
@@ -129,34 +155,23 @@ impl Node {
 impl Provider for Gossip {
     async fn follow(&self, service: &str, publisher: &Publisher) -> Result<(), Error> {
         // Until then the node knows only itself, and its list would be wrongly empty.
-        self.0.membership.joined(JOIN_WAIT).await.map_err(Error::unavailable)?;
-        view::follow(&self.0, service, publisher).await
+        self.node.membership.joined(JOIN_WAIT).await.map_err(Error::unavailable)?;
+        view::follow(&self.node, self.isolation_max, service, publisher).await
     }
 
     async fn put(&self, lease: &Lease) -> Result<(), Error> {
         // The generation must exceed those of the other members. Without a reachable seed, register anyway.
-        let _ = self.0.membership.joined(JOIN_WAIT).await;
-        let (mut local, key) = (self.0.local(), key(lease));
-        let generation = match local.get(&key) {
-            Some(own) if own.claim.1.token == lease.token => own.claim.0,
-            own => self.0.winner(lease, own).map_or(0, |(generation, _)| generation.saturating_add(1)),
-        };
-        let claim = (generation, lease.clone());
-        self.0.advertise(&local, &key, Some(&claim))?;
-        local.insert(key, Local { claim, expiry: self.expire_later(lease) });
+        let _ = self.node.membership.joined(JOIN_WAIT).await;
+        self.store(lease)?;
+        // Without an answer the instance still spreads later, because this process keeps running.
+        let _ = self.node.membership.flush().await;
         Ok(())
     }
 
     async fn renew(&self, lease: &Lease) -> Result<Renewal, Error> {
-        let mut local = self.0.local();
+        let mut local = self.node.local();
         let own = local.get_mut(&key(lease));
-        if own.as_ref().is_some_and(|own| !self.0.is_advertised(&own.claim)) {
-            tracing::warn!(
-                "this node's gossip metadata was overwritten; `Gossip` owns it, so do not call `set_metadata`"
-            );
-            return Ok(Renewal::Outdated);
-        }
-        let winner = self.0.winner(lease, own.as_deref());
+        let winner = self.node.winner(lease, own.as_deref());
         let renewal = lease.compare(winner.as_ref().map(|(_, winner)| (winner.token, &winner.instance)));
         if let Some(own) = own.filter(|_| renewal != Renewal::Replaced) {
             std::mem::replace(&mut own.expiry, self.expire_later(lease)).abort();
@@ -165,18 +180,19 @@ impl Provider for Gossip {
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.0.withdraw(lease)
+        self.node.withdraw(lease)?;
+        self.node.membership.flush().await.map_err(Error::unavailable)
     }
 
     async fn source_stopped(&self) -> Error {
-        let reason = quorate_driver::Handle::stopped(&self.0.membership).await;
+        let reason = quorate_driver::Handle::stopped(&self.node.membership).await;
         Error::unavailable(format!("the membership has stopped: {reason}"))
     }
 }
 
 impl fmt::Debug for Gossip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Gossip").field(&self.0.membership.id()).finish()
+        f.debug_tuple("Gossip").field(&self.node.membership.id()).finish()
     }
 }
 
@@ -190,11 +206,13 @@ fn key(lease: &Lease) -> (String, String) {
     (lease.service.clone(), lease.instance.id.clone())
 }
 
+const KEY: &str = "quorate.discovery";
 const JOIN_WAIT: Duration = Duration::from_secs(2);
 
-/// A member's claims in one service. A member may use its metadata for something else.
+/// A member's claims in one service. They are its plain metadata if it has no other, and always in release 0.1.1.
 fn claims(member: &Member, service: &str) -> Vec<Claim> {
-    let mut claims: Vec<Claim> = wire::decode(member.metadata()).unwrap_or_default();
+    let mut claims: Vec<Claim> =
+        wire::decode(member.value(KEY).unwrap_or(member.metadata())).unwrap_or_default();
     claims.retain(|(_, lease)| lease.service == service);
     claims
 }

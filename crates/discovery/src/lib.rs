@@ -21,6 +21,7 @@ mod error;
 #[cfg(feature = "etcd")]
 #[cfg_attr(docsrs, doc(cfg(feature = "etcd")))]
 pub mod etcd;
+mod failover;
 mod fixed;
 #[cfg(feature = "gossip")]
 mod gossip;
@@ -28,6 +29,7 @@ pub mod handle;
 mod instance;
 pub mod manual;
 pub mod provider;
+mod publisher;
 mod registration;
 #[cfg(feature = "registry")]
 #[cfg_attr(docsrs, doc(cfg(feature = "registry")))]
@@ -41,6 +43,7 @@ pub use discovery::Discovery;
 #[cfg_attr(docsrs, doc(cfg(feature = "dns")))]
 pub use dns::Dns;
 pub use error::Error;
+pub use failover::FailoverWatch;
 pub use fixed::Static;
 #[cfg(feature = "gossip")]
 #[cfg_attr(docsrs, doc(cfg(feature = "gossip")))]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-pub use crate::watch::Publisher;
+pub use crate::publisher::Publisher;
 use crate::{Error, Instance};
 
 /// A source of instances, and optionally a place to register them.

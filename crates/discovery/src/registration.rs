@@ -27,17 +27,29 @@ pub struct Registration {
     task: Task,
 }
 
+/// Whether the source has confirmed the first put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stored {
+    Yes,
+    No,
+}
+
 impl Registration {
     pub(crate) async fn start(provider: Arc<dyn Provider>, lease: Lease) -> Result<Self, Error> {
         retry(|| provider.put(&lease)).await?;
+        Ok(Self::spawn(provider, lease, Stored::Yes))
+    }
+
+    pub(crate) fn spawn(provider: Arc<dyn Provider>, lease: Lease, stored: Stored) -> Self {
         let (health, wanted) = watch::channel(lease.instance.health);
-        let publisher = Publisher::new(RegistrationStatus { health: lease.instance.health, error: None });
+        let error = (stored == Stored::No).then(|| Error::unavailable("the instance is not registered yet"));
+        let publisher = Publisher::new(RegistrationStatus { health: lease.instance.health, error });
         let observer = publisher.observer();
         let task = Task::spawn(|shutdown| async move {
-            keep_alive(&*provider, lease.clone(), wanted, &publisher, shutdown).await?;
+            keep_alive(&*provider, lease.clone(), stored, wanted, &publisher, shutdown).await?;
             retry(|| provider.revoke(&lease)).await
         });
-        Ok(Self { health, observer, task })
+        Self { health, observer, task }
     }
 
     /// Changes the instance's health. It is sent at once, and retried until the source has it.
@@ -103,6 +115,7 @@ impl Handle for Registration {
 async fn keep_alive(
     provider: &dyn Provider,
     mut lease: Lease,
+    mut stored: Stored,
     mut health: watch::Receiver<Health>,
     publisher: &Publisher<RegistrationStatus, SourceEvent>,
     shutdown: ShutdownSignal,
@@ -110,7 +123,9 @@ async fn keep_alive(
     let (mut backoff, mut source_stopped) = (backoff(), provider.source_stopped());
     let interval = lease.ttl / 3;
     // Instances that start together must not renew together.
-    let mut due = Instant::now() + backoff.jittered(interval);
+    let mut due =
+        Instant::now() + if stored == Stored::Yes { backoff.jittered(interval) } else { Duration::ZERO };
+    let mut has_reported = false;
     loop {
         tokio::select! {
             biased;
@@ -128,26 +143,40 @@ async fn keep_alive(
         }
         lease.instance.health = *health.borrow_and_update();
         let started = Instant::now();
-        let error = reconcile(provider, &lease).await.err();
+        // Only the first put takes the ID from another registration.
+        let error = match stored {
+            Stored::Yes => reconcile(provider, &lease).await.err(),
+            Stored::No => bounded(provider.put(&lease)).await.map(|()| stored = Stored::Yes).err(),
+        };
         if let Some(Error::Unavailable(_)) = error {
             due = Instant::now() + backoff.next_pause();
         } else {
             backoff.reset();
             due = started + interval;
         }
-        report(publisher, &lease, error);
+        let is_read_only = matches!(error, Some(Error::ReadOnly)) && stored == Stored::No;
+        report(publisher, &lease, error, &mut has_reported);
+        if is_read_only {
+            return Err(Error::ReadOnly);
+        }
     }
 }
 
-fn report(publisher: &Publisher<RegistrationStatus, SourceEvent>, lease: &Lease, error: Option<Error>) {
+/// `has_reported` says whether an event has announced the current outage.
+fn report(
+    publisher: &Publisher<RegistrationStatus, SourceEvent>,
+    lease: &Lease,
+    error: Option<Error>,
+    has_reported: &mut bool,
+) {
     let (service, id) = (&lease.service, &lease.instance.id);
-    let mut was_failing = false;
+    let was_failing = std::mem::replace(has_reported, error.is_some());
     publisher.update_status(|status| {
-        was_failing = std::mem::replace(&mut status.error, error.clone()).is_some();
+        let had_error = std::mem::replace(&mut status.error, error.clone()).is_some();
         match error {
             Some(_) => !was_failing,
             None => {
-                std::mem::replace(&mut status.health, lease.instance.health) != status.health || was_failing
+                std::mem::replace(&mut status.health, lease.instance.health) != status.health || had_error
             }
         }
     });

@@ -28,13 +28,14 @@ mod client;
 mod expiry;
 mod message;
 mod server;
+mod servers;
 mod status;
 mod table;
 
 use std::time::Duration;
 
 #[doc(no_inline)]
-pub use quorate_raft::{Config, Log, Memory, status::Availability};
+pub use quorate_raft::{Config, Log, Memory, Seed, seed::Autopilot, status::Availability};
 use quorate_transport::ProtocolId;
 
 pub use self::client::Client;

@@ -1,8 +1,8 @@
-use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use quorate_driver::handle::{self, Events, Handle, Observer, Stop, Task, Unhealthy};
@@ -10,14 +10,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::discovery::backoff;
+use crate::failover::FailoverWatch;
 use crate::handle::{SourceEvent, WatchStatus};
+use crate::publisher::Publisher;
 use crate::{Error, Health, Instance, Provider};
 
 /// A service's instances at one moment, ordered by ID. Clones share them.
 ///
 /// Iterating over it yields the [`ready`](Self::ready) instances, which are those that a load balancer should use.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Snapshot(Arc<[Instance]>);
+pub struct Snapshot(pub(crate) Arc<[Instance]>);
 
 impl Snapshot {
     /// All instances, whatever their health.
@@ -27,9 +29,13 @@ impl Snapshot {
 
     /// The instances that should receive requests: the healthy ones in the most preferred priority that has any.
     pub fn ready(&self) -> impl Iterator<Item = &Instance> {
-        let healthy = self.0.iter().filter(|instance| instance.health == Health::Healthy);
-        let preferred = healthy.clone().map(|instance| instance.priority).min();
-        healthy.filter(move |instance| Some(instance.priority) == preferred)
+        let preferred = self.healthy().map(|instance| instance.priority).min();
+        self.healthy().filter(move |instance| Some(instance.priority) == preferred)
+    }
+
+    /// The healthy instances of all priorities.
+    pub fn healthy(&self) -> impl Iterator<Item = &Instance> {
+        self.0.iter().filter(|instance| instance.health == Health::Healthy)
     }
 }
 
@@ -61,9 +67,9 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(crate) fn start(provider: Arc<dyn Provider>, service: String) -> Self {
-        let publisher = Publisher { service, state: handle::Publisher::new(WatchStatus::default()) };
-        let observer = publisher.state.observer();
+    pub(crate) fn start(provider: Arc<dyn Provider>, service: String, grace: Duration) -> Self {
+        let publisher = Publisher::new(service, grace);
+        let observer = publisher.observer();
         let task = Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
@@ -73,6 +79,7 @@ impl Watch {
                     Err(error)
                 }
                 () = follow(&*provider, &publisher) => Ok(()),
+                () = publisher.end_grace_periods() => Ok(()),
             }
         });
         Self::new(observer, Arc::new(task), watch::Sender::new(false))
@@ -120,6 +127,13 @@ impl Watch {
     /// The last good list, or `None` if the source has not answered yet.
     pub fn current(&self) -> Option<Snapshot> {
         self.observer.status().snapshot
+    }
+
+    /// Turns the watch into one that yields the healthy instances of all priorities. A load balancer that follows it
+    /// moves to the next priority when its own health checks or requests fail, as RFC 2782 describes. Use it for SRV
+    /// records, which carry no health.
+    pub fn with_failover(self) -> FailoverWatch {
+        FailoverWatch(self)
     }
 
     /// Why the list may be stale, or `None` if the last attempt to refresh it succeeded.
@@ -182,61 +196,6 @@ impl Clone for Watch {
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Watch").field(&self.observer.status()).finish()
-    }
-}
-
-/// Where a provider delivers one watch's lists.
-#[derive(Debug)]
-pub struct Publisher {
-    service: String,
-    state: handle::Publisher<WatchStatus, SourceEvent>,
-}
-
-impl Publisher {
-    /// Replaces the list and clears the error. The watch yields it only if it differs.
-    ///
-    /// Invalid instances are logged and left out. Of several with one ID, the last counts.
-    pub fn publish(&self, instances: impl IntoIterator<Item = Instance>) {
-        let mut by_id = BTreeMap::new();
-        for instance in instances {
-            match instance.validate() {
-                Ok(()) => drop(by_id.insert(instance.id.clone(), instance)),
-                Err(error) => tracing::warn!(service = self.service, %error, "ignoring an instance"),
-            }
-        }
-        #[cfg(feature = "metrics")]
-        metrics::gauge!("quorate_discovery_instances", "service" => self.service.clone())
-            .set(by_id.len() as f64);
-        let snapshot = Some(Snapshot(by_id.into_values().collect()));
-        let mut has_recovered = false;
-        self.state.update_status(|status| {
-            has_recovered = status.error.take().is_some();
-            let differs = status.snapshot != snapshot;
-            if differs {
-                status.snapshot = snapshot;
-            }
-            differs || has_recovered
-        });
-        if has_recovered {
-            tracing::info!(service = self.service, "the discovery source is available again");
-            self.state.emit(SourceEvent::Recovered);
-        }
-    }
-
-    /// Marks the list as stale and keeps it. For a provider that retries on its own schedule.
-    pub fn fail(&self, error: Error) {
-        #[cfg(feature = "metrics")]
-        metrics::counter!("quorate_discovery_refresh_failures_total", "service" => self.service.clone())
-            .increment(1);
-        let mut is_first = false;
-        self.state.update_status(|status| {
-            is_first = status.error.replace(error.clone()).is_none();
-            is_first
-        });
-        if is_first {
-            tracing::warn!(service = self.service, %error, "keeping the last good list of instances");
-            self.state.emit(SourceEvent::Failed(error));
-        }
     }
 }
 

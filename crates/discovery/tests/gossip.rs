@@ -171,14 +171,46 @@ async fn a_node_that_registers_while_it_joins_replaces_older_registrations() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overwritten_metadata_is_advertised_again() {
+async fn a_nodes_own_metadata_and_its_instances_keep_each_other() {
     let cluster = Cluster::start(3).await;
+    let seen = || cluster.nodes[0].0.members().member(2.into()).unwrap().metadata().clone();
+    cluster.nodes[1].0.set_metadata("before").unwrap();
     let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let registration = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
+    expect(&mut watch, &["b"]).await;
+    assert_eq!(seen(), "before");
+    for metadata in ["", "after"] {
+        cluster.nodes[1].0.set_metadata(metadata).unwrap();
+        expect_no_change(&mut watch, TTL * 2).await;
+    }
+    registration.deregister().await.unwrap();
+    expect(&mut watch, &[]).await;
+    assert_eq!(seen(), "after");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deregistration_survives_an_exit_at_once_or_is_an_error() {
+    let cluster = Cluster::start(5).await;
+    let mut watch = cluster.discovery(1).watch("s").unwrap();
+    let b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
+    let c = cluster.discovery(3).register("s", instance("c"), TTL).await.unwrap();
+    expect(&mut watch, &["b", "c"]).await;
+    b.deregister().await.unwrap();
+    cluster.network.crash(2.into());
+    timeout(Duration::from_millis(300), expect(&mut watch, &["c"])).await.unwrap();
+    cluster.network.isolate(3.into());
+    assert!(matches!(c.deregister().await, Err(Error::Unavailable(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_instances_of_the_last_peers_to_crash_stay_for_a_bounded_time() {
+    let cluster = Cluster::start(3).await;
+    let mut watch = Discovery::new(cluster.nodes[0].1.clone().with_isolation_max(MINUTE)).watch("s").unwrap();
     let _b = cluster.discovery(2).register("s", instance("b"), TTL).await.unwrap();
     expect(&mut watch, &["b"]).await;
-    cluster.nodes[1].0.set_metadata("mine").unwrap();
+    (2..=3).for_each(|node| cluster.network.crash(node.into()));
+    expect_no_change(&mut watch, MINUTE).await;
     expect(&mut watch, &[]).await;
-    expect(&mut watch, &["b"]).await;
 }
 
 #[tokio::test(start_paused = true)]

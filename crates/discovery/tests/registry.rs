@@ -396,3 +396,32 @@ async fn a_failed_start_unlocks_the_log() {
     assert!(matches!(error, quorate_raft::StartError::Transport(_)), "{error}");
     Log::open(directory.path()).unwrap();
 }
+#[tokio::test(start_paused = true)]
+async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
+    let mut cluster = Cluster::start().await;
+    let wipe = |cluster: &mut Cluster| {
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.disks.clear();
+    };
+    wipe(&mut cluster);
+    let registrar = Discovery::from(cluster.registrar.clone());
+    let live = registrar.register_in_background("s", instance("live"), 10 * SECOND).unwrap();
+    let mut watch =
+        Discovery::from(cluster.watcher.clone()).with_grace_period(10 * SECOND).watch("s").unwrap();
+    sleep(15 * SECOND).await;
+    assert!(live.error().is_some());
+    for id in 1..=3 {
+        cluster.boot(id).await;
+    }
+    expect(&mut watch, &["live"]).await;
+    assert!(live.error().is_none());
+
+    cluster.registrar.put(&Lease::new("s", instance("dead"), 60 * SECOND).unwrap()).await.unwrap();
+    expect(&mut watch, &["dead", "live"]).await;
+    wipe(&mut cluster);
+    for id in 1..=3 {
+        cluster.boot(id).await;
+    }
+    expect_no_change(&mut watch, 10 * SECOND).await;
+    assert_eq!(ids(&watch.next().await.unwrap()), ["live"]);
+}

@@ -4,6 +4,10 @@
 mod dns;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "etcd")]
+mod etcd_security;
+#[cfg(all(feature = "dns", feature = "registry", target_os = "linux"))]
+mod seed;
 
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};

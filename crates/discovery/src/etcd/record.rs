@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{Health, Instance};
 
@@ -20,6 +21,30 @@ struct Record {
     metadata: BTreeMap<String, String>,
 }
 
+/// The value that etcd's own gRPC resolver reads and writes.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct GrpcRecord {
+    /// 0 adds the address, and 1 deletes it.
+    #[serde(default)]
+    op: u8,
+    addr: String,
+    #[serde(default)]
+    metadata: Value,
+}
+
+impl GrpcRecord {
+    fn instance(self, id: &str) -> Instance {
+        let text = |value: Value| if let Value::String(text) = value { text } else { value.to_string() };
+        let metadata = match self.metadata {
+            Value::Object(fields) => fields.into_iter().map(|(key, value)| (key, text(value))).collect(),
+            _ => BTreeMap::new(),
+        };
+        let health = if self.op == 0 { Health::Healthy } else { Health::Unhealthy };
+        Instance { metadata, health, ..Instance::new(id, self.addr) }
+    }
+}
+
 pub(super) fn encode(instance: &Instance) -> String {
     let Instance { id: _, address, health, weight, priority, zone, metadata } = instance.clone();
     let health = match health {
@@ -34,7 +59,14 @@ pub(super) fn encode(instance: &Instance) -> String {
 
 pub(super) fn decode(id: &str, value: &[u8]) -> Result<Instance, serde_json::Error> {
     let Record { version, address, health, weight, priority, zone, metadata } =
-        serde_json::from_slice(value)?;
+        match serde_json::from_slice(value) {
+            Ok(record) => record,
+            Err(error) => {
+                return serde_json::from_slice(value)
+                    .map(|grpc: GrpcRecord| grpc.instance(id))
+                    .or(Err(error));
+            }
+        };
     if version != VERSION {
         return Err(serde_json::Error::custom(format!(
             "format version {version} is unknown; upgrade this node"
@@ -75,6 +107,10 @@ mod tests {
             let json = encode(&instance).into_bytes();
             prop_assert_eq!(decode(&text, &json).unwrap(), instance);
             prop_assert!(decode(&text, &json[..cut.index(json.len())]).is_err());
+
+            let grpc = serde_json::json!({ "Op": 0, "Addr": text, "Metadata": { "k": text } }).to_string().into_bytes();
+            prop_assert_eq!(decode("a", &grpc).unwrap(), Instance::new("a", &text).with_metadata("k", &text));
+            prop_assert!(decode("a", &grpc[..cut.index(grpc.len())]).is_err());
         }
     }
 }

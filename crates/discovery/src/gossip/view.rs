@@ -13,12 +13,18 @@ use super::{Node, claims};
 use crate::provider::Publisher;
 use crate::{Error, Instance};
 
-pub(super) async fn follow(node: &Node, service: &str, publisher: &Publisher) -> Result<(), Error> {
+pub(super) async fn follow(
+    node: &Node,
+    isolation_max: Duration,
+    service: &str,
+    publisher: &Publisher,
+) -> Result<(), Error> {
     let (mut events, mut snapshots) = (node.membership.events(), node.membership.watch());
     // The members, and those that have failed but may be alive.
     let mut known = BTreeMap::<NodeId, Member>::new();
     let mut left = BTreeSet::new();
     let (mut has_failed, mut settled_at, mut published) = (false, Instant::now(), None);
+    let mut isolated_since = None;
     loop {
         tokio::select! {
             biased;
@@ -37,19 +43,19 @@ pub(super) async fn follow(node: &Node, service: &str, publisher: &Publisher) ->
         known.extend(members.iter().map(|member| (member.id(), member.clone())));
         known.retain(|id, _| members.member(*id).is_some() || !left.remove(id));
         let is_isolated = known.len() > members.len() && !reaches_any(node, &members).await;
+        isolated_since = is_isolated.then(|| isolated_since.unwrap_or_else(Instant::now));
+        let is_isolated = isolated_since.is_some_and(|since| since.elapsed() < isolation_max);
         if is_isolated {
             settled_at = Instant::now() + SETTLE;
-        } else if Instant::now() >= settled_at {
+        } else if isolated_since.take().is_some() || Instant::now() >= settled_at {
             known.retain(|id, _| members.member(*id).is_some());
         }
         has_failed = known.len() > members.len();
 
         let state = (list(&known, &members, service), is_isolated);
         if published.as_ref() != Some(&state) {
-            publisher.publish(state.0.clone());
-            if is_isolated {
-                publisher.fail(Error::unavailable("this node reaches no other member"));
-            }
+            let error = is_isolated.then(|| Error::unavailable("this node reaches no other member"));
+            publisher.publish_with_error(state.0.clone(), error);
             published = Some(state);
         }
     }

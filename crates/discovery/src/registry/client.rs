@@ -1,5 +1,4 @@
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
@@ -9,6 +8,7 @@ use tokio::sync::watch;
 
 use super::message::{Request, Response};
 use super::server::Replica;
+use super::servers::Servers;
 use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL};
 use crate::provider::{Lease, Provider, Publisher, Renewal};
 use crate::{Error, wire};
@@ -28,10 +28,30 @@ pub struct Client {
 
 enum Route {
     Local(Weak<Replica>),
-    Remote { transport: Arc<dyn Transport>, servers: Vec<NodeId>, current: AtomicUsize },
+    Remote(Servers),
 }
 
 impl Client {
+    /// Uses the servers behind these names or addresses, whatever their IDs. It resolves them again whenever a server
+    /// fails, so it follows a registry whose servers are replaced. It connects on first use.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Invalid`] if there is no seed, or one that the transport cannot dial.
+    pub fn from_seeds(
+        transport: Arc<dyn Transport>,
+        seeds: impl IntoIterator<Item = impl ToString>,
+    ) -> Result<Self, Error> {
+        let seeds = Vec::from_iter(seeds.into_iter().map(|seed| seed.to_string().trim().to_owned()));
+        if let Some(seed) = seeds.iter().find(|seed| transport.check_peer_address(seed).is_err()) {
+            return Err(Error::invalid("seed", seed, "the transport cannot dial this form"));
+        }
+        if seeds.is_empty() {
+            return Err(Error::invalid("seeds", "", "must name at least one seed"));
+        }
+        Ok(Self::with(Route::Remote(Servers::seeded(transport, seeds))))
+    }
+
     /// Uses the servers with these IDs and addresses. The list need not be complete.
     ///
     /// # Errors
@@ -44,46 +64,43 @@ impl Client {
     ) -> Result<Self, Error> {
         let (local, mut ids) = (transport.local().node, Vec::new());
         for (id, address) in servers {
-            let id = id.into();
+            let (id, address) = (id.into(), address.to_string());
             if id == local {
                 let reason = "is this node's ID; give the client its own, or use `Server::client`";
                 return Err(Error::invalid("server", &id.to_string(), reason));
             }
-            match transport.set_peer_address(id, &address.to_string()) {
+            match transport.set_peer_address(id, &address) {
                 Ok(()) | Err(AddressError::Unsupported) => {}
                 Err(AddressError::Invalid { address, .. }) => {
                     return Err(Error::invalid("address", &address, "the transport cannot dial this form"));
                 }
                 Err(error) => return Err(Error::unavailable(error)),
             }
-            ids.push(id);
+            ids.push((id, address));
         }
         if ids.is_empty() {
             return Err(Error::invalid("servers", "", "must name at least one server"));
         }
-        // Clients start at different servers.
-        let current = AtomicUsize::new((local.get() % ids.len() as u64) as usize);
-        Ok(Self {
-            route: Route::Remote { transport, servers: ids, current },
-            stopped: watch::Sender::new(None),
-        })
+        Ok(Self::with(Route::Remote(Servers::listed(transport, ids))))
     }
 
     pub(super) fn local(replica: Weak<Replica>) -> Self {
-        Self { route: Route::Local(replica), stopped: watch::Sender::new(None) }
+        Self::with(Route::Local(replica))
+    }
+
+    fn with(route: Route) -> Self {
+        Self { route, stopped: watch::Sender::new(None) }
     }
 
     async fn request(&self, request: Request) -> Result<Response, Error> {
         let response = match &self.route {
             Route::Local(replica) => Replica::handle(replica, request).await,
-            Route::Remote { transport, servers, current } => {
-                let at = current.load(Ordering::Relaxed);
-                call(&**transport, servers[at], &request).await.inspect_err(|_| {
-                    // Concurrent calls that fail on one server advance only once.
-                    let next = (at + 1) % servers.len();
-                    let _ = current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
-                })
-            }
+            Route::Remote(servers) => match servers.current().await {
+                Ok((server, turn)) => call(&*servers.transport, server, &request)
+                    .await
+                    .inspect_err(|error| servers.failed(turn, call_error(error))),
+                Err(error) => Err(Error::unavailable(error)),
+            },
         };
         match response.inspect_err(|error| self.note_failure(error))? {
             Response::Refused(reason) => Err(Error::Refused(reason)),
@@ -94,11 +111,9 @@ impl Client {
     fn note_failure(&self, error: &Error) {
         let is_permanent = match (&self.route, error) {
             (Route::Local(replica), _) => replica.upgrade().is_none_or(|replica| replica.is_stopped()),
-            (Route::Remote { .. }, Error::Unavailable(cause)) => {
-                matches!(
-                    cause.downcast_ref(),
-                    Some(Unanswered { cause: CallError::NotSent(Reason::Closed), .. })
-                )
+            (Route::Remote(_), Error::Unavailable(cause)) => {
+                matches!(cause.downcast_ref(), Some(AddressError::Closed))
+                    || call_error(error) == Some(&CallError::NotSent(Reason::Closed))
             }
             _ => false,
         };
@@ -178,6 +193,11 @@ struct Unanswered {
     to: NodeId,
     #[source]
     cause: CallError,
+}
+
+fn call_error(error: &Error) -> Option<&CallError> {
+    let Error::Unavailable(cause) = error else { return None };
+    cause.downcast_ref().map(|Unanswered { cause, .. }| cause)
 }
 
 fn unexpected(response: &Response) -> Error {

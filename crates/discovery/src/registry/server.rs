@@ -39,7 +39,8 @@ pub(super) struct Replica {
 }
 
 impl Server {
-    /// Starts a replica. The arguments are those of a Raft [`Node`], which must be the only one on `transport`.
+    /// Starts a replica. The arguments are those of a Raft [`Node`]. To share `transport` with the application's own node,
+    /// give the registry another [`Config::group`](Config::group()).
     ///
     /// # Cancel safety
     ///

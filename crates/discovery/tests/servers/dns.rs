@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::StreamExt;
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::{Discovery, Dns, Error, Provider, Watch};
 use tokio::time::Instant;
@@ -13,20 +14,20 @@ use super::{Port, Process};
 use crate::support::{TTL, expect, expect_no_change, ids, until};
 
 /// A dnsmasq without upstream servers. It refuses names outside `.test`.
-struct Dnsmasq {
-    port: Port,
+pub(super) struct Dnsmasq {
+    pub(super) port: Port,
     records: Vec<String>,
     process: Option<Process>,
 }
 
 impl Dnsmasq {
-    async fn start(records: &[&str]) -> Self {
+    pub(super) async fn start(records: &[&str]) -> Self {
         let mut server = Self { port: Port::reserve(), records: Vec::new(), process: None };
         server.serve(records).await;
         server
     }
 
-    async fn serve(&mut self, records: &[&str]) {
+    pub(super) async fn serve(&mut self, records: &[&str]) {
         self.records = records.iter().map(ToString::to_string).collect();
         self.restart().await;
     }
@@ -127,6 +128,30 @@ async fn srv_records_give_ports_priorities_and_weights() {
 
 #[tokio::test]
 #[ignore = "needs dnsmasq"]
+async fn any_name_can_have_srv_records_and_a_targets_addresses_share_its_weight() {
+    let records = [
+        "srv-host=s.service.test,dual.test,80,1,5",
+        "srv-host=s.service.test,single.test,80,1,5",
+        "srv-host=s.service.test,single.test,81,2,5",
+        "host-record=dual.test,192.0.2.1,2001:db8::1",
+        "host-record=single.test,192.0.2.2",
+    ];
+    let server = Dnsmasq::start(&records).await;
+    let all = server.watch("s.service.test").with_failover().next().await.unwrap();
+    let found = Vec::from_iter(all.iter().map(|it| (&*it.address, it.priority, it.weight)));
+    assert_eq!(
+        found,
+        [
+            ("192.0.2.1:80", 1, 5),
+            ("192.0.2.2:80", 1, 10),
+            ("192.0.2.2:81", 2, 10),
+            ("[2001:db8::1]:80", 1, 5)
+        ]
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs dnsmasq"]
 async fn a_large_srv_answer_is_complete() {
     let records = (1..=100).flat_map(|n| {
         [
@@ -165,7 +190,7 @@ async fn negative_answers_keep_the_last_good_list() {
 #[tokio::test]
 async fn names_that_cannot_be_looked_up_are_refused() {
     let discovery = Discovery::new(Dns::with_servers(&[Port::reserve().address]).unwrap());
-    for name in ["orders", "a.test:0", "a.test:80\n", "a..test:80", "_a b._tcp.test", "192.0.2.1:80"] {
+    for name in ["192.0.2.1", "a.test:0", "a.test:80\n", "a..test:80", "_a b._tcp.test", "192.0.2.1:80"] {
         assert!(matches!(discovery.watch(name), Err(Error::Invalid { field: "service", .. })), "{name:?}");
     }
     assert!(Dns::with_servers(&[]).is_err());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::etcd::Etcd;
-use quorate_discovery::etcd::etcd_client::Client;
+use quorate_discovery::etcd::etcd_client::{Client, DeleteOptions, Txn, TxnOp};
 use quorate_discovery::provider::Lease;
 use quorate_discovery::{Discovery, Error, Handle, Provider};
 use tempfile::TempDir;
@@ -241,22 +241,42 @@ async fn a_watch_on_a_store_without_writes_reports_no_outage() {
 
 #[tokio::test]
 #[ignore = "needs etcd"]
-async fn a_client_logs_in_again_when_its_token_is_revoked() {
+async fn a_service_beyond_grpcs_message_limit_is_listed_and_followed() {
     let cluster = Cluster::start(1).await;
-    let mut admin = cluster.raw(0).await;
-    admin.user_add("root", "secret", None).await.unwrap();
-    admin.role_add("root").await.unwrap();
-    admin.user_grant_role("root", "root").await.unwrap();
-    admin.auth_enable().await.unwrap();
-    let login = async || {
-        let options = Etcd::options().with_user("root", "secret");
-        Client::connect([cluster.members[0].0.to_string()], Some(options)).await.unwrap()
-    };
-    let discovery = Discovery::new(Etcd::new(login().await));
-    let _first = discovery.register("s", instance("first"), TTL).await.unwrap();
+    let mut raw = cluster.raw(0).await;
+    let value = format!(r#"{{"version":1,"address":"db:1","metadata":{{"k":"{}"}}}}"#, "v".repeat(4000));
+    for batch in 0..11 {
+        let puts = (0..100).map(|n| TxnOp::put(format!("/quorate/services/s/{batch}-{n}"), &*value, None));
+        raw.txn(Txn::new().and_then(Vec::from_iter(puts))).await.unwrap();
+    }
+    raw.put("/quorate/services/s0/other", &*value, None).await.unwrap();
+    let mut watch = Discovery::new(cluster.direct().await).watch("s").unwrap();
+    assert_eq!(watch.next().await.unwrap().instances().len(), 1100);
+    raw.delete("/quorate/services/s/", Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    expect(&mut watch, &[]).await;
+}
 
-    // Setting a password revokes the user's tokens, as their expiry or a restart does.
-    login().await.user_change_password("root", "secret").await.unwrap();
-    let _second = discovery.register("s", instance("second"), TTL).await.unwrap();
-    expect(&mut discovery.watch("s").unwrap(), &["first", "second"]).await;
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn an_instance_that_was_edited_by_hand_can_leave_and_grpc_names_are_listed() {
+    let cluster = Cluster::start(1).await;
+    let (etcd, mut raw) = (cluster.direct().await, cluster.raw(0).await);
+    let (discovery, key) = (Discovery::new(etcd.clone()), "/quorate/services/s/a");
+    let mut watch = discovery.watch("s").unwrap();
+    // A put without options, as by `etcdctl put`, detaches the key from its lease.
+    let edited = r#"{"version":1,"address":"192.0.2.1:80","weight":7}"#;
+    let registration = discovery.register("s", instance("a"), 30 * TTL).await.unwrap();
+    raw.put(key, edited, None).await.unwrap();
+    expect(&mut watch, &["a"]).await;
+    registration.deregister().await.unwrap();
+    expect(&mut watch, &[]).await;
+
+    let registration = discovery.register("s", instance("a"), TTL).await.unwrap();
+    raw.put(key, edited, None).await.unwrap();
+    until(|| watch.current().unwrap().instances().iter().any(|it| it.weight == 7)).await;
+    until(|| watch.current().unwrap().instances() == [instance("a")]).await;
+    assert!(raw.get(key, None).await.unwrap().kvs()[0].lease() != 0 && registration.error().is_none());
+
+    raw.put("/quorate/services/s/db:1", r#"{"Op":0,"Addr":"db:1","Metadata":null}"#, None).await.unwrap();
+    expect(&mut watch, &["a", "db:1"]).await;
 }
