@@ -6,3 +6,4 @@ mod pictures;
 mod raft_simulation;
 
 mod ids;
+mod seeded;

@@ -197,6 +197,15 @@ fn config() {
     ] {
         super::configs::check::<Config>(required.clone(), field, rejected);
     }
+    let required = json!({ "node": 1, "seed": { "addresses": ["db:1"], "autopilot": { "voters": 5 } } });
+    for (field, rejected) in [
+        ("seed.size", json!(0)),
+        ("seed.autopilot.voters", json!(16)),
+        ("seed.autopilot.stable_after", json!("2s")),
+        ("seed.autopilot.remove_after", json!("5s")),
+    ] {
+        super::configs::check::<Config>(required.clone(), field, rejected);
+    }
 }
 
 #[test]

@@ -1,0 +1,96 @@
+use quorate_raft::seed::{Action, Reason};
+use tokio::time::sleep;
+
+use super::cluster::Cluster;
+use super::{SECOND, until};
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_takes_the_vote_of_a_dead_node_which_is_then_removed_and_can_return() {
+    let mut cluster = Cluster::formed().await;
+    cluster.list(1..=4);
+    cluster.start([4]).await;
+    sleep(30 * SECOND).await;
+    cluster.expect(0, &[1, 2, 3], &[4]).await;
+    assert_eq!(cluster.decisions(), [(Action::Add(4.into(), "memory:4".into()), Reason::Joined)]);
+
+    cluster.crash(3);
+    sleep(50 * SECOND).await;
+    cluster.expect(0, &[1, 2, 4], &[3]).await;
+    cluster.expect(20, &[1, 2, 4], &[]).await;
+    let decisions = cluster.decisions();
+    assert!(matches!(decisions[0], (Action::Swap { .. }, Reason::Unavailable)), "{decisions:?}");
+    assert_eq!(decisions[1..], [(Action::Remove(3.into()), Reason::Dead)]);
+
+    cluster.start([3]).await;
+    cluster.expect(10, &[1, 2, 4], &[3]).await;
+    cluster.expect_data().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_voter_stays_until_another_process_can_replace_it() {
+    let mut cluster = Cluster::formed().await;
+    cluster.wipe(3);
+    sleep(600 * SECOND).await;
+    cluster.expect(0, &[1, 2, 3], &[]).await;
+    assert_eq!(cluster.decisions(), [(Action::Keep(3.into()), Reason::QuorumAtRisk)]);
+    // A new node gets the dead one's address.
+    cluster.start_at(4, "3", cluster.seed.clone()).await;
+    cluster.expect(30, &[1, 2, 4], &[]).await;
+    cluster.expect_data().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_on_a_new_disk_gets_its_vote_back() {
+    let mut cluster = Cluster::formed().await;
+    for node in 1..=3 {
+        cluster.wipe(node);
+        cluster.start([node]).await;
+        sleep(30 * SECOND).await;
+        cluster.expect(0, &[1, 2, 3], &[]).await;
+    }
+    cluster.expect_data().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_keeps_failing_gets_no_vote() {
+    let mut cluster = Cluster::formed().await;
+    cluster.crash(3);
+    cluster.list(1..=4);
+    for _ in 0..10 {
+        cluster.start([4]).await;
+        sleep(6 * SECOND).await;
+        cluster.crash(4);
+        sleep(3 * SECOND).await;
+    }
+    cluster.expect(0, &[1, 2, 3], &[4]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_spread_over_zones_and_the_highest_priority_leads() {
+    let mut cluster = Cluster::listing(1..=3);
+    for (node, zone, priority) in [(1, "a", 0), (2, "a", 1), (3, "a", 0), (4, "b", 0), (5, "c", 9)] {
+        cluster.list(1..=node.max(3));
+        let seed = cluster.seed.clone().with_zone(zone).with_leader_priority(priority);
+        cluster.start_at(node, &node.to_string(), seed).await;
+        sleep(5 * SECOND).await;
+    }
+    cluster.expect(60, &[2, 4, 5], &[1, 3]).await;
+    until(30, async || cluster.leader() == Some(5)).await;
+    assert!(cluster.decisions().iter().any(|decision| decision.1 == Reason::Zones));
+    sleep(600 * SECOND).await;
+    assert_eq!(cluster.decisions(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leaves_is_not_added_again() {
+    let mut cluster = Cluster::formed().await;
+    cluster.list(1..=4);
+    cluster.start([4]).await;
+    cluster.expect(10, &[1, 2, 3], &[4]).await;
+    let leader = cluster.leader().unwrap();
+    let leaving = cluster.nodes.remove(&leader).unwrap();
+    leaving.leave().await.unwrap();
+    sleep(120 * SECOND).await;
+    cluster.expect(0, &Vec::from_iter((1..=4).filter(|node| *node != leader)), &[]).await;
+    leaving.leave().await.unwrap();
+}
