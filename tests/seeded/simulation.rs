@@ -15,7 +15,7 @@ use quorate_sim::Seeds;
 use quorate_transport::MemoryNetwork;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::host::{Host, Process, RETENTION};
+use self::host::{Host, Process, RETENTION, Wall};
 use super::{SECOND, SEED, network};
 
 #[test]
@@ -64,6 +64,7 @@ fn run_seeds(scenario: impl AsyncFn(&mut World) + Sync) {
 struct World {
     rng: Rng,
     network: MemoryNetwork,
+    wall: Wall,
     hosts: Vec<Host>,
     /// Whether more disks are lost than a cluster survives.
     is_reckless: bool,
@@ -82,6 +83,7 @@ impl World {
         let mut world = Self {
             rng: Rng::from_seed(seed),
             network: network(),
+            wall: Wall(Instant::now()),
             hosts: Vec::new(),
             is_reckless: false,
             is_store_short: true,
@@ -107,7 +109,7 @@ impl World {
 
     fn add_host(&mut self) {
         self.serial += 1;
-        self.hosts.push(Host::new(self.serial, self.rng.fork()));
+        self.hosts.push(Host::new(self.serial, self.rng.fork(), self.wall));
         self.publish();
     }
 
@@ -198,7 +200,7 @@ impl World {
         self.hosts.iter().filter_map(|host| host.process.as_ref())
     }
 
-    /// Writes through each process. Two clusters would give two values one position, or show two first instances.
+    /// Writes through each process. Two clusters would give two values one position, or notice each other.
     async fn write(&mut self) {
         let writes = self.processes().zip(self.serial + 1..).map(|(process, value)| process.write(value));
         let results = join_all(writes).await;

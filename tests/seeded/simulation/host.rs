@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use quorate_core::{NodeId, Rng};
+use quorate_causality::TimeSource;
+use quorate_core::{NodeId, Rng, Time};
 use quorate_discovery::registry::{Client, Server};
 use quorate_discovery::{Discovery, Instance, Registration, Watch};
 use quorate_membership::Membership;
@@ -17,7 +18,7 @@ use quorate_raft::seed::{Autopilot, Doubt};
 use quorate_raft::{Config, Handle, Memory, Node, Seed};
 use quorate_transport::faulty::{Faults, Faulty};
 use quorate_transport::{MemoryNetwork, Transport};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::seeded::{List, SECOND, SEED};
 
@@ -35,6 +36,7 @@ pub(super) struct Host {
     had_log: [bool; 2],
     records: Records,
     start: Start,
+    wall: Wall,
 }
 
 pub(super) struct Process {
@@ -47,15 +49,15 @@ pub(super) struct Process {
 }
 
 impl Host {
-    pub(super) fn new(serial: u64, mut rng: Rng) -> Self {
+    pub(super) fn new(serial: u64, mut rng: Rng, wall: Wall) -> Self {
         let logs = [(); 2].map(|()| Memory::new(u128::from(rng.next_u64())));
         let records = Records(Arc::new(Mutex::new(MemoryStorage::new(u128::from(rng.next_u64()).into()))));
         let (id, start) = (serial.into(), Start::Found);
-        Self { id, name: serial, process: None, rng, logs, had_log: [false; 2], records, start }
+        Self { id, name: serial, process: None, rng, logs, had_log: [false; 2], records, start, wall }
     }
 
     pub(super) fn wipe(&mut self, id: NodeId) {
-        *self = Self { id, start: Start::Join, ..Self::new(self.name, self.rng.fork()) };
+        *self = Self { id, start: Start::Join, ..Self::new(self.name, self.rng.fork(), self.wall) };
     }
 
     pub(super) fn is_in_store(&self) -> bool {
@@ -97,9 +99,8 @@ impl Host {
             Server::start(self.raft_config().group(1), registry_log, transport.clone()).await.unwrap();
         let mut store = None;
         if self.is_in_store() {
-            store = Some(
-                Store::start(transport.clone(), self.records.clone(), self.store_config()).await.unwrap(),
-            );
+            let builder = Store::builder(transport.clone(), self.records.clone(), self.store_config());
+            store = Some(builder.wall(self.wall).start().await.unwrap());
         }
         let discovery = Discovery::new(Client::from_seeds(transport, [SEED]).unwrap());
         let instance = Instance::new(self.id.to_string(), "192.0.2.1:80");
@@ -174,8 +175,14 @@ impl Process {
 impl fmt::Debug for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} at {}", self.id, self.name)?;
-        let Some(Process { gossip, raft, registry, watch, .. }) = &self.process else { return Ok(()) };
-        write!(f, "\n{:?} {watch:?}", gossip.members().ids())?;
+        let Some(Process { gossip, raft, registry, store, watch, .. }) = &self.process else { return Ok(()) };
+        write!(
+            f,
+            "\n{:?} {:?} {:?}",
+            gossip.members().ids(),
+            watch.error(),
+            store.as_ref().map(Store::status)
+        )?;
         write!(f, "\n{:?} {:?}", raft.doubt(), raft.status())?;
         write!(f, "\n{:?} {:?}", registry.raft().doubt(), registry.raft().status())
     }
@@ -208,5 +215,14 @@ impl Storage for Records {
 
     fn blocks(&self) -> bool {
         false
+    }
+}
+/// A wall clock that follows Tokio's paused one.
+#[derive(Clone, Copy)]
+pub(super) struct Wall(pub(super) Instant);
+
+impl TimeSource for Wall {
+    fn now(&self) -> Time {
+        Time::from_millis(1_700_000_000_000) + self.0.elapsed()
     }
 }
