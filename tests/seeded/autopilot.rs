@@ -1,5 +1,6 @@
-use quorate_raft::seed::{Action, Reason};
-use tokio::time::sleep;
+use quorate_raft::seed::{Action, Doubt, Reason};
+use quorate_raft::{Handle, Outcome};
+use tokio::time::{sleep, timeout};
 
 use super::cluster::Cluster;
 use super::{SECOND, until};
@@ -92,5 +93,50 @@ async fn a_node_that_leaves_is_not_added_again() {
     leaving.leave().await.unwrap();
     sleep(120 * SECOND).await;
     cluster.expect(0, &Vec::from_iter((1..=4).filter(|node| *node != leader)), &[]).await;
+    assert_eq!(leaving.doubt(), Some(Doubt::Left));
     leaving.leave().await.unwrap();
+}
+#[tokio::test(start_paused = true)]
+async fn it_is_safe_to_lose_the_next_node_as_soon_as_a_replacement_is_healthy() {
+    for offset in [0, 10] {
+        let mut cluster = Cluster::formed().await;
+        for node in 1..=3 {
+            cluster.wipe(node);
+            cluster.start_at(node + offset, &node.to_string(), cluster.seed.clone()).await;
+            let healthy = async {
+                while cluster.nodes[&(node + offset)].health().is_err() {
+                    sleep(SECOND / 1000).await;
+                }
+            };
+            timeout(30 * SECOND, healthy).await.unwrap();
+        }
+        cluster.expect_data().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_leaves_hands_its_vote_to_a_spare() {
+    let mut cluster = Cluster::formed().await;
+    cluster.list(1..=6);
+    for node in 1..=3 {
+        cluster.start([node + 3]).await;
+        until(30, async || cluster.nodes[&(node + 3)].health().is_ok()).await;
+        cluster.nodes[&node].leave().await.unwrap();
+        cluster.wipe(node);
+        cluster.expect(2, &[node + 1, node + 2, node + 3], &[]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_leave_has_no_later_effect() {
+    let mut cluster = Cluster::formed().await;
+    cluster.crash(3);
+    sleep(5 * SECOND).await;
+    assert_eq!(cluster.nodes[&2].leave().await.unwrap_err().outcome(), Outcome::NotDone);
+    cluster.list(1..=4);
+    cluster.start([3, 4]).await;
+    cluster.network.isolate(2.into());
+    cluster.expect(120, &[1, 3, 4], &[]).await;
+    cluster.network.mend_all();
+    cluster.expect(30, &[1, 3, 4], &[2]).await;
 }

@@ -14,7 +14,7 @@ pub(super) struct Cluster {
     pub(super) network: MemoryNetwork,
     pub(super) nodes: BTreeMap<u64, Node<List>>,
     pub(super) seed: Seed,
-    disks: BTreeMap<u64, Memory>,
+    pub(super) disks: BTreeMap<u64, Memory>,
     disks_made: u128,
     decisions: Arc<Mutex<Vec<Decision>>>,
 }

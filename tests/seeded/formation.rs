@@ -1,5 +1,6 @@
+use quorate_raft::error::Misconfiguration;
 use quorate_raft::seed::Doubt;
-use quorate_raft::{Change, Handle, Seed};
+use quorate_raft::{Change, Event, Handle, Memory, Seed};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
@@ -133,4 +134,45 @@ async fn without_the_autopilot_a_new_process_waits_for_an_operator() {
     assert!(matches!(cluster.doubt(4), Some(Doubt::NotAdded(_))));
     cluster.nodes[&1].change_members(Change::new().add_voter(4, "memory:4").remove(3)).await.unwrap();
     until(5, async || cluster.nodes[&4].health().is_ok()).await;
+}
+#[tokio::test(start_paused = true)]
+async fn a_restore_under_a_new_id_stops_the_old_nodes_that_return() {
+    for returning in [&[2, 3][..], &[1, 2, 3]] {
+        let mut cluster = Cluster::formed().await;
+        let (backup, disk) = (cluster.nodes[&1].backup().await.unwrap(), Memory::new(99));
+        (1..=3).for_each(|node| cluster.crash(node));
+        backup.restore(disk.clone(), 9).unwrap();
+        cluster.disks.insert(9, disk);
+        cluster.list([1, 2, 3, 9]);
+        cluster.start([9]).await;
+        sleep(60 * SECOND).await;
+        cluster.start(returning.iter().copied()).await;
+        sleep(20 * SECOND).await;
+        for node in returning {
+            assert!(cluster.nodes[node].propose(1u64).await.is_err());
+        }
+        (1..=3).for_each(|node| cluster.wipe(node));
+        cluster.start(1..=2).await;
+        cluster.expect(30, &[1, 2, 9], &[]).await;
+        cluster.expect_data().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_working_clusters_behind_one_name_report_each_other() {
+    let mut cluster = Cluster::formed().await;
+    cluster.network.set_seed("memory:other", ["memory:4"]);
+    cluster.start_at(4, "4", Seed::new("memory:other", 1)).await;
+    sleep(10 * SECOND).await;
+    let events = [cluster.leader().unwrap(), 4].map(|node| cluster.nodes[&node].events());
+    cluster.list(1..=4);
+    sleep(40 * SECOND).await;
+    for mut events in events {
+        let mut events = std::iter::from_fn(|| events.try_recv().ok());
+        assert!(
+            events
+                .any(|event| matches!(event, Event::Misconfigured(Misconfiguration::ForeignCluster { .. })))
+        );
+    }
+    assert!(cluster.nodes.values().all(|node| node.health().is_ok()));
 }

@@ -186,7 +186,7 @@ impl Membership {
     /// Becomes the only owner of a metadata key on this node, so that parts of a program cannot overwrite each other.
     ///
     /// The keys and the plain metadata share [`METADATA_MAX`](crate::METADATA_MAX) bytes. The keyed form takes 6 of them,
-    /// and each key 4 more than its name and value. Names that begin with `quorate.` are reserved.
+    /// and each key 4 more than its name and value. Other quorate crates claim names that begin with `quorate.`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

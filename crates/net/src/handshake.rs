@@ -364,6 +364,13 @@ async fn receive(stream: &mut Stream, reader: &mut FrameReader) -> Result<Hello,
         if stream.reader.read_buf(reader.room()).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
+        // The start of a TLS alert or handshake. As a frame's length, it is above `HELLO_MAX`.
+        if let [kind @ (0x15 | 0x16), 0x03, ..] = reader.next_header() {
+            if *kind == 0x16 {
+                stream.writer.write_all(TLS_ALERT).await?;
+            }
+            return Err(Refusal::NotQuorate.into());
+        }
     }
 }
 
@@ -376,6 +383,8 @@ fn u64_at(bytes: &[u8; Hello::LEN], at: usize) -> u64 {
 }
 
 const MAGIC: &[u8; 8] = b"quorate\0";
+/// The fatal alert `protocol_version`, which tells a TLS client that this side does not speak its protocol.
+const TLS_ALERT: &[u8] = b"\x15\x03\x03\x00\x02\x02\x46";
 /// The version of the wire protocol that this crate speaks.
 const VERSION: u16 = 1;
 /// The maximum length of a hello in any version.

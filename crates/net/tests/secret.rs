@@ -58,6 +58,14 @@ async fn both_sides_report_a_wrong_secret_or_cluster() {
 }
 
 #[tokio::test]
+async fn both_sides_report_a_missing_secret() {
+    let secure = async |node| builder(node).bind_tls("127.0.0.1:0", &tls("a")).await.unwrap();
+    let plain = async |node| builder(node).bind("127.0.0.1:0").await.unwrap();
+    assert_eq!(refusals(plain(ONE).await, secure(TWO).await).await, [Refusal::NotQuorate; 2]);
+    assert_eq!(refusals(secure(ONE).await, plain(TWO).await).await, [Refusal::NotQuorate; 2]);
+}
+
+#[tokio::test]
 async fn a_secret_and_certificates_admit_neither_each_other_nor_a_reload() {
     let authority = Authority::new();
     for road in SECURE {

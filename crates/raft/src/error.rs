@@ -218,6 +218,15 @@ pub enum StartError {
     /// The storage is empty, and an entry of [`Config::members`](crate::Config::members) cannot work.
     #[error("invalid Raft member list: {0}")]
     UnusableAddress(#[from] UnusableAddress),
+    /// The transport cannot dial an address of the [`Seed`](crate::Seed).
+    #[error("invalid Raft seed {address:?}: {reason}")]
+    #[non_exhaustive]
+    UnusableSeed {
+        /// The name or address.
+        address: String,
+        /// What is wrong with it.
+        reason: String,
+    },
     /// The storage cannot be read or written.
     #[error(transparent)]
     Storage(#[from] StorageError),

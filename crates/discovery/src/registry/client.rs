@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::message::{Request, Response};
 use super::server::Replica;
 use super::servers::Servers;
-use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL};
+use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL, Seed};
 use crate::provider::{Lease, Provider, Publisher, Renewal};
 use crate::{Error, wire};
 
@@ -33,7 +33,8 @@ enum Route {
 
 impl Client {
     /// Uses the servers behind these names or addresses, whatever their IDs. It resolves them again whenever a server
-    /// fails, so it follows a registry whose servers are replaced. It connects on first use.
+    /// fails, so it follows a registry whose servers are replaced. It connects on first use. An item may
+    /// be a list, as for [`Seed::new`]. On a server's own transport, use [`Server::client`](super::Server::client).
     ///
     /// # Errors
     ///
@@ -42,7 +43,8 @@ impl Client {
         transport: Arc<dyn Transport>,
         seeds: impl IntoIterator<Item = impl ToString>,
     ) -> Result<Self, Error> {
-        let seeds = Vec::from_iter(seeds.into_iter().map(|seed| seed.to_string().trim().to_owned()));
+        let seeds =
+            Vec::from_iter(seeds.into_iter().flat_map(|seed| Seed::new(seed.to_string(), 1).addresses));
         if let Some(seed) = seeds.iter().find(|seed| transport.check_peer_address(seed).is_err()) {
             return Err(Error::invalid("seed", seed, "the transport cannot dial this form"));
         }

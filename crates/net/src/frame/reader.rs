@@ -52,6 +52,11 @@ impl FrameReader {
         &mut self.buffer
     }
 
+    /// What has arrived of the next header. Empty while a body is arriving.
+    pub(crate) fn next_header(&self) -> &[u8] {
+        if self.header.is_some() { &[] } else { &self.buffer }
+    }
+
     /// The next frame; `None` until more has been read.
     #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<Frame>, Violation> {

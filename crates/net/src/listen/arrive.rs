@@ -51,7 +51,10 @@ impl Arriving {
                 if let HandshakeError::Refused(why) = error {
                     telemetry::handshake_failed(Some(why));
                 }
-                if let Some(why @ (Refusal::WrongCluster { .. } | Refusal::Untrusted(_))) = error.refusal() {
+                if let Some(
+                    why @ (Refusal::WrongCluster { .. } | Refusal::Untrusted(_) | Refusal::NotQuorate),
+                ) = error.refusal()
+                {
                     self.shared.reporter.incoming_refused(&origin, why);
                 }
             }

@@ -9,6 +9,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::config::Config;
 use crate::engine::{Event, Status};
+use crate::error::Misconfiguration;
 use crate::membership::Members;
 use crate::read_token::ReadToken;
 use crate::seed::{Doubt, Reason};
@@ -17,6 +18,7 @@ pub(super) struct Observer {
     pub(super) node: NodeId,
     /// The nodes with which this one would form a cluster if their disks were empty.
     initial_members: Vec<NodeId>,
+    has_seed: bool,
     pub(super) publisher: Arc<Publisher<Status, Event>>,
     /// The engine's latest status. The published one may have a higher applied index.
     status: Status,
@@ -31,6 +33,7 @@ impl Observer {
         Self {
             node: config.node,
             initial_members: config.initial_members(),
+            has_seed: config.seed.is_some(),
             publisher: Arc::new(Publisher::new(status)),
             status,
             token: watch::Sender::new(token),
@@ -99,6 +102,10 @@ impl Observer {
                 );
             }
             Event::MembersChanged(members) => self.log_members(members),
+            // `Event::Waiting` says what such a node waits for.
+            Event::Misconfigured(problem @ Misconfiguration::NotMember { .. }) if self.has_seed => {
+                debug!(%node, "{problem}")
+            }
             Event::Misconfigured(problem) => error!(%node, "{problem}"),
             Event::Diverged { node: replica, index } => error!(
                 %node, %replica, index,

@@ -125,7 +125,9 @@ impl Readiness {
         let is_overdue = |(_, since)| state.now.since(since) >= state.config.proposal_timeout;
         let is_loading = state.log.last() == 0
             || state.attachment.replaying.is_some()
-            || self.unapplied.is_some_and(is_overdue);
+            || self.unapplied.is_some_and(is_overdue)
+            // Until it has its vote back, the cluster may not survive the next restart.
+            || (state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store()));
         if self.is_removed(state) {
             Availability::NotMember
         } else if state.leader().is_none() {

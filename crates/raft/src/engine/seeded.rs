@@ -20,13 +20,15 @@ pub(crate) struct Overview {
     pub(crate) report: Option<Report>,
 }
 
-/// Whether an empty node takes part in forming a cluster.
+/// What stands in for a configured member list.
 pub(crate) enum Formation {
-    /// With these nodes, including itself.
+    /// An empty node forms a cluster with these nodes, including itself.
     With(BTreeMap<NodeId, String>),
     Wait,
     /// A cluster exists. The node remembers this across restarts.
     Never,
+    /// For a node with a log: these processes behind the seed have another cluster's. A restored cluster fences them.
+    Beside(BTreeSet<NodeId>),
 }
 
 impl Engine {
@@ -45,8 +47,13 @@ impl Engine {
         let state = &mut self.state;
         let is_empty = state.log.last() == 0;
         let members = match formation {
-            Formation::With(members) if is_empty => members,
-            Formation::Never if is_empty => {
+            Formation::Beside(strangers) if !is_empty => {
+                state.config.bootstrap = (!strangers.is_empty()).then(|| strangers.into_iter().collect());
+                return;
+            }
+            _ if !is_empty => return,
+            Formation::With(members) => members,
+            Formation::Never => {
                 state.set_identity(Identity { joining: true, ..state.identity() });
                 BTreeMap::new()
             }
@@ -55,7 +62,7 @@ impl Engine {
         members.iter().for_each(|(node, address)| state.set_address(*node, 0, address));
         let list = (!members.is_empty()).then(|| members.into_keys().collect());
         // A campaign is for one list.
-        if std::mem::replace(&mut state.config.bootstrap, list) != state.config.bootstrap && is_empty {
+        if std::mem::replace(&mut state.config.bootstrap, list) != state.config.bootstrap {
             state.set_role(Role::Follower);
         }
         state.dirty = true;

@@ -88,6 +88,13 @@ impl Configuration {
         self.binds(&self.voters, node, store) || self.binds(&self.outgoing, node, store)
     }
 
+    /// Whether a voter set has this node on another store.
+    pub(crate) fn is_replaced(&self, node: NodeId, store: StoreId) -> bool {
+        [&self.voters, &self.outgoing]
+            .into_iter()
+            .any(|set| set.contains_key(&node) && !self.binds(set, node, store))
+    }
+
     /// Whether this store is in every voter set.
     pub(crate) fn is_full_voter(&self, node: NodeId, store: StoreId) -> bool {
         self.binds(&self.voters, node, store) && (!self.is_joint() || self.binds(&self.outgoing, node, store))

@@ -1,16 +1,15 @@
 //! The operator's calls on a [`Node`].
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Outcome};
 use quorate_driver::Error as DriverError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::Node;
 use crate::driver::Request;
-use crate::driver::seed::Seeding;
 use crate::engine::{AdminRequest, Event, Proposal};
 use crate::entry::EntryId;
 use crate::error::{AdminError, Misconfiguration, ProposeError};
-use crate::membership::{Change, Members};
+use crate::membership::{Change, MemberRole, Members};
 use crate::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
@@ -42,8 +41,10 @@ impl<S: StateMachine> Node<S> {
         self.admin(AdminRequest::Change(change)).await
     }
 
-    /// Removes this node from its cluster, for a process that will not return. An
-    /// [autopilot](crate::seed::Autopilot) does not add it again until it restarts. Shut the node down afterwards.
+    /// Removes this node from its cluster, for a process that will not return. Shut it down afterwards.
+    ///
+    /// With an [autopilot](crate::seed::Autopilot), the most current learner takes its vote in the same change, and the node
+    /// is not added again until it restarts.
     ///
     /// # Cancel safety
     ///
@@ -54,13 +55,35 @@ impl<S: StateMachine> Node<S> {
     /// As for [`change_members`](Self::change_members). It can be repeated, also after the node was removed.
     #[doc(alias("decommission"))]
     pub async fn leave(&self) -> Result<(), AdminError> {
-        self.0.seeding.iter().for_each(Seeding::leave);
-        match self.change_members(Change::new().remove(self.id())).await {
+        let seeding = self.0.seeding.as_ref();
+        let was_leaving = seeding.is_some_and(|seeding| seeding.set_leaving(true));
+        let result = match self.hand_over().await {
             Err(
                 AdminError::UnknownMember(_) | AdminError::Misconfigured(Misconfiguration::NotMember { .. }),
             ) => Ok(()),
             result => result.map(drop),
+        };
+        if let Some(seeding) =
+            seeding.filter(|_| result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone))
+        {
+            seeding.set_leaving(was_leaving);
         }
+        result
+    }
+
+    async fn hand_over(&self) -> Result<Members, AdminError> {
+        let change = Change::new().remove(self.id());
+        if !self.0.seeding.as_ref().is_some_and(|seeding| seeding.has_autopilot) || !self.status().voter {
+            return self.change_members(change).await;
+        }
+        let members = self.members().await?;
+        let learners = members
+            .nodes
+            .iter()
+            .filter(|it| it.role == MemberRole::Learner && !it.changing && it.id != self.id());
+        let heir = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min();
+        let change = heir.into_iter().fold(change, |change, (_, heir)| change.add_voter(heir, ""));
+        self.change_members(change.if_version(members.version)).await
     }
 
     /// Fetches the committed member list from the leader, with each member's role and lag.

@@ -4,6 +4,7 @@ use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
 
 use super::Node;
+use crate::driver::seed::Seeding;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Status};
 use crate::state_machine::StateMachine;
@@ -30,15 +31,23 @@ impl<S: StateMachine> Handle for Node<S> {
 
     /// Succeeds while the node runs and is [`Availability::Ready`]. It sends no message, so a partition is noticed
     /// after an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
+    ///
+    /// With an [autopilot](crate::seed::Autopilot), a process that starts without a vote first waits until it has one, or
+    /// is a stable spare beside a full set of voters. It is then safe to stop another node.
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.driver.health()?;
         if let Some(doubt) = self.doubt() {
             return Err(Unhealthy::new(doubt.to_string()));
         }
         Err(Unhealthy::new(match Node::status(self).availability {
-            Availability::Ready => return Ok(()),
+            Availability::Ready if self.0.seeding.as_ref().is_none_or(Seeding::is_settled) => return Ok(()),
+            Availability::Ready => {
+                "the autopilot has yet to give this node a vote, or to find that it needs none"
+            }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
-            Availability::CatchingUp => "this node or its state machine is catching up with the log",
+            Availability::CatchingUp => {
+                "this node is catching up with the log, or waits for its vote on a new disk"
+            }
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))
     }

@@ -58,6 +58,9 @@ pub enum Doubt {
         "node {0} has a cluster; waiting for its leader to add this node, by autopilot or `change_members`"
     )]
     NotAdded(NodeId),
+    /// `Node::leave` has removed this node.
+    #[error("this node has left its cluster; shut it down, or restart it to join again")]
+    Left,
     /// The named node has seen a cluster, but no process that answers has its log.
     #[error(
         "node {0} has seen a cluster whose members do not answer; start them or restore a backup, or to start over, \

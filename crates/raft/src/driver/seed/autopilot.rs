@@ -59,6 +59,27 @@ impl Planner<'_> {
         steps
     }
 
+    /// The members whose role is final for now. A learner's is not while a voter is missing, or could be about to be.
+    pub(super) fn settled(&self) -> impl Iterator<Item = NodeId> {
+        let mut hopeful = self.members.to_vec();
+        hopeful.iter_mut().for_each(|it| {
+            it.condition =
+                if it.condition >= Condition::Recovering { Condition::Stable } else { it.condition }
+        });
+        let mut steps = Vec::new();
+        Planner { members: &hopeful, ..*self }.adjust_voters(&mut steps);
+        let is_full = steps.is_empty()
+            && self
+                .members
+                .iter()
+                .all(|it| !it.is_changing && (!it.is_voter || it.condition >= Condition::Recovering));
+        let is_settled = move |it: &&Member| match it.is_voter {
+            true => it.condition >= Condition::Recovering && !it.is_changing,
+            false => it.condition == Condition::Stable && is_full,
+        };
+        self.members.iter().filter(is_settled).map(|member| member.id)
+    }
+
     fn adjust_voters(&self, steps: &mut Vec<(Action, Reason)>) {
         let voters = Vec::from_iter(self.voters());
         if voters.len() > self.target {

@@ -14,6 +14,8 @@ pub(super) struct Introduction {
     pub(super) instance: Option<Instance>,
     pub(super) has_seen_cluster: bool,
     pub(super) wants_to_join: bool,
+    /// In a leader's response: the autopilot has no vote to give to the caller.
+    pub(super) settles_caller: bool,
     /// A hash of the nodes with which it would form a cluster, or zero.
     pub(super) view: u64,
     /// Empty until the node knows it.
@@ -26,7 +28,8 @@ impl Introduction {
     pub(super) fn encode(&self) -> Bytes {
         let flags = u8::from(self.has_seen_cluster)
             | u8::from(self.wants_to_join) << 1
-            | u8::from(self.leader.is_some()) << 2;
+            | u8::from(self.leader.is_some()) << 2
+            | u8::from(self.settles_caller) << 3;
         let (leader, leader_address) = self.leader.clone().unwrap_or_default();
         let mut out = vec![VERSION, flags, self.size, self.priority];
         [Instance::encode(self.instance), self.view, leader.get()]
@@ -53,8 +56,20 @@ impl Introduction {
         };
         let (address, zone, leader_address) = (text()?, text()?, text()?);
         let leader = (flags & 4 != 0).then(|| (leader.into(), leader_address));
-        let (has_seen_cluster, wants_to_join) = (flags & 1 != 0, flags & 2 != 0);
-        Ok(Self { size, priority, instance, has_seen_cluster, wants_to_join, view, address, zone, leader })
+        let (has_seen_cluster, wants_to_join, settles_caller) =
+            (flags & 1 != 0, flags & 2 != 0, flags & 8 != 0);
+        Ok(Self {
+            size,
+            priority,
+            instance,
+            has_seen_cluster,
+            wants_to_join,
+            settles_caller,
+            view,
+            address,
+            zone,
+            leader,
+        })
     }
 
     /// Whether the two nodes could belong to one cluster. An empty node fits any.
@@ -78,6 +93,7 @@ mod tests {
             instance: Instance::decode(number),
             has_seen_cluster: true,
             wants_to_join: false,
+            settles_caller: true,
             view: 6,
             address: text.to_owned(),
             zone: "z".to_owned(),
@@ -88,7 +104,7 @@ mod tests {
     #[test]
     fn version_1_is_frozen() {
         let bytes =
-            b"\x01\x05\x03\x04\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0a\x01\0z\x01\0l";
+            b"\x01\x0d\x03\x04\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x01\0a\x01\0z\x01\0l";
         assert_eq!(sample(5, "a").encode(), &bytes[..]);
     }
 

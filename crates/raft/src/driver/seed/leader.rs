@@ -60,7 +60,7 @@ impl Leader {
         id: NodeId,
         seed: &Seed,
         report: &Report,
-        board: &Board,
+        board: &mut Board,
     ) -> Option<(Action, Reason)> {
         let (settings, members) = (seed.autopilot.unwrap_or_default(), &report.configuration.members);
         let mut steps = Vec::new();
@@ -77,13 +77,14 @@ impl Leader {
                 _ => {}
             }
         }
-        if seed.autopilot.is_some() {
-            let members =
-                Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, board)));
-            steps.extend(
-                Planner { leader: id, target: settings.voters.unwrap_or(seed.size), members: &members }
-                    .steps(),
-            );
+        let members =
+            Vec::from_iter(members.keys().map(|node| self.member(*node, id, &settings, report, board)));
+        let planner = Planner { leader: id, target: settings.voters.unwrap_or(seed.size), members: &members };
+        if seed.autopilot.is_none() {
+            board.settled = members.iter().map(|member| member.id).collect();
+        } else if !report.configuration.is_joint() {
+            board.settled = planner.settled().collect();
+            steps.extend(planner.steps());
         }
         self.held.retain(|(action, since)| match action {
             Action::Keep(_) => steps.iter().any(|step| step.0 == *action),
