@@ -12,16 +12,16 @@ use crate::metadata::decode;
 pub struct Member {
     pub(crate) id: NodeId,
     pub(crate) address: Arc<str>,
-    /// As sent: plain or keyed.
-    pub(crate) metadata: Bytes,
-    plain: Bytes,
+    /// The metadata as sent: plain or keyed.
+    pub(crate) encoded: Bytes,
+    metadata: Bytes,
 }
 
 impl Member {
     pub(crate) fn new(id: NodeId, address: Arc<str>, metadata: Bytes) -> Self {
         let plain =
             decode(&metadata).map_or_else(|| metadata.clone(), |(plain, _)| metadata.slice_ref(plain));
-        Self { id, address, metadata, plain }
+        Self { id, address, encoded: metadata, metadata: plain }
     }
 
     /// The node's ID, which stays the same across restarts and addresses.
@@ -36,12 +36,12 @@ impl Member {
 
     /// The bytes that the node published without a key, such as its zone or its service ports.
     pub fn metadata(&self) -> &Bytes {
-        &self.plain
+        &self.metadata
     }
 
     /// The value that the node published under a [key](crate::Membership::claim_key).
     pub fn value(&self, key: &str) -> Option<&[u8]> {
-        let (_, entries) = decode(&self.metadata)?;
+        let (_, entries) = decode(&self.encoded)?;
         entries.into_iter().find(|[name, _]| *name == key.as_bytes()).map(|[_, value]| value)
     }
 }

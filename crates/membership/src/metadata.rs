@@ -96,8 +96,11 @@ fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
+/// A key and its value.
+type Entry<'a> = [&'a [u8]; 2];
+
 /// The plain bytes and the entries of keyed metadata, or `None` if all of it is plain.
-pub(crate) fn decode(encoded: &[u8]) -> Option<(&[u8], Vec<[&[u8]; 2]>)> {
+pub(crate) fn decode(encoded: &[u8]) -> Option<(&[u8], Vec<Entry<'_>>)> {
     fn sized<'a>(reader: &mut Reader<&'a [u8]>) -> Option<&'a [u8]> {
         let len = reader.u16().ok()?;
         reader.bytes(len.into()).ok()

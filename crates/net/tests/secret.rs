@@ -1,4 +1,5 @@
 //! A shared secret in place of certificates.
+#![allow(clippy::unwrap_used)]
 
 use quorate_core::ClusterId;
 use quorate_net::tls::{Secret, TlsError};

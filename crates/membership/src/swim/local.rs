@@ -49,7 +49,7 @@ impl Local {
 
     /// Returns whether the metadata changed.
     pub(super) fn set_metadata(&mut self, metadata: Bytes) -> bool {
-        let is_change = self.role != Role::Left && self.member.metadata != metadata;
+        let is_change = self.role != Role::Left && self.member.encoded != metadata;
         if is_change {
             self.member = Member::new(self.member.id, self.member.address.clone(), metadata);
             self.raise_above(self.version);

@@ -192,7 +192,7 @@ impl Update {
     fn write(&self, out: &mut impl Sink) {
         out.varint(self.node.get()).version(self.version);
         match &self.claim {
-            Claim::Alive(member) => out.put(&[0]).sized(member.address.as_bytes()).sized(&member.metadata),
+            Claim::Alive(member) => out.put(&[0]).sized(member.address.as_bytes()).sized(&member.encoded),
             Claim::Suspect { accuser: None } => out.put(&[1]),
             Claim::Suspect { accuser: Some(accuser) } => out.put(&[2]).varint(accuser.get()),
             Claim::Dead => out.put(&[3]),
