@@ -199,6 +199,6 @@ async fn processes_form_grow_and_replace_lost_nodes_without_an_operator() {
     expect(&mut discovery.watch("s").unwrap(), &["after", "before"]).await;
     let history = &cluster.observed.lock().unwrap().history;
     assert!(history.operations().iter().filter(|operation| operation.output().is_some()).count() > 100);
-    let verdict = linearizable(&Counter::default(), history, &Budget::default());
+    let verdict = linearizable(&Counter, history, &Budget::default());
     assert!(matches!(verdict, Verdict::Holds(_)), "{verdict:?}");
 }
