@@ -242,8 +242,8 @@ impl<T> Balancer<T> {
 
     /// Replaces the backend list. The order does not matter, and of two backends with one name the first counts.
     ///
-    /// A backend whose name stays takes its new weight, zone and priority. It keeps its value, requests in flight, latency, health
-    /// and drain. Requests in flight to a removed backend continue.
+    /// A backend whose name stays takes its new weight, zone and priority. It keeps its value, requests in flight,
+    /// latency, health and drain. Requests in flight to a removed backend continue.
     ///
     /// # Errors
     ///

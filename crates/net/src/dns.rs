@@ -28,7 +28,8 @@ use crate::{Answer, Resolve, Target, address};
 ///
 /// - `host:port` resolves A and AAAA records and interleaves the two families.
 /// - A name without a port, such as `_service._proto.name` or `db.service.consul`, resolves SRV records (RFC 2782).
-///   Up to 32 targets are followed. Targets without an address and the target `.` are skipped; if none remains, resolution fails.
+///   Up to 32 targets are followed. Targets without an address and the target `.` are skipped; if none remains,
+///   resolution fails.
 ///
 /// Answers are cached for their TTL, up to 60 s. Queries use the system's timeout and retries, by default 5 s and
 /// two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.

@@ -9,7 +9,8 @@ use rustls::server::VerifierBuilderError;
 use rustls::{AlertDescription, CertificateError};
 use thiserror::Error;
 
-/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded material stays in use.
+/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded material stays
+/// in use.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {

@@ -26,8 +26,8 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 
 /// Multiplexes Raft groups over one transport, with one channel for each group.
 ///
-/// The protocol stays registered until all clones and all [`TransportLinks`] are dropped. [`Node::start`](crate::Node::start)
-/// uses it too, so its nodes and these groups can share a transport.
+/// The protocol stays registered until all clones and all [`TransportLinks`] are dropped.
+/// [`Node::start`](crate::Node::start) uses it too, so its nodes and these groups can share a transport.
 ///
 /// Groups with [`Config::sleep_after`] share their heartbeats: each peer gets one message for all of them. That uses
 /// the `heartbeat_interval` and `election_timeout_max` of the first such group.
