@@ -96,6 +96,7 @@ async fn a_node_that_leaves_is_not_added_again() {
     assert_eq!(leaving.doubt(), Some(Doubt::Left));
     leaving.leave().await.unwrap();
 }
+
 #[tokio::test(start_paused = true)]
 async fn it_is_safe_to_lose_the_next_node_as_soon_as_a_replacement_is_healthy() {
     for offset in [0, 10] {

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use quorate_core::Rng;
+use quorate_raft::config::Draws;
+use quorate_raft::links::TransportGroups;
 use quorate_raft::members::MemberRole;
 use quorate_raft::seed::{Action, Autopilot, Decision, Doubt, Reason};
 use quorate_raft::{Config, Event, Memory, Node, Seed};
@@ -15,7 +18,7 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<u64, Node<List>>,
     pub(super) seed: Seed,
     pub(super) disks: BTreeMap<u64, Memory>,
-    disks_made: u128,
+    rng: Rng,
     decisions: Arc<Mutex<Vec<Decision>>>,
 }
 
@@ -23,9 +26,9 @@ impl Cluster {
     /// The seed lists these nodes. None runs yet.
     pub(super) fn listing(nodes: impl IntoIterator<Item = u64>) -> Self {
         let seed = Seed::new(SEED, 3).with_autopilot(Autopilot::default().with_remove_after(60 * SECOND));
+        let rng = Rng::from_seed(std::env::var("QUORATE_SEED").map_or(0, |seed| seed.parse().unwrap()));
         let (nodes_running, disks, decisions) = Default::default();
-        let cluster =
-            Self { network: network(), nodes: nodes_running, seed, disks, disks_made: 0, decisions };
+        let cluster = Self { network: network(), nodes: nodes_running, seed, disks, rng, decisions };
         cluster.list(nodes);
         cluster
     }
@@ -50,10 +53,12 @@ impl Cluster {
     }
 
     pub(super) async fn start_at(&mut self, id: u64, name: &str, seed: Seed) {
-        self.disks_made += 1;
-        let disk = self.disks.entry(id).or_insert(Memory::new(self.disks_made)).clone();
+        let disk = self.disks.entry(id).or_insert(Memory::new(u128::from(self.rng.next_u64()))).clone();
         let transport = Arc::new(self.network.join_at(id.into(), name));
-        let node = Node::start(Config::new(id).seed(seed), disk, List::default(), transport).await.unwrap();
+        let links = Arc::new(TransportGroups::new(transport).unwrap().links(0));
+        let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
+        let node =
+            Node::start_with(Config::new(id).seed(seed), disk, List::default(), links, draws).await.unwrap();
         let (mut events, decisions) = (node.events(), self.decisions.clone());
         tokio::spawn(async move {
             while let Ok(event) = events.recv().await {

@@ -65,6 +65,8 @@ async fn new_processes_form_no_cluster_beside_one_that_is_down() {
 async fn a_majority_on_new_disks_forms_no_cluster_even_after_the_last_member_is_gone() {
     let mut cluster = Cluster::formed().await;
     (1..=2).for_each(|node| cluster.wipe(node));
+    // If node 3 still led, it would copy its log to the new disks.
+    until(5, async || cluster.leader().is_none()).await;
     cluster.start(1..=2).await;
     sleep(600 * SECOND).await;
     assert!(cluster.nodes[&1].propose(1u64).await.is_err());
@@ -135,6 +137,7 @@ async fn without_the_autopilot_a_new_process_waits_for_an_operator() {
     cluster.nodes[&1].change_members(Change::new().add_voter(4, "memory:4").remove(3)).await.unwrap();
     until(5, async || cluster.nodes[&4].health().is_ok()).await;
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_restore_under_a_new_id_stops_the_old_nodes_that_return() {
     for returning in [&[2, 3][..], &[1, 2, 3]] {
@@ -175,4 +178,16 @@ async fn two_working_clusters_behind_one_name_report_each_other() {
         );
     }
     assert!(cluster.nodes.values().all(|node| node.health().is_ok()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_majority_on_new_disks_gets_no_votes_from_the_last_leader() {
+    let mut cluster = Cluster::formed().await;
+    let leader = cluster.leader().unwrap();
+    let others = Vec::from_iter((1..=3).filter(|node| *node != leader));
+    others.iter().for_each(|node| cluster.wipe(*node));
+    cluster.start(others).await;
+    sleep(600 * SECOND).await;
+    assert_eq!(cluster.leader(), None);
+    assert!(cluster.nodes.values().all(|node| node.health().is_err()));
 }

@@ -45,6 +45,7 @@ fn without_local_backends_all_zones_are_equal() {
         assert_eq!(counts(&zoned(Policy::RoundRobin, zone), 12), [2; 6]);
     }
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_priority_serves_only_while_those_before_it_fail() {
     let balancer = zoned(Policy::RoundRobin, Some("a"));

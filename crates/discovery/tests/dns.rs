@@ -105,6 +105,7 @@ async fn records_are_queried_again_and_the_last_good_ones_are_kept() {
     zone.set(SRV, 0, &[0; 7]);
     expect(&mut watch, &[]).await;
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_negative_answer_empties_the_list_for_its_ttl() {
     let zone = Zone::default();

@@ -396,6 +396,7 @@ async fn a_failed_start_unlocks_the_log() {
     assert!(matches!(error, quorate_raft::StartError::Transport(_)), "{error}");
     Log::open(directory.path()).unwrap();
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
     let mut cluster = Cluster::start().await;

@@ -280,6 +280,7 @@ async fn the_advertised_address_can_be_dialled_or_is_absent() {
         assert!(matches!(started, Err(StartError::AdvertisedAddress { .. })), "{wrong}: {started:?}");
     }
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_suspended_peer_is_dialled_only_for_a_message() {
     let lines = Lines::default();

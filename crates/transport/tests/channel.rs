@@ -363,6 +363,7 @@ fn check_config_reports_the_field_value_and_range() {
     config.frame_bytes_max = 255;
     assert_eq!(config.check(), Err(InvalidConfig::new("frame_bytes_max", 255, "at least 256")));
 }
+
 #[tokio::test(start_paused = true)]
 async fn a_suspended_peer_gets_no_frames_until_there_is_a_message() {
     let broker = Broker::default();

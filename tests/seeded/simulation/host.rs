@@ -217,6 +217,7 @@ impl Storage for Records {
         false
     }
 }
+
 /// A wall clock that follows Tokio's paused one.
 #[derive(Clone, Copy)]
 pub(super) struct Wall(pub(super) Instant);

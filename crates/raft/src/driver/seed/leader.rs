@@ -18,6 +18,8 @@ use crate::seed::{Action, Autopilot, Reason, Seed};
 pub(super) struct Leader {
     pub(super) term: Term,
     timers: BTreeMap<NodeId, Timers>,
+    /// The members at the previous decision.
+    members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
 }
@@ -63,6 +65,11 @@ impl Leader {
         board: &mut Board,
     ) -> Option<(Action, Reason)> {
         let (settings, members) = (seed.autopilot.unwrap_or_default(), &report.configuration.members);
+        // A wish to join from before a removal must not undo it. A node that still wants to join says so again.
+        let previous = self.members.replace(members.keys().copied().collect());
+        for (node, (_, theirs)) in &mut board.heard {
+            theirs.wants_to_join &= previous.as_ref().is_some_and(|members| !members.contains(node));
+        }
         let mut steps = Vec::new();
         for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
             let address = theirs.address.clone();

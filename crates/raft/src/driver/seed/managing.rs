@@ -40,11 +40,7 @@ impl<S: StateMachine> Task<S> {
             let _ = self.transport.set_peer_address(node, &theirs.address);
         }
         contacts.extend(board.heard.keys());
-        board.heard.retain(|node, (at, theirs)| {
-            // A wish from before a removal must not undo it.
-            theirs.wants_to_join &= !members.contains(node);
-            members.contains(node) || at.elapsed() <= 10 * self.seed.interval
-        });
+        board.heard.retain(|node, (at, _)| members.contains(node) || at.elapsed() <= 10 * self.seed.interval);
         let current = BTreeSet::from_iter(members.iter().chain(board.heard.keys()).copied());
         contacts.difference(&current).for_each(|node| _ = self.transport.suspend_peer(*node));
         *contacts = current;
