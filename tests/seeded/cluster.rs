@@ -26,7 +26,9 @@ impl Cluster {
     /// The seed lists these nodes. None runs yet.
     pub(super) fn listing(nodes: impl IntoIterator<Item = u64>) -> Self {
         let seed = Seed::new(SEED, 3).with_autopilot(Autopilot::default().with_remove_after(60 * SECOND));
-        let rng = Rng::from_seed(std::env::var("QUORATE_SEED").map_or(0, |seed| seed.parse().unwrap()));
+        let number = std::env::var("QUORATE_SEED").map_or(0, |seed| seed.parse().unwrap());
+        println!("QUORATE_SEED={number}");
+        let rng = Rng::from_seed(number);
         let (nodes_running, disks, decisions) = Default::default();
         let cluster = Self { network: network(), nodes: nodes_running, seed, disks, rng, decisions };
         cluster.list(nodes);

@@ -165,7 +165,9 @@ async fn processes_form_grow_and_replace_lost_nodes_without_an_operator() {
     if let Ok(listen) = var("QUORATE_LISTEN") {
         return serve(&listen).await.unwrap();
     }
-    let mut rng = Rng::from_seed(var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap()));
+    let seed = var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("QUORATE_SEED={seed}");
+    let mut rng = Rng::from_seed(seed);
     let (dns, port) = (Dnsmasq::start(&[]).await, Port::reserve());
     let mut cluster = Cluster { dns, port, processes: BTreeMap::new(), observed: Arc::default() };
     let mut hosts = Vec::new();
