@@ -167,6 +167,29 @@ impl Endpoint {
         Builder::new(cluster, node)
     }
 
+    /// Starts an endpoint that only dials, over plain TCP and with a random node ID. It suits the client of a service.
+    /// [`Builder::start_client`] takes other settings.
+    ///
+    /// # Errors
+    ///
+    /// A [`StartError`] if there is no Tokio runtime, or system randomness is unavailable.
+    pub fn client(cluster: ClusterId) -> Result<Self, crate::StartError> {
+        Builder::anonymous(cluster)?.start_client(crate::Names::new(crate::Tcp, crate::SystemResolver))
+    }
+
+    /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A certificate names
+    /// one node ID, so it needs [`Builder::start_client`].
+    ///
+    /// # Errors
+    ///
+    /// The same as [`client`](Self::client).
+    #[cfg(feature = "tls")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "tls")))]
+    pub fn client_tls(cluster: ClusterId, tls: &crate::tls::Tls) -> Result<Self, crate::StartError> {
+        Builder::anonymous(cluster)?
+            .start_client(crate::Names::new(tls.connector(crate::Tcp), crate::SystemResolver))
+    }
+
     /// Returns the listening address, including the assigned port if port 0 was requested. It is empty for a
     /// [client](Builder::start_client).
     pub fn local_addr(&self) -> &str {

@@ -42,6 +42,12 @@ impl Builder {
         }
     }
 
+    /// The ID is above those that people and `Log::node_id` choose.
+    pub(super) fn anonymous(cluster: ClusterId) -> Result<Self, StartError> {
+        let random = getrandom::u64().map_err(|error| StartError::Random(error.into()))?;
+        Ok(Self::new(cluster, NodeId::new(random | 1 << 63)))
+    }
+
     /// Sets the process incarnation ID, for reproducible tests. The default is random.
     ///
     /// It must differ on each start. Otherwise peers miss the restart and deliver messages that were meant for the
