@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_core::{Checkable, HasOutcome, Outcome};
 use quorate_driver::handle::Stop;
+use quorate_raft::client::{ClientConfig, ServerConfig};
 use quorate_raft::coordination::{Coordinator, LockError, LockTable};
 use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Node, ProposeError, ReadError};
 use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
@@ -205,6 +206,16 @@ fn config() {
         ("seed.autopilot.remove_after", json!("5s")),
     ] {
         super::configs::check::<Config>(required.clone(), field, rejected);
+    }
+}
+
+#[test]
+fn client_and_server_configs() {
+    for (field, rejected) in [("timeout", json!("0ns")), ("calls_max", json!(0))] {
+        super::configs::check::<ClientConfig>(json!({}), field, rejected);
+    }
+    for field in ["bytes_max", "subscriptions_max"] {
+        super::configs::check::<ServerConfig>(json!({ "admin": true }), field, json!(0));
     }
 }
 

@@ -208,9 +208,12 @@ pub struct Config {
     /// How long a session that this node opens lasts without a command. A retry must come within this time. Default
     /// 5 minutes.
     pub session_timeout: Duration,
-    /// This node opens no session while the cluster has this many. Each keeps its last response on all nodes. Default
-    /// 16,384.
+    /// This node opens no session while the cluster has this many, unless it can evict an idle one of a
+    /// `client::Client`. Each keeps its last response on all nodes. Default 16,384.
     pub sessions_max: usize,
+    /// How many bytes of the change feed's latest events this node keeps for subscribers. Each event counts 128 bytes
+    /// more than its size. Default 16 MiB.
+    pub feed_bytes_max: usize,
 }
 
 impl Config {
@@ -266,6 +269,7 @@ impl Config {
             sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,
+            feed_bytes_max: 16 << 20,
         }
     }
 

@@ -29,6 +29,8 @@ use self::observer::Observer;
 use self::seed::SeedRequest;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
+#[cfg(feature = "typed")]
+pub(crate) use self::stop::panic_text;
 use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
 use crate::config::Config;
@@ -39,6 +41,7 @@ use crate::engine::{
 };
 use crate::entry::EntryPayload;
 use crate::error::{AdminError, ProposeError, ReadError, StartError};
+use crate::feed::buffer::Buffer;
 use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
@@ -56,6 +59,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
     jobs: queue::Sender<Job<S>>,
     proposals: Waiting<Reply<S::Response>>,
     quota: Arc<Quota>,
+    feed: Closing,
     reads: Waiting<(ReadJob<S>, Time)>,
     /// `None` stands for the leadership transfer before a shutdown.
     admin: Waiting<Option<AdminReply>>,
@@ -76,6 +80,7 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: watch::Receiver<ReadToken>,
     pub(crate) quota: Arc<Quota>,
+    pub(crate) feed: Arc<Buffer>,
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
@@ -98,7 +103,9 @@ pub(crate) fn start<S: StateMachine>(
     let (published, token) = (observer.publisher.observer(), observer.token.subscribe());
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
+    let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
     let worker = Worker {
+        feed: Arc::clone(&feed),
         quota: Arc::clone(&quota),
         jobs: queue,
         publisher: Arc::downgrade(&observer.publisher),
@@ -119,6 +126,7 @@ pub(crate) fn start<S: StateMachine>(
         jobs,
         proposals: Waiting::new(),
         quota: Arc::clone(&quota),
+        feed: Closing(Arc::clone(&feed)),
         reads: Waiting::new(),
         admin: Waiting::new(),
         observer,
@@ -130,7 +138,7 @@ pub(crate) fn start<S: StateMachine>(
         start_time: config.start_time,
     };
     let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), builder.inbox());
-    Ok(Running { driver: builder.start(core, host, disk), published, token, quota })
+    Ok(Running { driver: builder.start(core, host, disk), published, token, quota, feed })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -256,10 +264,12 @@ impl<S: StateMachine> Host for RaftHost<S> {
         self.snapshots.close();
         // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
         let (applier, seeding) = (self.applier, self.seeding.inspect(JoinHandle::abort));
+        let feed = self.feed;
         async {
             for task in seeding.into_iter().chain([applier]) {
                 drop(task.await);
             }
+            drop(feed);
         }
     }
 }
@@ -344,6 +354,15 @@ impl<S: StateMachine> RaftHost<S> {
     /// the job wakes its callers.
     fn ask(&self, job: Job<S>) {
         self.jobs.send(job);
+    }
+}
+
+/// Ends the change feed after the last apply, or when the driver gives up waiting for that.
+struct Closing(Arc<Buffer>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
     }
 }
 

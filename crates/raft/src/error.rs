@@ -4,8 +4,7 @@ mod admin;
 mod misconfiguration;
 
 #[doc(no_inline)]
-pub use quorate_core::HasOutcome;
-use quorate_core::Outcome;
+pub use quorate_core::{HasOutcome, Outcome};
 
 pub use self::admin::{AdminError, UnusableAddress};
 pub use self::misconfiguration::Misconfiguration;
@@ -242,6 +241,9 @@ pub enum StartError {
     /// The storage belongs to another node or to a fenced cluster.
     #[error(transparent)]
     Misconfigured(#[from] Misconfiguration),
+    /// A setting of the server for clients is invalid.
+    #[error(transparent)]
+    Server(quorate_core::InvalidConfig),
 }
 
 impl StartError {

@@ -3,6 +3,8 @@
 //! [replace a disk]: manual::operations#replace-a-disk
 //! [reads]: manual::reads
 //! [sessions]: manual::sessions
+//! [clients]: manual::clients
+//! [change feed]: manual::change_feed
 //! [large state]: manual::large_state
 //! [locks]: manual::locks
 //! [groups]: manual::groups
@@ -19,6 +21,9 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(all(feature = "driver", feature = "typed"))]
+#[cfg_attr(docsrs, doc(cfg(all(feature = "driver", feature = "typed"))))]
+pub mod client;
 pub mod config;
 pub mod conformance;
 #[cfg(all(feature = "driver", feature = "typed"))]
@@ -26,6 +31,9 @@ pub mod conformance;
 pub mod coordination;
 pub mod engine;
 pub mod error;
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub mod feed;
 pub mod handle;
 pub mod legacy;
 #[cfg(feature = "driver")]
@@ -57,8 +65,6 @@ mod read_token;
 #[cfg(feature = "typed")]
 mod typed;
 
-#[doc(no_inline)]
-pub use bytes::Bytes;
 #[doc(inline)]
 pub use config::Config;
 #[doc(inline)]
@@ -68,7 +74,7 @@ pub use error::{ProposeError, ReadError};
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 #[doc(alias("consensus"))]
 pub use node::Node;
-pub use quorate_core::{NodeId, Outcome};
+pub use quorate_core::NodeId;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::Handle;
@@ -89,25 +95,16 @@ pub use storage::Log;
 #[cfg(feature = "typed")]
 #[doc(hidden)]
 pub use typed::Typed;
-#[cfg(feature = "driver")]
 #[doc(hidden)]
 pub use {
-    driver::StopReason,
-    links::{
-        Inbox, InboxError, Links, MemoryHub, MemoryLinks, RAFT_PROTOCOL, TransportGroups, TransportLinks,
-    },
-    node::{Draws, Session},
-    recovery::{Backup, RecoveryError, force_recover},
-};
-#[doc(hidden)]
-pub use {
+    bytes::Bytes,
     engine::{Checkpoint, Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId},
     entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term},
     error::{AdminError, ConfigError, Misconfiguration, SettingError, StartError},
     legacy::Raft,
     membership::{Change, Member, MemberRole, Members},
     message::{Message, Payload, SnapshotProgress},
-    quorate_core::{BootId, Core, StoreId, Time},
+    quorate_core::{BootId, Core, Outcome, StoreId, Time},
     read_token::{ParseTokenError, ReadToken},
     session::SessionId,
     state_machine::{
@@ -118,4 +115,14 @@ pub use {
         HardState, Memory, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Standing, Storage, StorageError,
         TermRun, Write, WriteId,
     },
+};
+#[cfg(feature = "driver")]
+#[doc(hidden)]
+pub use {
+    driver::StopReason,
+    links::{
+        Inbox, InboxError, Links, MemoryHub, MemoryLinks, RAFT_PROTOCOL, TransportGroups, TransportLinks,
+    },
+    node::{Draws, Session},
+    recovery::{Backup, RecoveryError, force_recover},
 };

@@ -6,6 +6,19 @@
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
 pub mod changing_the_state_machine {}
 
+/// [clients]: crate::manual::clients
+///
+#[doc = include_str!("../docs/change-feed.md")]
+pub mod change_feed {}
+
+/// [change feed]: crate::manual::change_feed
+/// [changing the state machine]: crate::manual::changing_the_state_machine
+/// [locks]: crate::manual::locks
+/// [reads]: crate::manual::reads
+///
+#[doc = include_str!("../docs/clients.md")]
+pub mod clients {}
+
 /// [operations]: crate::manual::operations
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 ///

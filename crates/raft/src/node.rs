@@ -1,5 +1,7 @@
 mod admin;
 mod backup;
+#[cfg(feature = "typed")]
+mod feed;
 mod handle;
 mod proposals;
 mod reads;
@@ -8,7 +10,7 @@ mod sessions;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
@@ -25,6 +27,7 @@ use crate::driver::seed::{self, Seeding};
 use crate::driver::{self, Gauge, Quota, RaftHost, Running, Stop, StopReason};
 use crate::engine::{Applier, Engine, Event, Status};
 use crate::error::{SettingError, StartError};
+use crate::feed::buffer::Buffer;
 use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
@@ -90,6 +93,11 @@ struct Shared<S: StateMachine> {
     sessions: Sessions,
     quota: Arc<Quota>,
     reads: Gauge,
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    feed: Arc<Buffer>,
+    /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    endpoint: Option<(Weak<dyn Transport>, u64)>,
     _claim: StorageClaim,
 }
 
@@ -183,7 +191,8 @@ impl<S: StateMachine> Node<S> {
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
         let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
-        let Running { driver, published, token, quota } =
+        let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
+        let Running { driver, published, token, quota, feed } =
             driver::start(&config, core, storage, applier, links)?;
         let driver = Arc::new(driver);
         let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
@@ -208,6 +217,8 @@ impl<S: StateMachine> Node<S> {
             },
             quota,
             reads: Gauge::new(config.reads_max),
+            feed,
+            endpoint,
             _claim: claim,
         }));
         node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;
@@ -286,6 +297,22 @@ impl<S: StateMachine> Node<S> {
     /// The number of pending proposals and reads, across all handles.
     pub fn waiting(&self) -> usize {
         self.0.reads.used() + if self.is_stopping() { 0 } else { self.0.quota.count() }
+    }
+}
+
+/// What a server for clients needs.
+#[cfg(feature = "typed")]
+impl<S: StateMachine> Node<S> {
+    pub(crate) fn feed(&self) -> &Arc<Buffer> {
+        &self.0.feed
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<(Arc<dyn Transport>, u64)> {
+        self.0.endpoint.as_ref().and_then(|(transport, group)| Some((transport.upgrade()?, *group)))
+    }
+
+    pub(crate) fn session_timeout(&self) -> Duration {
+        self.0.sessions.timeout
     }
 }
 

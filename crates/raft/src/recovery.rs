@@ -12,6 +12,8 @@ use std::path::PathBuf;
 use quorate_core::{NodeId, Outcome, StoreId};
 
 pub use self::backup::Backup;
+#[cfg(feature = "typed")]
+pub(crate) use self::file::NewFile;
 pub use self::stream::BackupError;
 pub(crate) use self::stream::write_file;
 use crate::entry::{Entry, EntryId, EntryPayload, Membership};

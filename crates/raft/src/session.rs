@@ -15,6 +15,15 @@ pub use crate::read_token::{ParseTokenError, ReadToken};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId(u128);
 
+impl SessionId {
+    /// Bits 40 to 63 of the ID of a session that may be evicted. Its client may have exited, and can replace it.
+    pub(crate) const EVICTABLE: u128 = 0xc1_1e47 << 40;
+
+    pub(crate) fn is_evictable(self) -> bool {
+        self.0 & (0xff_ffff << 40) == Self::EVICTABLE
+    }
+}
+
 impl From<u128> for SessionId {
     fn from(id: u128) -> Self {
         Self(id)

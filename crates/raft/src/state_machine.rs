@@ -10,7 +10,8 @@ mod writer;
 use std::io;
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
+#[doc(no_inline)]
+pub use bytes::Bytes;
 
 pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;

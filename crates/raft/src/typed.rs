@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::state_machine::{Command, CommandError, ResponseCodec};
 
@@ -27,7 +27,8 @@ use crate::state_machine::{Command, CommandError, ResponseCodec};
 /// # Ok::<(), quorate_raft::state_machine::CommandError>(())
 /// ```
 #[doc(alias("serde", "bincode"))]
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Typed<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
@@ -58,6 +59,13 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> ResponseCodec<Typed<T>> {
             encode_self_describing: Some(|response| encode(&response.0)),
             decode: Command::decode,
         }
+    }
+}
+
+impl<R: Serialize + DeserializeOwned> ResponseCodec<R> {
+    /// The codec that stores any serde response, with the names of its fields and variants.
+    pub fn serde() -> Self {
+        Self::new(encode, |bytes| decode(&bytes))
     }
 }
 

@@ -3,6 +3,8 @@
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod application;
 mod catalogue;
+#[cfg(all(feature = "driver", feature = "typed"))]
+mod clients;
 mod conformance;
 #[cfg(all(feature = "driver", feature = "typed"))]
 mod coordination;

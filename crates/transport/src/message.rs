@@ -42,7 +42,7 @@ impl fmt::Display for NodeIdentity {
 ///
 /// | IDs | Crate |
 /// |---|---|
-/// | `0x0001` | `quorate-raft` |
+/// | `0x0001` to `0x000f` | `quorate-raft` |
 /// | `0x0010` | `quorate-failure-detector` |
 /// | `0x0020` to `0x0022` | `quorate-replication` |
 /// | `0x0030` to `0x003f` | `quorate-membership` |

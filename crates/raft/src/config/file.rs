@@ -104,6 +104,7 @@ file! {
     #[serde(with = "duration")]
     session_timeout: Duration,
     sessions_max: usize,
+    feed_bytes_max: usize,
 }
 
 impl Default for File {

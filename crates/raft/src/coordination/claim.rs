@@ -5,12 +5,13 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::lease::{Interest, Releasing};
 use super::table::{Reply, Request};
-use super::{Coordinator, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX};
+use super::{Access, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX, remote};
+use crate::client::Borrowed;
 use crate::{Misconfiguration, Outcome, ProposeError};
 
 /// Whether a claim waits for a lock that is taken.
@@ -20,8 +21,18 @@ pub(super) enum Wait {
     No,
 }
 
+pub(super) async fn campaign(
+    access: Access,
+    name: &str,
+    value: &str,
+    ttl: Duration,
+) -> Result<Lease, LockError> {
+    let lease = acquire(access, name, value, ttl, Wait::InQueue).await?;
+    Ok(lease.expect("a claim that waits is not turned away"))
+}
+
 pub(super) async fn acquire(
-    coordinator: &Coordinator,
+    access: Access,
     name: &str,
     value: &str,
     ttl: Duration,
@@ -38,8 +49,8 @@ pub(super) async fn acquire(
     let mut id = [0; 16];
     getrandom::fill(&mut id).map_err(|error| LockError::Random(error.to_string()))?;
     let (name, value, id) = (name.to_owned(), value.to_owned(), u128::from_le_bytes(id));
-    let claim = Claim { coordinator: coordinator.clone(), name, id, value, ttl, wait };
-    let (interest, dropped) = Interest::new(coordinator.clone());
+    let (interest, dropped) = Interest::new(access.member().cloned());
+    let claim = Claim { access, name, id, value, ttl, wait, unanswered: Mutex::default() };
     let (answer, answered) = oneshot::channel();
     let task = tokio::spawn(claim.run(answer, dropped));
     let granted = answered.await.unwrap_or(Err(ProposeError::Stopped.into()))?;
@@ -47,12 +58,15 @@ pub(super) async fn acquire(
 }
 
 struct Claim {
-    coordinator: Coordinator,
+    access: Access,
     name: String,
     id: u128,
     value: String,
     ttl: Duration,
     wait: Wait,
+    /// The session of a client's unanswered `Acquire`. The next request uses it too, because it may take another route
+    /// and must not be overtaken.
+    unanswered: Mutex<Option<Borrowed>>,
 }
 
 type Answer = Result<Option<(u64, watch::Receiver<Instant>)>, LockError>;
@@ -74,7 +88,7 @@ impl Claim {
 
     /// Acquires the lock, answers the caller, and renews the lease until it is lost.
     async fn hold(&self, answer: oneshot::Sender<Answer>) -> Left {
-        let acquired = race(self.acquire(), self.coordinator.cut_off()).await;
+        let acquired = race(self.acquire(), self.access.cut_off()).await;
         let (token, sent) = match acquired.unwrap_or(Err(ProposeError::Stopped.into())) {
             Ok(Some(granted)) => granted,
             Ok(None) => {
@@ -88,7 +102,7 @@ impl Claim {
         };
         let (extend, valid_until) = watch::channel(sent + self.validity());
         let _ = answer.send(Ok(Some((token, valid_until))));
-        let _ = race(self.coordinator.node().stopped(), self.renew(token, sent, &extend)).await;
+        let _ = race(self.access.stopped(), self.renew(token, sent, &extend)).await;
         tracing::warn!(name = self.name, token, "the lease cannot be renewed and may be lost");
         Left::Claim
     }
@@ -113,21 +127,30 @@ impl Claim {
                 Ok(Reply::Absent) => return Ok(None),
                 Ok(Reply::Full) => return Err(LockError::Full),
                 Ok(Reply::NoClock) => return Err(LockError::NoClock),
-                Err(error) if is_transient(&error) && (wait || started.elapsed() < TRY_MAX) => {
+                Err(error) if may_pass(&error) && (wait || started.elapsed() < TRY_MAX) => {
                     sleep(RETRY_PAUSE).await;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
         }
     }
 
-    /// Returns when this node's table shows the claim as the holder, or the node has stopped.
+    /// Returns when the table shows the claim as the holder, or the node has stopped.
     async fn granted(&self) {
-        let mut progress = self.coordinator.0.progress.clone();
+        let coordinator = match &self.access {
+            Access::Member(coordinator) => coordinator,
+            Access::Remote(client) => {
+                return drop(
+                    remote::wait_for(client, &self.name, |held| held.is_some_and(|it| it.id == self.id))
+                        .await,
+                );
+            }
+        };
+        let mut progress = coordinator.0.progress.clone();
         loop {
             progress.mark_unchanged();
             let (name, id) = (self.name.clone(), self.id);
-            let is_held = self.coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
+            let is_held = coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
             if is_held == Ok(true) || progress.changed().await.is_err() {
                 return;
             }
@@ -162,16 +185,30 @@ impl Claim {
             match self.send(Request::Release { name: self.name.clone(), id: self.id }, self.interval()).await
             {
                 Ok(_) => return Ok(()),
-                Err(error) if is_transient(&error) => sleep(RETRY_PAUSE).await,
-                Err(error) => return Err(error.into()),
+                Err(error) if may_pass(&error) => sleep(RETRY_PAUSE).await,
+                Err(error) => return Err(error),
             }
         }
     }
 
     /// If a message is lost, `proposal_timeout` may be too long for a retry to save the lease.
-    async fn send(&self, request: Request, patience: Duration) -> Result<Reply, ProposeError> {
-        let reply = timeout(patience, self.coordinator.node().propose(request)).await;
-        reply.unwrap_or(Err(ProposeError::TimedOut))
+    async fn send(&self, request: Request, patience: Duration) -> Result<Reply, LockError> {
+        let reply = async {
+            match &self.access {
+                Access::Member(coordinator) => Ok(coordinator.node().propose(request).await?),
+                Access::Remote(client) => {
+                    let mut session = self.unanswered.lock().await;
+                    let reply = if session.is_some() || matches!(request, Request::Acquire { .. }) {
+                        client.propose_in(&mut session, request.into()).await?
+                    } else {
+                        client.propose_idempotent(request.into()).await?
+                    };
+                    *session = None;
+                    Ok(reply)
+                }
+            }
+        };
+        timeout(patience, reply).await.unwrap_or(Err(ProposeError::TimedOut.into()))
     }
 
     fn interval(&self) -> Duration {
@@ -189,6 +226,14 @@ impl Claim {
 enum Left {
     Claim,
     Nothing,
+}
+
+fn may_pass(error: &LockError) -> bool {
+    match error {
+        LockError::Propose(error) => is_transient(error),
+        LockError::Client(error) => error.is_transient(),
+        _ => false,
+    }
 }
 
 pub(super) fn is_transient(error: &ProposeError) -> bool {

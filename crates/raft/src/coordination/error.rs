@@ -3,6 +3,7 @@ use std::time::Duration;
 use quorate_core::Outcome;
 
 use super::CLAIMS_MAX;
+use crate::client::ClientError;
 use crate::{ProposeError, ReadError};
 
 /// A failed lock or election call. After any of these, the caller does not hold the lock.
@@ -49,6 +50,9 @@ pub enum LockError {
     /// A read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
+    /// A call of a [`LockClient`](super::LockClient) failed. A claim that it left expires after its time to live.
+    #[error(transparent)]
+    Client(#[from] ClientError),
 }
 
 impl LockError {
@@ -56,6 +60,7 @@ impl LockError {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Propose(error) => error.outcome(),
+            Self::Client(error) => error.outcome(),
             _ => Outcome::NotDone,
         }
     }

@@ -82,15 +82,15 @@ impl Lease {
 /// The caller's side of a claim. Dropping it makes the claim's task release the claim.
 #[derive(Debug)]
 pub(super) struct Interest {
-    coordinator: Coordinator,
+    coordinator: Option<Coordinator>,
     release: Option<oneshot::Sender<Releasing>>,
 }
 
 /// Delays [`Coordinator::shutdown`] while it exists.
-pub(super) type Releasing = watch::Receiver<()>;
+pub(super) type Releasing = Option<watch::Receiver<()>>;
 
 impl Interest {
-    pub(super) fn new(coordinator: Coordinator) -> (Self, oneshot::Receiver<Releasing>) {
+    pub(super) fn new(coordinator: Option<Coordinator>) -> (Self, oneshot::Receiver<Releasing>) {
         let (release, dropped) = oneshot::channel();
         (Self { coordinator, release: Some(release) }, dropped)
     }
@@ -99,7 +99,7 @@ impl Interest {
 impl Drop for Interest {
     fn drop(&mut self) {
         if let Some(release) = self.release.take() {
-            let _ = release.send(self.coordinator.0.releasing.subscribe());
+            let _ = release.send(self.coordinator.as_ref().map(|member| member.0.releasing.subscribe()));
         }
     }
 }

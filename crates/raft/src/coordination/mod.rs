@@ -1,6 +1,6 @@
 //! Leader election and distributed locks with leases and fencing tokens, on a Raft group of their own.
 //!
-//! Start a [`Coordinator`] in each process. The [manual](crate::manual::locks) gives the guarantees and limits.
+//! Start a [`Coordinator`] in each member, and a [`LockClient`] in any other process. The [manual](crate::manual::locks) gives the guarantees and limits.
 //!
 #![cfg_attr(feature = "wal", doc = concat!("```no_run\n", include_str!("../../examples/election.rs"), "```"))]
 
@@ -10,6 +10,7 @@ mod handle;
 mod lease;
 mod monitor;
 mod observer;
+mod remote;
 mod table;
 
 use std::ops::RangeInclusive;
@@ -26,7 +27,9 @@ use self::claim::Wait;
 pub use self::error::LockError;
 pub use self::lease::Lease;
 pub use self::observer::{Holder, Observer};
+pub use self::remote::LockClient;
 pub use self::table::LockTable;
+use crate::client::Client;
 use crate::{Config, Node, StartError, StopReason, Storage};
 
 /// A member of a lock and election service. Clones are handles to the same member.
@@ -46,6 +49,35 @@ struct Shared {
     monitor: AbortHandle,
     /// Whether `Handle::shutdown` was called.
     is_stopping: AtomicBool,
+}
+
+/// How a claim or an observer reaches the table.
+#[derive(Clone, Debug)]
+enum Access {
+    Member(Coordinator),
+    Remote(Client<LockTable>),
+}
+
+impl Access {
+    fn member(&self) -> Option<&Coordinator> {
+        if let Self::Member(coordinator) = self { Some(coordinator) } else { None }
+    }
+
+    /// Waits until a member has lost its transport and its leader, so that no quorum can return.
+    async fn cut_off(&self) {
+        match self.member().map(Coordinator::node) {
+            Some(node) if matches!(Handle::stopped(node).await, Stop::TransportClosed) => {
+                let _ = node.wait(|status| status.leader.is_none()).await;
+            }
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Waits until a member's node has stopped.
+    async fn stopped(&self) {
+        let Some(coordinator) = self.member() else { return std::future::pending().await };
+        coordinator.node().stopped().await;
+    }
 }
 
 impl Coordinator {
@@ -114,7 +146,7 @@ impl Coordinator {
     ///
     /// As for [`lock`](Self::lock), and [`LockError::Propose`] after 5 s or more without a quorum.
     pub async fn try_lock(&self, name: &str, ttl: Duration) -> Result<Option<Lease>, LockError> {
-        claim::acquire(self, name, "", ttl, Wait::No).await
+        claim::acquire(Access::Member(self.clone()), name, "", ttl, Wait::No).await
     }
 
     /// Waits to become the leader of the election `name`. It is [`lock`](Self::lock) with a `value` for
@@ -128,8 +160,7 @@ impl Coordinator {
     ///
     /// As for [`lock`](Self::lock).
     pub async fn campaign(&self, name: &str, value: &str, ttl: Duration) -> Result<Lease, LockError> {
-        let lease = claim::acquire(self, name, value, ttl, Wait::InQueue).await?;
-        Ok(lease.expect("a claim that waits is not turned away"))
+        claim::campaign(Access::Member(self.clone()), name, value, ttl).await
     }
 
     /// Returns the current leader or lock holder, with a linearizable read.
@@ -149,7 +180,7 @@ impl Coordinator {
 
     /// Follows the leader of an election, or the holder of a lock.
     pub fn observe(&self, name: &str) -> Observer {
-        Observer::new(self.clone(), name)
+        Observer::new(Access::Member(self.clone()), name)
     }
 
     /// The Raft node, for status, membership changes and backups.
@@ -167,14 +198,6 @@ impl Coordinator {
     pub async fn shutdown(&self) -> StopReason {
         let _ = tokio::time::timeout(RELEASE_WAIT, self.0.releasing.closed()).await;
         self.node().shutdown().await
-    }
-
-    /// Waits until the node has lost its transport and its leader, so that no quorum can return.
-    async fn cut_off(&self) {
-        if !matches!(Handle::stopped(self.node()).await, Stop::TransportClosed) {
-            return std::future::pending().await;
-        }
-        let _ = self.node().wait(|status| status.leader.is_none()).await;
     }
 }
 

@@ -1,7 +1,8 @@
 use tokio::time::sleep;
 
 use super::claim::race;
-use super::{Coordinator, LockError, LockTable, RETRY_PAUSE};
+use super::table::Held;
+use super::{Access, Coordinator, LockError, LockTable, RETRY_PAUSE, remote};
 use crate::ReadError;
 
 /// The leader of an election, or the holder of a lock.
@@ -17,15 +18,15 @@ pub struct Holder {
 /// Follows the holder of one name, from [`Coordinator::observe`].
 #[derive(Debug)]
 pub struct Observer {
-    coordinator: Coordinator,
+    access: Access,
     name: String,
     /// The last result of `next`.
     seen: Option<Option<Holder>>,
 }
 
 impl Observer {
-    pub(super) fn new(coordinator: Coordinator, name: &str) -> Self {
-        Self { coordinator, name: name.to_owned(), seen: None }
+    pub(super) fn new(access: Access, name: &str) -> Self {
+        Self { access, name: name.to_owned(), seen: None }
     }
 
     /// Returns the current holder on the first call, and afterwards waits for a change. `None` means vacant.
@@ -42,12 +43,20 @@ impl Observer {
     /// [`LockError::Read`] once the node has stopped, or its transport has shut down. [`LockError::Propose`] within
     /// seconds if the node is misconfigured or was removed from the group.
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
-        let coordinator = self.coordinator.clone();
-        race(self.changed(), coordinator.cut_off()).await.unwrap_or(Err(ReadError::Stopped.into()))
+        match &self.access.clone() {
+            access @ Access::Member(coordinator) => race(self.changed(coordinator), access.cut_off())
+                .await
+                .unwrap_or(Err(ReadError::Stopped.into())),
+            Access::Remote(client) => {
+                let is_new = |held: Option<&Held>| self.seen != Some(held.cloned().map(Held::holder));
+                let held = remote::wait_for(client, &self.name, is_new).await?;
+                Ok(self.seen.insert(held.map(Held::holder)).clone())
+            }
+        }
     }
 
-    async fn changed(&mut self) -> Result<Option<Holder>, LockError> {
-        let (node, mut progress) = (self.coordinator.node(), self.coordinator.0.progress.clone());
+    async fn changed(&mut self, coordinator: &Coordinator) -> Result<Option<Holder>, LockError> {
+        let (node, mut progress) = (coordinator.node(), coordinator.0.progress.clone());
         loop {
             let problem = progress.borrow_and_update().problem.clone();
             if let Some(problem) = problem.filter(|_| node.status().leader.is_none()) {

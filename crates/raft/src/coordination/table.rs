@@ -6,6 +6,8 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use super::{CLAIMS_MAX, Holder};
+use crate::client::Queryable;
+use crate::feed::Source;
 use crate::{ApplyContext, SerdeStateMachine};
 
 /// The state machine of a [`Coordinator`](super::Coordinator). A node starts with the default.
@@ -73,10 +75,42 @@ pub enum Reply {
     NoClock,
 }
 
+/// The claim that holds a lock, for clients. Rename nothing.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Held {
+    pub(super) id: u128,
+    value: String,
+    token: u64,
+}
+
+impl Held {
+    pub(super) fn holder(self) -> Holder {
+        Holder { value: self.value, token: self.token }
+    }
+}
+
+impl Queryable for LockTable {
+    type Query = String;
+    type Answer = Option<Held>;
+
+    fn query(&self, name: String) -> Option<Held> {
+        self.held(&name)
+    }
+}
+
+/// Each handover emits an event, with the lock's name as its key.
+impl Source for LockTable {
+    type Event = ();
+}
+
 impl LockTable {
     pub(super) fn holder(&self, name: &str) -> Option<Holder> {
+        self.held(name).map(Held::holder)
+    }
+
+    fn held(&self, name: &str) -> Option<Held> {
         let claim = self.queues.get(name)?.front()?;
-        Some(Holder { value: claim.value.clone(), token: claim.token? })
+        Some(Held { id: claim.id, value: claim.value.clone(), token: claim.token? })
     }
 
     pub(super) fn is_held_by(&self, name: &str, id: u128) -> bool {
@@ -93,7 +127,7 @@ impl LockTable {
         (self.claims > 0).then(|| self.next_expiry.saturating_sub(self.now))
     }
 
-    fn acquire(&mut self, name: &str, claim: Claim, wait: bool) -> Reply {
+    fn acquire(&mut self, name: &str, claim: Claim, wait: bool, context: &ApplyContext) -> Reply {
         match self.renew(name, claim.id) {
             Reply::Absent if !wait && self.queues.contains_key(name) => Reply::Absent,
             Reply::Absent if self.claims >= CLAIMS_MAX => Reply::Full,
@@ -102,7 +136,7 @@ impl LockTable {
                 self.claims += 1;
                 self.next_expiry = self.next_expiry.min(claim.expires);
                 self.queues.entry(name.to_owned()).or_default().push_back(claim);
-                self.grant(name);
+                self.grant(name, context);
                 self.renew(name, id)
             }
             reply => reply,
@@ -116,7 +150,7 @@ impl LockTable {
         claim.token.map_or(Reply::Waiting, |token| Reply::Held { token })
     }
 
-    fn remove(&mut self, name: &str, is_gone: impl Fn(&Claim) -> bool) {
+    fn remove(&mut self, name: &str, is_gone: impl Fn(&Claim) -> bool, context: &ApplyContext) {
         let Some(queue) = self.queues.get_mut(name) else { return };
         self.claims -= queue.len();
         queue.retain(|claim| !is_gone(claim));
@@ -124,26 +158,28 @@ impl LockTable {
         if queue.is_empty() {
             self.queues.remove(name);
             self.handovers += 1;
+            Self::emit_keyed(context, name, &());
         }
-        self.grant(name);
+        self.grant(name, context);
     }
 
     /// Gives the first claim a token, unless it has one.
-    fn grant(&mut self, name: &str) {
+    fn grant(&mut self, name: &str, context: &ApplyContext) {
         let first = self.queues.get_mut(name).and_then(VecDeque::front_mut);
         if let Some(claim) = first.filter(|claim| claim.token.is_none()) {
             self.last_token += 1;
             self.handovers += 1;
+            Self::emit_keyed(context, name, &());
             claim.token = Some(self.last_token);
         }
     }
 
-    fn expire(&mut self) {
+    fn expire(&mut self, context: &ApplyContext) {
         let now = self.now;
         let is_expired = |claim: &Claim| claim.expires <= now;
         let affected = self.queues.iter().filter(|(_, queue)| queue.iter().any(is_expired));
         for name in affected.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.remove(&name, is_expired);
+            self.remove(&name, is_expired, context);
         }
         let expiries = self.queues.values().flatten().map(|claim| claim.expires);
         self.next_expiry = expiries.min().unwrap_or(Duration::MAX);
@@ -163,16 +199,16 @@ impl SerdeStateMachine for LockTable {
         self.last_token = self.last_token.max(unix_time.as_micros() as u64);
         self.now = context.lease_clock();
         if self.next_expiry <= self.now {
-            self.expire();
+            self.expire(context);
         }
         match request {
             Request::Acquire { name, id, value, ttl, wait } => {
                 let expires = self.now.saturating_add(ttl);
-                self.acquire(&name, Claim { id, value, ttl, expires, token: None }, wait)
+                self.acquire(&name, Claim { id, value, ttl, expires, token: None }, wait, context)
             }
             Request::Renew { name, id } => self.renew(&name, id),
             Request::Release { name, id } => {
-                self.remove(&name, |claim| claim.id == id);
+                self.remove(&name, |claim| claim.id == id, context);
                 Reply::Absent
             }
             Request::Tick => Reply::Absent,

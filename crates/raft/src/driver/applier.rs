@@ -23,6 +23,7 @@ use super::{RaftHost, queue};
 use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
 use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
+use crate::feed::buffer::{self, Buffer};
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
 use crate::storage::StorageError;
@@ -40,6 +41,7 @@ pub(super) struct Worker<S: StateMachine> {
     /// Weak, so that a stuck state machine does not keep the watchers of a stopped node waiting.
     pub(super) publisher: Weak<Publisher<Status, Event>>,
     pub(super) quota: Arc<Quota>,
+    pub(super) feed: Arc<Buffer>,
     pub(super) snapshots: Snapshots,
     /// The snapshots and backups that are being serialized.
     pub(super) writers: JoinSet<()>,
@@ -91,17 +93,19 @@ impl<S: StateMachine> Worker<S> {
             match job {
                 None => return Ok(()),
                 Some(Job::Apply(batch, mut replies)) => {
-                    let answers;
+                    let (answers, events);
+                    let apply = |applier: &mut Applier<S>| buffer::collect(|| applier.apply(batch));
                     if self.on_thread {
-                        let work = self.aside(applier, &mut replies, |applier| applier.apply(batch));
-                        (applier, answers) = Box::pin(work).await?;
+                        (applier, (answers, events)) =
+                            Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
-                        answers = watchdog.run(|| guarded(|| applier.apply(batch)))?;
+                        (answers, events) = watchdog.run(|| guarded(|| apply(&mut applier)))?;
                     }
                     let applied = applier.applied().index;
                     self.publish_applied(applied);
                     self.quota.release(replies.iter().flatten());
                     answer(replies, answers)?;
+                    self.feed.publish(events, applied);
                     self.inbox.complete(Input::Applied(applied).into());
                 }
                 Some(Job::Read(read, _)) if !applier.is_on_disk() => {
@@ -183,6 +187,7 @@ impl<S: StateMachine> Worker<S> {
                     return Ok(applier);
                 };
                 let (applier, ()) = self.aside(applier, none, |applier| applier.restore(snapshot)).await?;
+                self.feed.restart(applier.applied().index);
                 inbox.complete(Input::Applied(applier.applied().index).into());
                 applier
             }

@@ -115,7 +115,8 @@ impl<S: StateMachine> Applier<S> {
     }
 
     pub(super) fn keep_sessions_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
-        self.session_file.files = files.filter(|_| self.on_disk).map(AssertUnwindSafe);
+        let stores_each_checkpoint = self.machine.as_disk().is_some_and(|disk| !disk.buffers_commits());
+        self.session_file.files = files.filter(|_| stores_each_checkpoint).map(AssertUnwindSafe);
     }
 
     /// Binds a database in format 1 to a log's storage. Returns false if it belongs to another.

@@ -97,6 +97,24 @@ impl Change {
         self.unaddressed = entries;
     }
 
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn goals(&self) -> impl Iterator<Item = (NodeId, Goal)> {
+        self.goals.iter().map(|(node, goal)| (*node, *goal))
+    }
+
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn expected_version(&self) -> Option<u64> {
+        self.expected_version
+    }
+
+    /// Finds the mistakes that need no member list.
+    pub(crate) fn check(&self) -> Result<(), AdminError> {
+        if let Some(node) = self.conflict {
+            return Err(AdminError::ConflictingRoles(node));
+        }
+        self.repeated.clone().map_or(Ok(()), |entry| Err(entry.into()))
+    }
+
     fn goal(mut self, node: NodeId, goal: Goal) -> Self {
         if self.goals.insert(node, goal).is_some_and(|earlier| earlier != goal) {
             self.conflict = Some(node);
@@ -107,12 +125,9 @@ impl Change {
     /// The configuration that records this change as pending. Its voters are unchanged.
     pub(crate) fn record(&self, report: &Report, token: u64) -> Result<Configuration, AdminError> {
         let mut next = report.configuration.clone();
-        if let Some(node) = self.conflict {
-            return Err(AdminError::ConflictingRoles(node));
-        }
+        self.check()?;
         let is_added = |node| self.goals.contains_key(node) && !next.members.contains_key(node);
-        let unaddressed = self.unaddressed.iter().find(|entry| is_added(&entry.node));
-        if let Some(entry) = self.repeated.as_ref().or(unaddressed) {
+        if let Some(entry) = self.unaddressed.iter().find(|entry| is_added(&entry.node)) {
             return Err(entry.clone().into());
         }
         if let Some(expected) = self.expected_version.filter(|expected| *expected != next.version) {

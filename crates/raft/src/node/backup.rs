@@ -63,7 +63,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Runs `write` on a current view, beside the applies. Its last argument tells whether the caller still waits and
     /// the node still runs.
-    async fn with_view<T: Send + 'static>(
+    pub(crate) async fn with_view<T: Send + 'static>(
         &self,
         write: impl FnOnce(Vec<Instance>, SnapshotView, &dyn Fn() -> bool) -> Result<T, BackupError>
         + Send

@@ -121,7 +121,7 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         !self.0.driver.inbox().is_running()
     }
 }

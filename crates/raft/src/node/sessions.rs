@@ -51,13 +51,18 @@ impl<S: StateMachine> Node<S> {
     /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] in format 1, or without a
     /// [`response_codec`](StateMachine::response_codec).
     pub async fn open_session(&self) -> Result<SessionId, ProposeError> {
+        self.open_marked_session(0).await
+    }
+
+    /// `mark` is zero or [`SessionId::EVICTABLE`].
+    pub(crate) async fn open_marked_session(&self, mark: u128) -> Result<SessionId, ProposeError> {
         let shared = &self.0.sessions;
         if !shared.has_codec {
             return Err(ProposeError::Unsupported("sessions need `StateMachine::response_codec`"));
         }
         // Relaxed: the counter only has to be unique.
         let number = shared.opened.fetch_add(1, Ordering::Relaxed);
-        let session = SessionId::from(u128::from(shared.prefix) << 64 | u128::from(number));
+        let session = SessionId::from(u128::from(shared.prefix) << 64 | mark | u128::from(number));
         let open = Proposal::OpenSession { session, timeout: shared.timeout, sessions_max: shared.max };
         self.submit(open).await.map(|_| session)
     }
@@ -98,6 +103,11 @@ impl<S: StateMachine> Node<S> {
     /// [`ProposeError`]. Retrying is safe.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
         self.submit(Proposal::CloseSession(session)).await.map(drop)
+    }
+
+    /// Closes a session without waiting. If that fails, the session expires.
+    pub(crate) fn forget_session(&self, session: SessionId) {
+        let _ = self.enqueue(Proposal::CloseSession(session).into());
     }
 }
 
@@ -245,8 +255,7 @@ impl<S: StateMachine> Session<S> {
 
 impl<S: StateMachine> Drop for Session<S> {
     fn drop(&mut self) {
-        // If this fails, the session expires.
-        let _ = self.node.enqueue(Proposal::CloseSession(self.id).into());
+        self.node.forget_session(self.id);
     }
 }
 

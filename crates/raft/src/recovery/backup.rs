@@ -73,7 +73,7 @@ impl Backup {
     }
 
     /// What precedes the state in a file.
-    pub(super) fn header(last: EntryId, lineage: &[Instance]) -> BytesMut {
+    pub(crate) fn header(last: EntryId, lineage: &[Instance]) -> BytesMut {
         let mut bytes = BytesMut::from(MAGIC);
         bytes.put_u8(VERSION);
         bytes.put_u64_le(last.term);

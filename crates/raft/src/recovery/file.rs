@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it.
-pub(super) struct NewFile {
-    pub(super) file: File,
+pub(crate) struct NewFile {
+    pub(crate) file: File,
     temporary: PathBuf,
     path: PathBuf,
 }
 
 impl NewFile {
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
+    pub(crate) fn create(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         ensure_absent(&path)?;
         let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
@@ -24,7 +24,7 @@ impl NewFile {
     }
 
     /// Makes the file durable under its name, unless another has taken that meanwhile.
-    pub(super) fn finish(self) -> io::Result<()> {
+    pub(crate) fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         // Unlike a rename, a link replaces nothing. Some file systems have no links.
         if fs::hard_link(&self.temporary, &self.path).is_err() {

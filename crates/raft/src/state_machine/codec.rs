@@ -15,7 +15,7 @@ pub struct ResponseCodec<R> {
 type Encode<R> = fn(&R) -> Result<Bytes, CommandError>;
 
 impl<R> ResponseCodec<R> {
-    /// Creates a codec from two functions. For a `Typed` response, use `ResponseCodec::typed`.
+    /// Creates a codec from two functions. For a serde response, use `ResponseCodec::serde` or `typed`.
     ///
     /// If either fails, a retry gets [`ProposeError::ResponseLost`](crate::ProposeError::ResponseLost).
     pub fn new(

@@ -45,6 +45,13 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     /// repeats an interrupted restore.
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()>;
 
+    /// Whether commits without `sync` mostly stay in memory, and encode no checkpoint. Idle sessions then stay in the
+    /// checkpoint, because moving them out would cost syncs and save nothing. The default is `false`. Once a database has
+    /// been used, it must not change to `true`.
+    fn buffers_commits(&self) -> bool {
+        false
+    }
+
     /// As [`StateMachine::uses_time`].
     fn uses_time(&self) -> bool {
         false

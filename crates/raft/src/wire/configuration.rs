@@ -111,7 +111,7 @@ fn read_member(reader: &mut Reader) -> Result<MemberRecord, WireError> {
     })
 }
 
-pub(super) fn put_list<T>(
+pub(crate) fn put_list<T>(
     out: &mut BytesMut,
     items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
     put: impl Fn(&mut BytesMut, T),
@@ -121,12 +121,12 @@ pub(super) fn put_list<T>(
     items.for_each(|item| put(out, item));
 }
 
-pub(super) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_u32_le(bytes.len() as u32);
     out.put_slice(bytes);
 }
 
-pub(super) fn put_optional(out: &mut BytesMut, number: Option<u64>) {
+pub(crate) fn put_optional(out: &mut BytesMut, number: Option<u64>) {
     out.put_u8(number.is_some().into());
     out.put_u64_le(number.unwrap_or(0));
 }

@@ -46,6 +46,8 @@ struct Session {
     response: Option<Bytes>,
 }
 
+const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
+
 impl Ledger {
     pub(super) fn is_empty(&self) -> bool {
         self.stamped.0 == 0 && self.application.unwrap_or(0) == 0
@@ -95,12 +97,20 @@ impl Ledger {
         sessions_max: u64,
     ) -> Result<(), ProposeError> {
         if self.sessions.len() as u64 >= sessions_max {
-            return Err(ProposeError::Overloaded("sessions_max"));
+            self.close(self.evictable().ok_or(ProposeError::Overloaded("sessions_max"))?);
         }
         let deadline = self.elapsed.saturating_add(timeout);
         self.insert(id, Session { timeout, deadline, sequence: None, response: None });
         self.note_change(id);
         Ok(())
+    }
+
+    /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
+    fn evictable(&self) -> Option<SessionId> {
+        self.application?;
+        let &(deadline, id) = self.deadlines.iter().find(|(_, id)| id.is_evictable())?;
+        let used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
+        (self.elapsed.saturating_sub(used) >= EVICTION_IDLE_NANOS).then_some(id)
     }
 
     /// An existing session stays, so that its commands are not applied again.

@@ -1,0 +1,281 @@
+//! Calls from processes outside the group: exactly-once commands, queries, the change feed and administration.
+//!
+//! Each member calls [`Node::serve`], and other processes use a [`Client`]. The [manual](crate::manual::clients) has an
+//! example, the guarantees and the limits.
+
+mod admin;
+mod config;
+mod error;
+mod link;
+mod protocol;
+mod server;
+mod servers;
+mod sessions;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::Checkable;
+use quorate_transport::Transport;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::admin::{Admin, MemberHealth};
+pub use self::config::{ClientConfig, ServerConfig};
+pub use self::error::ClientError;
+pub(crate) use self::link::Link;
+use self::link::{Answer, Effect, Route};
+use self::protocol::Request;
+pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
+pub use self::server::Server;
+pub use self::servers::{Choice, Servers};
+pub(crate) use self::sessions::Borrowed;
+use self::sessions::Sessions;
+use crate::entry::Index;
+use crate::feed::subscription::Origin;
+use crate::feed::{Source, Subscription};
+use crate::node::Node;
+use crate::read_token::ReadToken;
+use crate::state_machine::{Command, DiskStateMachine, OnDisk, StateMachine};
+use crate::typed;
+
+/// The queries that a state machine answers for clients. If it has none, use `()` for both types.
+///
+/// Queries and answers are sent with the names of their fields and variants, so the types may gain fields later.
+pub trait Queryable {
+    /// The query type.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The result of a query.
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Answers a query. It runs between applies, so keep it short. A panic fails only this query.
+    fn query(&self, query: Self::Query) -> Self::Answer;
+}
+
+impl<T: DiskStateMachine + Queryable> Queryable for OnDisk<T> {
+    type Query = T::Query;
+    type Answer = T::Answer;
+
+    fn query(&self, query: T::Query) -> T::Answer {
+        T::query(self, query)
+    }
+}
+
+/// A state machine that clients can call. It is implemented for each [`Queryable`] one whose responses derive serde.
+pub trait Service: StateMachine<Response: Serialize + DeserializeOwned> + Queryable {}
+
+impl<S: StateMachine<Response: Serialize + DeserializeOwned> + Queryable> Service for S {}
+
+/// How current a query's answer is. The [manual](crate::manual::reads) compares the levels.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Consistency {
+    /// As [`Node::read`]: it reflects each command that any client had seen acknowledged.
+    #[default]
+    Linearizable,
+    /// As [`Node::lease_read`]: the same, while the servers' clocks keep to their drift limit.
+    Lease,
+    /// As [`Node::sequential_read`]: it reflects this client's own commands and earlier answers. It needs no leader.
+    Sequential,
+    /// As [`Node::local`]: it may be arbitrarily stale.
+    Local,
+}
+
+/// A client of a Raft group whose members [serve](Node::serve). Clones share the connection and the sessions.
+///
+/// It follows the leader and changes of the members, and retries each call within its [timeout](ClientConfig::timeout).
+#[doc(alias("remote client", "exactly once"))]
+pub struct Client<S> {
+    sessions: Arc<Sessions>,
+    machine: PhantomData<fn() -> S>,
+}
+
+impl<S: Service> Client<S> {
+    /// Creates a client of group 0 on the servers behind `seed`, as for [`Servers::from_seed`]. It connects on first use.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Config`] for a seed that the transport cannot dial.
+    pub fn connect(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, ClientError> {
+        Self::with_config(Servers::from_seed(transport, seed)?, ClientConfig::default())
+    }
+
+    /// Creates a client with other settings, or with a [list of servers](Servers::from_list).
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Config`] for an invalid setting.
+    pub fn with_config(servers: Servers, config: ClientConfig) -> Result<Self, ClientError> {
+        config.check()?;
+        let link = Link::new(Route::Remote(Box::new(servers)), config);
+        Ok(Self { sessions: Sessions::new(link), machine: PhantomData })
+    }
+
+    /// Creates a client that calls a node of this process directly, and keeps it running.
+    pub fn local(node: &Node<S>) -> Self {
+        // No transport limits its subscriptions.
+        let config = ClientConfig { subscriptions_max: 1 << 16, ..ClientConfig::default() };
+        let link = Link::new(Route::Local(server::local(node)), config);
+        Self { sessions: Sessions::new(link), machine: PhantomData }
+    }
+
+    /// Replicates a command and returns its response. However often it is retried, it is applied once.
+    ///
+    /// Concurrent commands may be applied in any order.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the command may still be applied, once.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]. After [`ClientError::Indeterminate`], proposing again makes a new command.
+    pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
+        self.propose_in(&mut None, command.into()).await
+    }
+
+    /// A command cannot be applied after a later one that uses the same `session`.
+    pub(crate) async fn propose_in(
+        &self,
+        session: &mut Option<Borrowed>,
+        command: S::Command,
+    ) -> Result<S::Response, ClientError> {
+        let (version, command) = encode::<S>(command)?;
+        self.response(self.sessions.propose(session, version, command).await?)
+    }
+
+    /// Needs no session, but may apply the command more than once.
+    pub(crate) async fn propose_idempotent(&self, command: S::Command) -> Result<S::Response, ClientError> {
+        let (version, command) = encode::<S>(command)?;
+        self.response(
+            self.link().call(&Request::Propose { once: None, version, command }, Effect::Idempotent).await?,
+        )
+    }
+
+    /// Runs a linearizable query.
+    ///
+    /// # Cancel safety
+    ///
+    /// The call has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]. Retrying is safe.
+    pub async fn query(&self, query: S::Query) -> Result<S::Answer, ClientError> {
+        self.query_with(Consistency::Linearizable, query).await
+    }
+
+    /// Runs a query at a consistency level. See [`query`](Self::query).
+    ///
+    /// # Errors
+    ///
+    /// As for [`query`](Self::query).
+    pub async fn query_with(
+        &self,
+        consistency: Consistency,
+        query: S::Query,
+    ) -> Result<S::Answer, ClientError> {
+        Ok(self.ask(consistency, query).await?.0)
+    }
+
+    /// A token that covers this client's commands and answers so far. Another process can [adopt](Self::adopt_token) it.
+    pub fn read_token(&self) -> ReadToken {
+        self.link().token()
+    }
+
+    /// Makes this client's sequential queries reflect all that `token` covers.
+    pub fn adopt_token(&self, token: ReadToken) {
+        self.link().advance(token);
+    }
+
+    /// The group's administration, over the same connection.
+    pub fn admin(&self) -> Admin {
+        Admin::new(Arc::clone(self.link()))
+    }
+
+    /// Closes the idle sessions, which frees their memory in the cluster. Dropping the last clone does the same, but
+    /// does not wait. The client stays usable.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`]. The sessions then expire after the servers' `session_timeout`.
+    pub async fn close(&self) -> Result<(), ClientError> {
+        self.sessions.close().await
+    }
+
+    /// Also returns the position of the state that gave the answer.
+    async fn ask(
+        &self,
+        consistency: Consistency,
+        query: S::Query,
+    ) -> Result<(S::Answer, ReadToken), ClientError> {
+        let query = typed::encode(&query).map_err(|error| ClientError::Codec(error.0))?;
+        let request = Request::Query { consistency, token: self.read_token(), query };
+        let Answer { bytes, token, .. } =
+            self.link().call(&request, Effect::None).await.inspect_err(|error| {
+                if *error == ClientError::ForeignToken {
+                    self.link().forget_token();
+                }
+            })?;
+        self.adopt_token(token);
+        Ok((
+            typed::decode(&bytes).map_err(|error| ClientError::Codec(format!("the answer: {}", error.0)))?,
+            token,
+        ))
+    }
+
+    fn response(&self, Answer { bytes, token, .. }: Answer) -> Result<S::Response, ClientError> {
+        self.adopt_token(token);
+        typed::decode(&bytes).map_err(|error| ClientError::ResponseLost(error.0))
+    }
+
+    fn link(&self) -> &Arc<Link> {
+        &self.sessions.link
+    }
+}
+
+impl<S: Service + Source> Client<S> {
+    /// Follows the [change feed](crate::manual::change_feed) from a log index, inclusive, across changes of server.
+    #[doc(alias("watch", "change feed"))]
+    pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
+        Subscription::new(Origin::Client(Arc::clone(self.link())), from, ReadToken::default())
+    }
+
+    /// Runs a linearizable query, and subscribes to exactly the events that follow the state that it saw. Use it to
+    /// start, and again after a gap.
+    ///
+    /// # Errors
+    ///
+    /// As for [`query`](Self::query).
+    #[doc(alias("resynchronize", "list and watch"))]
+    pub async fn query_and_subscribe(
+        &self,
+        query: S::Query,
+    ) -> Result<(S::Answer, Subscription<S::Event>), ClientError> {
+        let (answer, token) = self.ask(Consistency::Linearizable, query).await?;
+        Ok((
+            answer,
+            Subscription::new(Origin::Client(Arc::clone(self.link())), token.index.saturating_add(1), token),
+        ))
+    }
+}
+
+impl<S> Clone for Client<S> {
+    fn clone(&self) -> Self {
+        Self { sessions: Arc::clone(&self.sessions), machine: PhantomData }
+    }
+}
+
+impl<S> fmt::Debug for Client<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("config", &self.sessions.link.config).finish_non_exhaustive()
+    }
+}
+
+/// The application version that a command needs, and its bytes.
+fn encode<S: StateMachine>(command: S::Command) -> Result<(u32, Bytes), ClientError> {
+    let bytes = command.encode_self_describing().unwrap_or_else(|| command.encode());
+    Ok((S::required_version(&command), bytes.map_err(|error| ClientError::Codec(error.to_string()))?))
+}

@@ -1,0 +1,268 @@
+//! The operator's calls, from another process.
+
+pub(super) mod messages;
+
+use std::fmt;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use quorate_core::{Checkable, NodeId};
+use serde::de::DeserializeOwned;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use self::messages::{AdminRequest, Health, MemberList};
+use super::link::{Effect, Link, Route};
+use super::protocol::{Code, Failure, Request};
+use super::{ClientConfig, ClientError, Servers};
+use crate::entry::{EntryId, Index, Term};
+use crate::error::AdminError;
+use crate::membership::{Change, Member, Members};
+use crate::recovery::NewFile;
+
+/// Administers a group from another process, whatever its state machine. The `quorate-admin` program is built on it.
+///
+/// The servers must [allow](super::ServerConfig::admin) it, or calls fail with [`ClientError::AdminDisabled`]. A change,
+/// transfer or snapshot continues if its future is dropped.
+#[derive(Clone)]
+pub struct Admin(Arc<Link>);
+
+/// One member's own account of its state, from [`Admin::health`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct MemberHealth {
+    /// Its entry in the member list.
+    pub member: Member,
+    /// Why it may not serve, or why it did not answer. `None` if it is healthy.
+    pub problem: Option<String>,
+    /// Whether it takes itself for the leader.
+    pub is_leader: bool,
+    /// Its term, if it answered.
+    pub term: Option<Term>,
+    /// The last index that it has applied, if it answered.
+    pub applied: Option<Index>,
+}
+
+impl Admin {
+    /// Creates a client that only administers. It connects on first use.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Config`] for an invalid setting.
+    pub fn connect(servers: Servers, config: ClientConfig) -> Result<Self, ClientError> {
+        config.check()?;
+        Ok(Self(Link::new(Route::Remote(Box::new(servers)), config)))
+    }
+
+    pub(super) fn new(link: Arc<Link>) -> Self {
+        Self(link)
+    }
+
+    /// The leader's member list, as from [`Node::members`](crate::Node::members).
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Unavailable`] without a leader. [`health`](Self::health) still works then.
+    pub async fn members(&self) -> Result<Members, ClientError> {
+        self.call::<MemberList>(&AdminRequest::Members, Effect::None).await.map(Members::from)
+    }
+
+    /// Changes the members, as [`Node::change_members`](crate::Node::change_members) does. It waits up to the server's
+    /// `change_timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] with the reason. After [`ClientError::Indeterminate`], check the member list.
+    pub async fn change_members(&self, change: Change) -> Result<Members, ClientError> {
+        change.check().map_err(|error| self.error(error.into()))?;
+        // A change is sent once, so first find a server that answers.
+        self.members().await?;
+        let request = AdminRequest::Change((&change).into());
+        self.call::<MemberList>(&request, Effect::Once(LONG_CALL_MAX)).await.map(Members::from)
+    }
+
+    /// Makes a voter the leader, and returns once it leads.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] for a learner or an unreachable voter. Repeating the call is safe.
+    pub async fn transfer_leadership(&self, to: impl Into<NodeId>) -> Result<(), ClientError> {
+        self.call(&AdminRequest::Transfer(to.into().get()), Effect::Idempotent).await
+    }
+
+    /// Has one member take a snapshot and compact its log, as [`Node::snapshot`](crate::Node::snapshot) does.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if it is no member. Repeating the call is safe.
+    pub async fn snapshot(&self, node: impl Into<NodeId>) -> Result<EntryId, ClientError> {
+        let node = node.into();
+        let members = self.known_members().await?;
+        let member = members.get(node).ok_or_else(|| self.error(AdminError::UnknownMember(node).into()))?;
+        let unreached = self.reach(member).await;
+        match (self.call_node(node, &AdminRequest::Snapshot, LONG_CALL_MAX).await, unreached) {
+            (Err(ClientError::Unavailable(_)), Some(cause)) => Err(ClientError::Unavailable(cause)),
+            (taken, _) => taken.map(|(term, index)| EntryId::new(term, index)),
+        }
+    }
+
+    /// Asks each member for its state. It needs no leader, only one server that answers.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Unavailable`] if no server answers.
+    pub async fn health(&self) -> Result<Vec<MemberHealth>, ClientError> {
+        let members = self.known_members().await?;
+        if members.nodes.is_empty() {
+            let Health { problem, .. } = self.call(&AdminRequest::Health, Effect::None).await?;
+            return Err(ClientError::Unavailable(
+                problem.unwrap_or_else(|| "it has not formed yet".to_owned()),
+            ));
+        }
+        let ask = |member: Member| async {
+            let unreached = self.reach(&member).await;
+            let (problem, is_leader, term, applied) = match self
+                .call_node(member.id, &AdminRequest::Health, 2 * self.0.config.attempt_timeout)
+                .await
+            {
+                Ok(Health { problem, is_leader, term, applied }) => {
+                    (problem, is_leader, Some(term), Some(applied))
+                }
+                Err(ClientError::AdminDisabled) => return Err(ClientError::AdminDisabled),
+                Err(ClientError::Unavailable(cause)) => (unreached.or(Some(cause)), false, None, None),
+                Err(error) => (Some(error.to_string()), false, None, None),
+            };
+            Ok(MemberHealth { member, problem, is_leader, term, applied })
+        };
+        join_all(members.nodes.into_iter().map(ask)).await.into_iter().collect()
+    }
+
+    /// Downloads a backup to a new local file, as [`Node::backup_to`](crate::Node::backup_to) writes it, and returns its
+    /// last entry. `progress` gets the number of bytes so far. The file appears only once it is verified and durable.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves a complete file or none.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::File`] if the file exists or cannot be written. If the server fails meanwhile, repeat the call.
+    pub async fn backup_to(
+        &self,
+        path: impl AsRef<Path>,
+        mut progress: impl FnMut(u64),
+    ) -> Result<EntryId, ClientError> {
+        let path = path.as_ref().to_owned();
+        let failed = |error: io::Error| ClientError::File(format!("{}: {error}", path.display()));
+        let created = path.clone();
+        let mut new = blocking(move || NewFile::create(&created)).await.map_err(failed)?;
+        // The first call finds a live server. A view of a large state may take long, so the second has more time.
+        self.members().await?;
+        let request = Request::Admin(self.encode(&AdminRequest::StartBackup)?);
+        let started =
+            self.0.call(&request, Effect::Once(LONG_CALL_MAX)).await.map_err(|error| match error {
+                ClientError::Indeterminate(cause) => ClientError::Unavailable(cause),
+                error => error,
+            })?;
+        let (download, term, index) =
+            messages::decode(&started.bytes).map_err(|failure| self.error(failure))?;
+        let (mut bytes, mut checksum) = (0, 0);
+        loop {
+            let chunk = self
+                .send(started.server, &AdminRequest::BackupChunk { download }, self.0.config.timeout)
+                .await?;
+            if chunk.is_empty() {
+                break;
+            }
+            (bytes, checksum) = (bytes + chunk.len() as u64, crc32c::crc32c_append(checksum, &chunk));
+            new = blocking(move || (&new.file).write_all(&chunk).map(|()| new)).await.map_err(failed)?;
+            progress(bytes);
+        }
+        if checksum != CRC_RESIDUE {
+            return Err(ClientError::Unavailable("the backup was damaged on its way".to_owned()));
+        }
+        blocking(move || new.finish()).await.map_err(failed)?;
+        Ok(EntryId::new(term, index))
+    }
+
+    /// The member list of any server, which may be stale.
+    async fn known_members(&self) -> Result<Members, ClientError> {
+        let answer = self.0.call(&Request::Route, Effect::None).await?;
+        let members = Members::from(
+            messages::decode::<MemberList>(&answer.bytes).map_err(|failure| self.error(failure))?,
+        );
+        if let Route::Remote(servers) = &self.0.route {
+            servers.learn(members.nodes.iter().map(|member| (member.id, member.address.clone())));
+        }
+        Ok(members)
+    }
+
+    /// Returns why the member could not be dialed. The transport may have another route to it.
+    async fn reach(&self, Member { id, address, .. }: &Member) -> Option<String> {
+        let Route::Remote(servers) = &self.0.route else { return None };
+        match timeout(2 * self.0.config.attempt_timeout, servers.reach(*id)).await {
+            Ok(reached) => reached.err().map(|error| format!("node {id} cannot be reached: {error}")),
+            Err(_) => Some(format!("node {id} does not answer at {address}")),
+        }
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        request: &AdminRequest,
+        effect: Effect,
+    ) -> Result<T, ClientError> {
+        let answer = self.0.call(&Request::Admin(self.encode(request)?), effect).await?;
+        messages::decode(&answer.bytes).map_err(|failure| self.error(failure))
+    }
+
+    async fn call_node<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: &AdminRequest,
+        limit: Duration,
+    ) -> Result<T, ClientError> {
+        messages::decode(&self.send(node, request, limit).await?).map_err(|failure| self.error(failure))
+    }
+
+    async fn send(
+        &self,
+        node: NodeId,
+        request: &AdminRequest,
+        limit: Duration,
+    ) -> Result<Bytes, ClientError> {
+        let request = Request::Admin(self.encode(request)?);
+        let reply = match &self.0.route {
+            Route::Remote(servers) => self.0.call_node(servers, node, &request, limit).await,
+            Route::Local(responder) if responder.id() == node => Ok(responder.respond(request).await),
+            Route::Local(_) => Err(Code::Refused.because("a local client reaches only its own node")),
+        };
+        reply.and_then(|reply| reply.result).map_err(|failure| self.error(failure))
+    }
+
+    fn encode(&self, request: &AdminRequest) -> Result<Bytes, ClientError> {
+        messages::encode(request).map_err(|failure| self.error(failure))
+    }
+
+    fn error(&self, failure: Failure) -> ClientError {
+        self.0.attempts().error(failure)
+    }
+}
+
+impl fmt::Debug for Admin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Admin").field("config", &self.0.config).finish_non_exhaustive()
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// The server's own timeouts end a call first, and the transport notices a dead server.
+const LONG_CALL_MAX: Duration = Duration::from_secs(3600);
+/// The CRC-32C of any bytes that are followed by their own CRC-32C.
+const CRC_RESIDUE: u32 = 0x4867_4bc7;

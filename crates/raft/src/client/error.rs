@@ -1,0 +1,61 @@
+use quorate_core::{InvalidConfig, Outcome};
+
+/// A failed call of a [`Client`](super::Client). The client has already retried what may be retried.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    /// A setting or a seed is invalid.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
+    /// Not done: no server could take the request in time. It has the last attempt's error.
+    #[error("not done: the cluster is unavailable ({0}); it is safe to retry")]
+    Unavailable(String),
+    /// Unknown: the request may have taken effect, and no answer came in time.
+    #[error("outcome unknown: {0}; the request may still take effect, so check before retrying")]
+    Indeterminate(String),
+    /// Not done: the server refused the request, and would refuse it again.
+    #[error("not done: {0}")]
+    Refused(String),
+    /// Not done: the request or its answer exceeds a size limit.
+    #[error("not done: {0}")]
+    TooLarge(String),
+    /// Not done: the command needs an application version that some member lacks.
+    #[error("not done: {0}")]
+    VersionRequired(String),
+    /// Not done: the request or its answer does not fit the other side's type.
+    #[error("not done: {0}; check the group, and that the client and the servers have compatible types")]
+    Codec(String),
+    /// Done: the command took effect, but its response is too large or does not fit this program's type.
+    #[error("the command took effect, but its response was lost: {0}")]
+    ResponseLost(String),
+    /// Not done: the read token is from another cluster, or from before a restore. The client has dropped it.
+    #[error("not done: the cluster was restored or replaced, so earlier reads may be ahead of its state")]
+    ForeignToken,
+    /// Not done: the server does not allow administration.
+    #[error("not done: administration is off on this server; enable it with `ServerConfig::with_admin`")]
+    AdminDisabled,
+    /// Not done: the client's transport has shut down, or its local node has stopped.
+    #[error("not done: the transport has shut down or the local node has stopped")]
+    Closed,
+    /// Not done: a backup file exists or cannot be written.
+    #[error("no backup was made: {0}; use a new file in a directory with free space")]
+    File(String),
+}
+
+impl ClientError {
+    /// Whether the request took effect.
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Indeterminate(_) => Outcome::Unknown,
+            Self::ResponseLost(_) => Outcome::Done,
+            _ => Outcome::NotDone,
+        }
+    }
+
+    /// Whether the cause is an outage or overload, which may pass.
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Unavailable(_) | Self::Indeterminate(_))
+    }
+}
+
+quorate_core::impl_has_outcome!(ClientError);

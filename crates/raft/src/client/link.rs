@@ -1,0 +1,423 @@
+//! Sends a request until a server answers it, and follows the leader.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Outcome, Rng};
+use quorate_transport::{AddressError, CallError, Message, Reason, Refusal, StatusCode};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::admin::messages::{self, MemberList};
+use super::protocol::{self, CLIENT_PROTOCOL, Code, FEED_PROTOCOL, Failure, Reply, Request};
+use super::server::Responder;
+use super::servers::{Choice, Servers};
+use super::{ClientConfig, ClientError};
+use crate::feed::Keys;
+use crate::feed::buffer::{Cursor, Page};
+use crate::read_token::ReadToken;
+
+pub(crate) struct Link {
+    pub(super) route: Route,
+    pub(super) config: ClientConfig,
+    calls: Semaphore,
+    waits: Semaphore,
+    /// For the subscriptions that exceed `waits`.
+    polls: Semaphore,
+    seen: Mutex<Seen>,
+    /// Counts the answered commands and queries. While it grows, a call that times out is no sign of a dead server.
+    answers: AtomicU64,
+    /// Seeds the jitter of the next retry.
+    retries: AtomicU64,
+    has_connected: AtomicBool,
+    is_failing: AtomicBool,
+}
+
+pub(super) enum Route {
+    Local(Arc<dyn Responder>),
+    Remote(Box<Servers>),
+}
+
+#[derive(Default)]
+struct Seen {
+    token: ReadToken,
+    /// When the client last asked for the members.
+    refreshed: Option<Instant>,
+}
+
+/// The retries of one call.
+#[derive(Clone)]
+pub(super) struct Attempts {
+    deadline: Instant,
+    /// Whether an attempt may have taken effect.
+    pub(super) is_in_doubt: bool,
+    /// The last reason that a server gave. It says more than a failure to reach another.
+    reason: Option<String>,
+}
+
+impl Attempts {
+    pub(super) async fn acquire<'a>(
+        &self,
+        places: &'a Semaphore,
+    ) -> Result<SemaphorePermit<'a>, ClientError> {
+        let permit = timeout_at(self.deadline, places.acquire()).await.ok().and_then(Result::ok);
+        permit.ok_or_else(|| ClientError::Unavailable("this client has too many calls in flight".to_owned()))
+    }
+
+    pub(super) fn error(&self, Failure { code, text }: Failure) -> ClientError {
+        match code {
+            Code::ResponseLost => ClientError::ResponseLost(text),
+            Code::Indeterminate => ClientError::Indeterminate(text),
+            _ if self.is_in_doubt => ClientError::Indeterminate(text),
+            Code::Elsewhere | Code::Busy | Code::InDoubt | Code::SessionExpired => {
+                ClientError::Unavailable(text)
+            }
+            Code::Refused => ClientError::Refused(text),
+            Code::TooLarge => ClientError::TooLarge(text),
+            Code::VersionRequired => ClientError::VersionRequired(text),
+            Code::Codec => ClientError::Codec(text),
+            Code::ForeignToken => ClientError::ForeignToken,
+            Code::AdminDisabled => ClientError::AdminDisabled,
+            Code::Closed => ClientError::Closed,
+        }
+    }
+}
+
+/// Whether a request can be sent again after an attempt with an unknown outcome.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    None,
+    Idempotent,
+    /// It cannot. It may take this long.
+    Once(Duration),
+}
+
+impl Link {
+    pub(super) fn new(route: Route, config: ClientConfig) -> Arc<Self> {
+        let node =
+            if let Route::Remote(servers) = &route { servers.transport().local().node.get() } else { 0 };
+        Arc::new(Self {
+            retries: node.rotate_left(32).into(),
+            route,
+            config,
+            calls: Semaphore::new(config.calls_max),
+            waits: Semaphore::new(config.subscriptions_max),
+            polls: Semaphore::new(POLLS_MAX),
+            seen: Mutex::default(),
+            answers: 0.into(),
+            has_connected: false.into(),
+            is_failing: false.into(),
+        })
+    }
+
+    pub(super) fn token(&self) -> ReadToken {
+        self.seen().token
+    }
+
+    /// Keeps the later of the two tokens, or the new one if they are unrelated.
+    pub(super) fn advance(&self, token: ReadToken) {
+        let mut seen = self.seen();
+        if seen.token.partial_cmp(&token).is_none_or(|order| order.is_lt()) {
+            seen.token = token;
+        }
+    }
+
+    pub(super) fn forget_token(&self) {
+        self.seen().token = ReadToken::default();
+    }
+
+    pub(super) fn attempts(&self) -> Attempts {
+        Attempts { deadline: Instant::now() + self.config.timeout, is_in_doubt: false, reason: None }
+    }
+
+    /// Waits for a place among the calls in flight.
+    pub(super) async fn admit(&self, attempts: &Attempts) -> Result<SemaphorePermit<'_>, ClientError> {
+        attempts.acquire(&self.calls).await
+    }
+
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        request: &Request,
+        effect: Effect,
+    ) -> Result<Answer, ClientError> {
+        let mut attempts = self.attempts();
+        let _permit = self.admit(&attempts).await?;
+        self.send(request, effect, &mut attempts).await.map_err(|failure| attempts.error(failure))
+    }
+
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        request: &Request,
+        effect: Effect,
+        attempts: &mut Attempts,
+    ) -> Result<Answer, Failure> {
+        let (mut patience, mut pause) = (self.config.attempt_timeout, PAUSE_MIN);
+        loop {
+            let start = Instant::now();
+            let limit = match (request, effect) {
+                (_, Effect::Once(limit)) => limit,
+                (Request::Poll { wait, .. }, _) => *wait + patience,
+                // There is no other node to try.
+                _ if matches!(self.route, Route::Local(_)) => attempts.deadline - start,
+                _ => patience.min(attempts.deadline - start),
+            };
+            let failure = match self.attempt(request, attempts, limit).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            attempts.is_in_doubt |= failure.code == Code::InDoubt && effect != Effect::None;
+            let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::Once(_)));
+            let is_transient = matches!(failure.code, Code::Elsewhere | Code::Busy | Code::InDoubt);
+            if !(is_transient && may_repeat) {
+                return Err(failure);
+            }
+            // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
+            if Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline {
+                return Err(Failure { text: attempts.reason.take().unwrap_or(failure.text), ..failure });
+            }
+            if start.elapsed() >= patience {
+                patience *= 2;
+            }
+            // Calls that were refused together must not return together.
+            sleep(Rng::from_seed(self.retries.fetch_add(1, Relaxed)).duration(Duration::ZERO..pause)).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        request: &Request,
+        attempts: &mut Attempts,
+        limit: Duration,
+    ) -> Result<Answer, Failure> {
+        let servers = match &self.route {
+            Route::Local(responder) => {
+                let reply = timeout_at(Instant::now() + limit, responder.respond(request.clone())).await;
+                let Reply { token, result, .. } =
+                    reply.map_err(|_| Code::InDoubt.because("the call timed out"))?;
+                return result.map(|bytes| Answer { bytes, token, server: responder.id() });
+            }
+            Route::Remote(servers) => servers,
+        };
+        let choice = match timeout_at(attempts.deadline, servers.current()).await {
+            Ok(choice) => choice.map_err(|error| self.unreachable(&error))?,
+            Err(_) => return Err(Code::Elsewhere.because("no server accepted a connection in time")),
+        };
+        self.has_connected.store(true, Relaxed);
+        let is_poll = matches!(request, Request::Poll { .. });
+        let (start, answers) = (Instant::now(), self.answers.load(Relaxed));
+        let mut silence =
+            Silence { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
+        let reply = self.call_node(servers, choice.node(), request, limit).await;
+        silence.start = None;
+        let result = reply.and_then(|reply| {
+            self.follow(choice.node(), reply.leader);
+            attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
+            reply.result.map(|bytes| Answer { bytes, token: reply.token, server: choice.node() })
+        });
+        match &result {
+            Ok(_) if is_poll => {}
+            Ok(_) => {
+                self.answers.fetch_add(1, Relaxed);
+                self.is_failing.store(false, Relaxed);
+            }
+            Err(_) if start.elapsed() >= limit && self.answers.load(Relaxed) != answers => {}
+            Err(Failure { code: Code::Elsewhere | Code::InDoubt, text }) => {
+                if !self.is_failing.swap(true, Relaxed) {
+                    tracing::warn!(
+                        group = self.config.group,
+                        cause = text,
+                        "a Raft server failed; trying the others"
+                    );
+                }
+                servers.failed(choice);
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    /// A client that has never connected gives up on a mistake in its settings at once.
+    fn unreachable(&self, error: &AddressError) -> Failure {
+        use Refusal::{NotQuorate, Untrusted, Version, WrongCluster};
+        match error {
+            AddressError::Closed => Code::Closed.because(error),
+            AddressError::Unsupported => {
+                Code::Refused.because("this transport cannot dial a seed; use `Servers::from_list`")
+            }
+            AddressError::Invalid { .. }
+            | AddressError::Refused {
+                refusal: NotQuorate | Untrusted(_) | Version { .. } | WrongCluster { .. },
+                ..
+            } if !self.has_connected.load(Relaxed) => Code::Refused.because(error),
+            _ => Code::Elsewhere.because(error),
+        }
+    }
+
+    pub(super) fn message(&self, request: &Request) -> Message {
+        let protocol = if matches!(request, Request::Poll { .. }) { FEED_PROTOCOL } else { CLIENT_PROTOCOL };
+        Message::new(protocol, request.encode()).on_channel(self.config.group)
+    }
+
+    /// One attempt on one server.
+    pub(super) async fn call_node(
+        &self,
+        servers: &Servers,
+        node: NodeId,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Reply, Failure> {
+        let reply =
+            servers.transport().call(node, self.message(request).within(limit)).await.map_err(|error| {
+                let code = match &error {
+                    CallError::TooLarge { .. } => return Code::TooLarge.because(error),
+                    CallError::NotSent(Reason::Closed) => Code::Closed,
+                    CallError::NotSent(Reason::Full) => Code::Busy,
+                    CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
+                    CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
+                        let group = self.config.group;
+                        return Code::Elsewhere.because(format!(
+                            "node {node} serves no clients of group {group}; see `Node::serve`"
+                        ));
+                    }
+                    CallError::DeadlineExceeded { sent: true } => {
+                        return Code::InDoubt
+                            .because(format!("node {node} did not answer within {limit:.1?}"));
+                    }
+                    error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
+                    _ => Code::InDoubt,
+                };
+                code.because(format!("node {node}: {error}"))
+            })?;
+        Reply::decode(reply)
+            .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))
+    }
+
+    /// Learns the members from time to time, and moves to the leader once that has answered. Both run in the background.
+    fn follow(self: &Arc<Self>, server: NodeId, leader: Option<NodeId>) {
+        let leader = leader.filter(|leader| *leader != server);
+        let interval = if leader.is_some() { LEADER_INTERVAL } else { MEMBERS_INTERVAL };
+        let mut seen = self.seen();
+        if seen.refreshed.is_some_and(|at| at.elapsed() < interval) {
+            return;
+        }
+        seen.refreshed = Some(Instant::now());
+        drop(seen);
+        let link = Arc::clone(self);
+        tokio::spawn(async move {
+            let Route::Remote(servers) = &link.route else { return };
+            link.learn_members(servers, server).await;
+            if let Some(leader) = leader.filter(|leader| !servers.has_just_failed(*leader)) {
+                let _ = servers.reach(leader).await;
+                if link.learn_members(servers, leader).await == Some(leader) {
+                    servers.choose(leader, None);
+                }
+            }
+        });
+    }
+
+    /// Returns the leader that the node knows.
+    async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<NodeId> {
+        let reply = self.call_node(servers, node, &Request::Route, self.config.timeout).await.ok()?;
+        let list: MemberList = messages::decode(&reply.result.ok()?).ok()?;
+        servers.learn(list.addresses());
+        reply.leader
+    }
+
+    /// Fetches a page of the change feed, and the token that names its log.
+    pub(crate) async fn poll(
+        self: Arc<Self>,
+        cursor: Cursor,
+        keys: Keys,
+        log: ReadToken,
+    ) -> Result<(Page, ReadToken), ClientError> {
+        let (mut attempts, waiting) = (self.attempts(), self.waits.try_acquire());
+        let polling = if waiting.is_ok() { None } else { Some(attempts.acquire(&self.polls).await?) };
+        let request = |wait| Request::Poll { cursor, keys: keys.clone(), log, wait };
+        let wait = if waiting.is_ok() { POLL_WAIT } else { Duration::ZERO };
+        let answer = self.send(&request(wait), Effect::None, &mut attempts).await;
+        let Answer { bytes, token, .. } = answer.map_err(|failure| attempts.error(failure))?;
+        let page = protocol::decode_page(bytes).map_err(|error| ClientError::Codec(error.to_string()))?;
+        drop((waiting, polling));
+        match (&page, &self.route) {
+            (Page::Events { events, .. }, _) if events.is_empty() && wait.is_zero() => {
+                sleep(POLL_PAUSE).await
+            }
+            // This server may have restarted or installed a snapshot, while another still has the events.
+            (Page::Gap(_), Route::Remote(servers)) => {
+                if let Some(found) = self.poll_members(servers, &request(Duration::ZERO), cursor).await {
+                    return Ok(found);
+                }
+            }
+            _ => {}
+        }
+        Ok((page, token))
+    }
+
+    async fn poll_members(
+        &self,
+        servers: &Servers,
+        request: &Request,
+        cursor: Cursor,
+    ) -> Option<(Page, ReadToken)> {
+        if let (true, Ok(choice)) = (servers.members().is_empty(), servers.current().await) {
+            self.learn_members(servers, choice.node()).await;
+        }
+        let limit = self.config.attempt_timeout;
+        let poll = |node| async move {
+            let _ = timeout_at(Instant::now() + limit, servers.reach(node)).await;
+            let reply = self.call_node(servers, node, request, limit).await.map_err(drop)?;
+            match protocol::decode_page(reply.result.map_err(drop)?) {
+                Ok(page @ Page::Events { next, .. }) if next > cursor => Ok((page, reply.token)),
+                _ => Err(()),
+            }
+        };
+        let polls = Vec::from_iter(servers.members().into_iter().map(|node| Box::pin(poll(node))));
+        if polls.is_empty() {
+            None
+        } else {
+            futures_util::future::select_ok(polls).await.ok().map(|(found, _)| found)
+        }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A server's answer, and the token that covers it.
+pub(super) struct Answer {
+    pub(super) bytes: Bytes,
+    pub(super) token: ReadToken,
+    pub(super) server: NodeId,
+}
+
+/// Moves on from a silent server when the caller gives up first. Under a short outer timeout, no attempt would fail.
+struct Silence<'a> {
+    link: &'a Link,
+    servers: &'a Servers,
+    choice: Choice,
+    answers: u64,
+    start: Option<Instant>,
+}
+
+impl Drop for Silence<'_> {
+    fn drop(&mut self) {
+        let is_long = self.start.is_some_and(|start| start.elapsed() >= SILENCE_MIN);
+        if is_long && self.link.answers.load(Relaxed) == self.answers {
+            self.servers.failed(self.choice);
+        }
+    }
+}
+
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+const SILENCE_MIN: Duration = Duration::from_millis(20);
+const LEADER_INTERVAL: Duration = Duration::from_millis(500);
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a server holds a poll. A subscriber notices a frozen server after this and `attempt_timeout`.
+pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+const POLLS_MAX: usize = 32;

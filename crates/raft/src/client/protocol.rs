@@ -1,0 +1,318 @@
+//! Version 1 of the calls between clients and servers. The design page has the layout.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::NodeId;
+use quorate_transport::{Body, ProtocolId};
+
+use super::Consistency;
+use crate::feed::Keys;
+use crate::feed::buffer::{Cursor, Page};
+use crate::identity::Instance;
+use crate::read_token::ReadToken;
+use crate::session::SessionId;
+use crate::wire::WireError;
+use crate::wire::configuration::{put_bytes, put_list, put_optional};
+use crate::wire::reader::{Reader, ReaderExt};
+
+/// The transport protocol ID of clients' commands, queries and administration. The channel is the group.
+pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0002);
+/// The transport protocol ID of subscriptions. They wait for long, so they must not use up the limit of other calls.
+pub const FEED_PROTOCOL: ProtocolId = ProtocolId::new(0x0003);
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Request {
+    /// Asks for the member list as the server knows it.
+    Route,
+    Open,
+    Close(Vec<SessionId>),
+    Propose {
+        once: Option<(SessionId, u64)>,
+        version: u32,
+        command: Bytes,
+    },
+    Query {
+        consistency: Consistency,
+        token: ReadToken,
+        query: Bytes,
+    },
+    Poll {
+        cursor: Cursor,
+        keys: Keys,
+        log: ReadToken,
+        wait: Duration,
+    },
+    Admin(Bytes),
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Reply {
+    pub(super) leader: Option<NodeId>,
+    pub(super) token: ReadToken,
+    pub(super) result: Result<Bytes, Failure>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Failure {
+    pub(super) code: Code,
+    pub(super) text: String,
+}
+
+/// Each is a `ClientError` of the same name, except for the first four.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Code {
+    /// Not done. Retry on another server.
+    Elsewhere = 1,
+    /// Not done. Retry after a pause.
+    Busy,
+    /// The outcome is unknown. Retry on another server.
+    InDoubt,
+    SessionExpired,
+    Indeterminate,
+    Refused,
+    TooLarge,
+    VersionRequired,
+    Codec,
+    ResponseLost,
+    ForeignToken,
+    AdminDisabled,
+    Closed,
+}
+
+impl Code {
+    const ALL: [Self; 13] = [
+        Self::Elsewhere,
+        Self::Busy,
+        Self::InDoubt,
+        Self::SessionExpired,
+        Self::Indeterminate,
+        Self::Refused,
+        Self::TooLarge,
+        Self::VersionRequired,
+        Self::Codec,
+        Self::ResponseLost,
+        Self::ForeignToken,
+        Self::AdminDisabled,
+        Self::Closed,
+    ];
+
+    /// Drops the text's statement of the outcome, which the client's error makes for all attempts together.
+    pub(super) fn because(self, cause: impl ToString) -> Failure {
+        let text = cause.to_string();
+        let prefixes = ["not done: ", "not committed: ", "outcome unknown: "];
+        let cause = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
+        Failure { code: self, text: cause.chars().take(TEXT_CHARS_MAX).collect() }
+    }
+}
+
+impl Request {
+    pub(super) fn encode(&self) -> Body {
+        let mut out = BytesMut::with_capacity(40);
+        out.put_u8(VERSION);
+        let mut payload = None;
+        match self {
+            Self::Route => out.put_u8(0),
+            Self::Open => out.put_u8(1),
+            Self::Close(sessions) => {
+                out.put_u8(2);
+                put_list(&mut out, sessions, |out, session| out.put_u128_le((*session).into()));
+            }
+            Self::Propose { once, version, command } => {
+                out.put_slice(&[3, once.is_some().into()]);
+                if let Some((session, sequence)) = *once {
+                    out.put_u128_le(session.into());
+                    out.put_u64_le(sequence);
+                }
+                out.put_u32_le(*version);
+                payload = Some(command.clone());
+            }
+            Self::Query { consistency, token, query } => {
+                out.put_slice(&[4, *consistency as u8]);
+                put_token(&mut out, *token);
+                payload = Some(query.clone());
+            }
+            Self::Poll { cursor, keys, log, wait } => {
+                out.put_u8(5);
+                put_cursor(&mut out, *cursor);
+                put_bytes(&mut out, keys.start());
+                out.put_u8(keys.end().is_some().into());
+                keys.end().into_iter().for_each(|end| put_bytes(&mut out, end));
+                put_token(&mut out, *log);
+                out.put_u32_le(wait.as_millis() as u32);
+            }
+            Self::Admin(request) => {
+                out.put_u8(6);
+                payload = Some(request.clone());
+            }
+        }
+        Body::with_slices(out, payload)
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        use Consistency::{Lease, Linearizable, Local, Sequential};
+        let mut reader = versioned(bytes)?;
+        let request = match reader.u8()? {
+            0 => Self::Route,
+            1 => Self::Open,
+            2 => Self::Close(reader.list(|reader| reader.u128().map(SessionId::from))?),
+            3 => Self::Propose {
+                once: reader.optional(|reader| Ok((reader.u128()?.into(), reader.u64()?)))?,
+                version: reader.u32()?,
+                command: reader.rest(),
+            },
+            4 => Self::Query {
+                consistency: reader.one_of(&[Linearizable, Lease, Sequential, Local], "consistency")?,
+                token: token(&mut reader)?,
+                query: reader.rest(),
+            },
+            5 => Self::Poll {
+                cursor: cursor(&mut reader)?,
+                keys: Keys { start: reader.counted_bytes()?, end: reader.optional(Reader::counted_bytes)? },
+                log: token(&mut reader)?,
+                wait: Duration::from_millis(reader.u32()?.into()),
+            },
+            6 => Self::Admin(reader.rest()),
+            _ => return Err(WireError::Field("kind")),
+        };
+        reader.finish().map(|()| request)
+    }
+}
+
+impl Reply {
+    pub(super) fn encode(self) -> Body {
+        let mut out = BytesMut::with_capacity(32);
+        out.put_u8(VERSION);
+        put_optional(&mut out, self.leader.map(NodeId::get));
+        put_token(&mut out, self.token);
+        out.put_u8(self.result.as_ref().map_or_else(|failure| failure.code as u8, |_| 0));
+        Body::with_slices(out, [self.result.unwrap_or_else(|failure| failure.text.into())])
+    }
+
+    pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        let mut reader = versioned(bytes)?;
+        let (leader, token) = (reader.optional_u64("leader")?.map(NodeId::new), token(&mut reader)?);
+        let (code, rest) = (usize::from(reader.u8()?), reader.rest());
+        let result = match code.checked_sub(1) {
+            None => Ok(rest),
+            // A later release may have more codes.
+            Some(at) => {
+                Err(Code::ALL.get(at).unwrap_or(&Code::Indeterminate).because(String::from_utf8_lossy(&rest)))
+            }
+        };
+        Ok(Self { leader, token, result })
+    }
+}
+
+pub(super) fn encode_page(page: &Page) -> Bytes {
+    let mut out = BytesMut::new();
+    match page {
+        Page::Events { events, next } => {
+            out.put_u8(0);
+            put_cursor(&mut out, *next);
+            put_list(&mut out, events, |out, (index, event)| {
+                out.put_u64_le(*index);
+                put_bytes(out, event);
+            });
+        }
+        Page::Gap(first) => {
+            out.put_u8(1);
+            out.put_u64_le(*first);
+        }
+    }
+    out.freeze()
+}
+
+pub(super) fn decode_page(bytes: Bytes) -> Result<Page, WireError> {
+    let mut reader = Reader::new(bytes);
+    let page = match reader.flag("page kind")? {
+        true => Page::Gap(reader.u64()?),
+        false => Page::Events {
+            next: cursor(&mut reader)?,
+            events: reader.list(|reader| Ok((reader.u64()?, reader.counted_bytes()?)))?,
+        },
+    };
+    reader.finish().map(|()| page)
+}
+
+fn versioned(bytes: Bytes) -> Result<Reader, WireError> {
+    let mut reader = Reader::new(bytes);
+    match reader.u8()? {
+        VERSION => Ok(reader),
+        version => Err(WireError::Version(version)),
+    }
+}
+
+fn put_token(out: &mut BytesMut, token: ReadToken) {
+    out.put_u64_le(Instance::encode(token.instance));
+    out.put_u64_le(token.index);
+}
+
+fn token(reader: &mut Reader) -> Result<ReadToken, WireError> {
+    Ok(ReadToken { instance: Instance::decode(reader.u64()?), index: reader.u64()? })
+}
+
+fn put_cursor(out: &mut BytesMut, cursor: Cursor) {
+    out.put_u64_le(cursor.index);
+    out.put_u64_le(cursor.skip);
+}
+
+fn cursor(reader: &mut Reader) -> Result<Cursor, WireError> {
+    Ok(Cursor { index: reader.u64()?, skip: reader.u64()? })
+}
+
+const VERSION: u8 = 1;
+const TEXT_CHARS_MAX: usize = 1024;
+/// The size of a reply without its result.
+pub(super) const REPLY_HEAD_BYTES: usize = 27;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..13usize) {
+            let (token, bytes) = (ReadToken { instance: Instance::decode(3), index: number }, Bytes::from(bytes));
+            let (session, cursor) = (SessionId::from(u128::from(number)), Cursor { index: number, skip: 2 });
+            for request in [
+                Request::Route,
+                Request::Open,
+                Request::Close(vec![session]),
+                Request::Propose { once: Some((session, number)), version: 3, command: bytes.clone() },
+                Request::Query { consistency: Consistency::Sequential, token, query: bytes.clone() },
+                Request::Poll { cursor, keys: Keys::prefix(&bytes), log: token, wait: Duration::from_secs(2) },
+                Request::Admin(bytes.clone()),
+            ] {
+                prop_assert_eq!(Request::decode(request.encode().into_bytes()), Ok(request));
+            }
+            for result in [Ok(bytes.clone()), Err(Code::ALL[code].because(text))] {
+                let reply = Reply { leader: Some(number.into()), token, result };
+                prop_assert_eq!(Reply::decode(reply.clone().encode().into_bytes()), Ok(reply));
+            }
+            for page in [Page::Gap(number), Page::Events { events: vec![(number, bytes)], next: cursor }] {
+                let encoded = encode_page(&page);
+                prop_assert!(decode_page(encoded.slice(..encoded.len() - 1)).is_err());
+                prop_assert_eq!(decode_page(encoded), Ok(page));
+            }
+        }
+
+        #[test]
+        fn arbitrary_bytes_do_not_panic(kind in 0..8u8, rest: Vec<u8>) {
+            let bytes = Bytes::from([&[VERSION, kind][..], &rest].concat());
+            let _ = (Request::decode(bytes.clone()), Reply::decode(bytes.clone()), decode_page(bytes.slice(1..)));
+        }
+    }
+
+    #[test]
+    fn the_layout_is_frozen() {
+        let request = Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into() };
+        let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
+        assert_eq!(request.encode().into_bytes(), expected.concat());
+        let reply =
+            Reply { leader: None, token: ReadToken::default(), result: Err(Code::Closed.because("t")) };
+        assert_eq!(reply.encode().into_bytes(), [&[1][..], &[0; REPLY_HEAD_BYTES - 2], &[13, b't']].concat());
+    }
+}

@@ -1,0 +1,253 @@
+//! Registers a node's service with its transport, and limits each client.
+
+mod administration;
+mod backup;
+mod calls;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+
+use futures_util::future::BoxFuture;
+use quorate_core::{Checkable, NodeId};
+use quorate_driver::network::Network;
+use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
+
+use self::calls::Calls;
+use super::protocol::{CLIENT_PROTOCOL, Code, FEED_PROTOCOL, REPLY_HEAD_BYTES, Reply, Request};
+use super::{ServerConfig, Service};
+use crate::error::StartError;
+use crate::node::Node;
+use crate::state_machine::StateMachine;
+use crate::wire::WireError;
+
+/// Answers [clients](super::Client) on a node's transport until it is dropped. It keeps the node running.
+///
+/// The groups of one transport can each have a server.
+#[must_use = "dropping the server ends the service"]
+pub struct Server {
+    shared: Arc<Shared>,
+    group: u64,
+    served: Arc<Served>,
+}
+
+/// A node with its type erased.
+pub(super) trait Responder: Send + Sync {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Reply>;
+    /// Handles a request that needs no reply.
+    fn notify(&self, request: Request);
+    fn id(&self) -> NodeId;
+    fn is_stopping(&self) -> bool;
+}
+
+/// The registrations on one transport.
+struct Shared {
+    groups: Groups,
+    networks: [Network; 2],
+}
+
+type Groups = Arc<RwLock<BTreeMap<u64, Arc<Served>>>>;
+
+struct Served {
+    responder: Box<dyn Responder>,
+    config: ServerConfig,
+    body_max: usize,
+    loads: Mutex<BTreeMap<NodeId, Load>>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Load {
+    calls: usize,
+    bytes: usize,
+    subscriptions: usize,
+}
+
+/// A transport takes one handler for each protocol, so its groups share one.
+static REGISTERED: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
+
+impl<S: Service> Node<S> {
+    /// Answers clients' commands, queries and subscriptions with the default settings. Call it on each member.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Server::start`].
+    pub fn serve(&self) -> Result<Server, StartError> {
+        Server::start(self, ServerConfig::default())
+    }
+}
+
+impl Server {
+    /// Like [`Node::serve`], with other limits or with administration.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::Server`] for an invalid setting. [`StartError::Transport`] if the node has no running transport, or
+    /// its group is already served.
+    pub fn start<S: Service>(node: &Node<S>, config: ServerConfig) -> Result<Self, StartError> {
+        Self::register(node, Calls::new(node, config.admin).with_application(), config)
+    }
+
+    /// Allows administration and nothing else, for any state machine.
+    ///
+    /// # Errors
+    ///
+    /// As for [`start`](Self::start).
+    pub fn admin_only<S: StateMachine>(node: &Node<S>) -> Result<Self, StartError> {
+        Self::register(node, Calls::new(node, true), ServerConfig::default())
+    }
+
+    fn register<S: StateMachine>(
+        node: &Node<S>,
+        calls: Calls<S>,
+        config: ServerConfig,
+    ) -> Result<Self, StartError> {
+        config.check().map_err(StartError::Server)?;
+        let (transport, group) = node.endpoint().ok_or_else(|| {
+            StartError::Transport("serving clients needs a node that runs on a `Transport`".to_owned())
+        })?;
+        let (body_max, responder) = (transport.body_max(), Box::new(calls));
+        let served = Arc::new(Served { responder, config, body_max, loads: Mutex::default() });
+        let shared = Shared::of(transport)?;
+        let mut groups = shared.groups.write().unwrap_or_else(PoisonError::into_inner);
+        if groups.get(&group).is_some_and(|other| !other.responder.is_stopping()) {
+            return Err(StartError::Transport(format!(
+                "group {group} already has a server; drop that first"
+            )));
+        }
+        let replaced = groups.insert(group, Arc::clone(&served));
+        drop((groups, replaced));
+        Ok(Self { shared, group, served })
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let mut groups = self.shared.groups.write().unwrap_or_else(PoisonError::into_inner);
+        groups.retain(|_, served| !Arc::ptr_eq(served, &self.served));
+    }
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server").field("group", &self.group).finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    fn of(transport: Arc<dyn Transport>) -> Result<Arc<Self>, StartError> {
+        let mut registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+        registered.retain(|shared| shared.strong_count() > 0);
+        let is_ours = |shared: &Arc<Self>| {
+            std::ptr::addr_eq(Arc::as_ptr(shared.networks[0].transport()), Arc::as_ptr(&transport))
+        };
+        if let Some(shared) = registered.iter().filter_map(Weak::upgrade).find(is_ours) {
+            return Ok(shared);
+        }
+        let groups = Groups::default();
+        let serve = |protocol| {
+            let (notified, called) = (Arc::clone(&groups), Arc::clone(&groups));
+            Network::serve(
+                Arc::clone(&transport),
+                protocol,
+                move |_, message| {
+                    let (served, request) = decode(&notified, message)?;
+                    served.into_iter().for_each(|served| served.responder.notify(request.clone()));
+                    Ok::<_, WireError>(())
+                },
+                move |from, call| {
+                    let bytes = call.body.len();
+                    decode(&called, call).map(|(served, request)| answer(served, from.node, request, bytes))
+                },
+            )
+            .map_err(|error| StartError::Transport(error.to_string()))
+        };
+        let shared = Arc::new(Self { networks: [serve(CLIENT_PROTOCOL)?, serve(FEED_PROTOCOL)?], groups });
+        registered.push(Arc::downgrade(&shared));
+        Ok(shared)
+    }
+}
+
+pub(super) fn local<S: Service>(node: &Node<S>) -> Arc<dyn Responder> {
+    Arc::new(Calls::new(node, true).with_application())
+}
+
+fn decode(groups: &Groups, call: Incoming) -> Result<(Option<Arc<Served>>, Request), WireError> {
+    let served = groups.read().unwrap_or_else(PoisonError::into_inner).get(&call.channel).cloned();
+    Ok((served, Request::decode(call.body)?))
+}
+
+async fn answer(
+    served: Option<Arc<Served>>,
+    client: NodeId,
+    request: Request,
+    bytes: usize,
+) -> Result<Body, Status> {
+    let served =
+        served.ok_or_else(|| Status::new(StatusCode::Unsupported, "this group serves no clients"))?;
+    let is_poll = matches!(request, Request::Poll { .. });
+    let load = Load { calls: usize::from(!is_poll), bytes, subscriptions: usize::from(is_poll) };
+    let _admitted = served.admit(client, load).map_err(|limit| {
+        Status::new(StatusCode::Overloaded, format!("this client has reached the server's {limit}"))
+    })?;
+    let oversized =
+        if matches!(request, Request::Propose { .. }) { Code::ResponseLost } else { Code::TooLarge };
+    let mut reply = served.responder.respond(request).await;
+    let (len, max) =
+        (reply.result.as_ref().map_or(0, |bytes| bytes.len()), served.body_max - REPLY_HEAD_BYTES);
+    match &mut reply.result {
+        Ok(_) if len > max => {
+            reply.result =
+                Err(oversized
+                    .because(format!("the answer has {len} bytes, over the transport's limit of {max}")))
+        }
+        // Only a local client has no other node to turn to.
+        Err(failure) if failure.code == Code::Closed => failure.code = Code::Elsewhere,
+        _ => {}
+    }
+    Ok(reply.encode())
+}
+
+impl Served {
+    /// Counts a call, or names the limit that it exceeds.
+    fn admit(&self, client: NodeId, load: Load) -> Result<Admitted<'_>, &'static str> {
+        let mut loads = self.loads();
+        let used = loads.get(&client).copied().unwrap_or_default();
+        let (calls, bytes) = (used.calls + load.calls, used.bytes + load.bytes);
+        let subscriptions = used.subscriptions + load.subscriptions;
+        if calls > self.config.calls_max {
+            return Err("calls_max");
+        }
+        if subscriptions > self.config.subscriptions_max {
+            return Err("subscriptions_max");
+        }
+        let is_alone = if load.calls > 0 { used.calls == 0 } else { used.subscriptions == 0 };
+        if !is_alone && bytes > self.config.bytes_max {
+            return Err("bytes_max");
+        }
+        loads.insert(client, Load { calls, bytes, subscriptions });
+        Ok(Admitted { served: self, client, load })
+    }
+
+    fn loads(&self) -> MutexGuard<'_, BTreeMap<NodeId, Load>> {
+        self.loads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Admitted<'a> {
+    served: &'a Served,
+    client: NodeId,
+    load: Load,
+}
+
+impl Drop for Admitted<'_> {
+    fn drop(&mut self) {
+        let mut loads = self.served.loads();
+        let Some(used) = loads.get_mut(&self.client) else { return };
+        used.calls -= self.load.calls;
+        used.bytes -= self.load.bytes;
+        used.subscriptions -= self.load.subscriptions;
+        if *used == Load::default() {
+            loads.remove(&self.client);
+        }
+    }
+}

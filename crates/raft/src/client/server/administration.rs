@@ -1,0 +1,62 @@
+//! Carries out administrative requests on a node.
+
+use bytes::Bytes;
+use quorate_core::Outcome;
+use quorate_driver::Handle;
+
+use super::backup::Downloads;
+use super::calls::ready;
+use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
+use crate::client::protocol::{Code, Failure};
+use crate::engine::RoleKind;
+use crate::error::AdminError;
+use crate::node::Node;
+use crate::state_machine::StateMachine;
+
+#[derive(Default)]
+pub(super) struct Administration {
+    downloads: Downloads,
+}
+
+impl Administration {
+    pub(super) async fn run<S: StateMachine>(
+        &self,
+        node: &Node<S>,
+        request: AdminRequest,
+    ) -> Result<Bytes, Failure> {
+        if !matches!(request, AdminRequest::Health | AdminRequest::BackupChunk { .. }) {
+            ready(node).await?;
+        }
+        match request {
+            AdminRequest::Members => encode(&MemberList::from(node.members().await?)),
+            AdminRequest::Change(steps) => {
+                encode(&MemberList::from(node.change_members(steps.into()).await?))
+            }
+            AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
+            AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
+            AdminRequest::Health => {
+                let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
+                let is_leader = status.role == RoleKind::Leader;
+                encode(&Health { problem, is_leader, term: status.term, applied: status.applied })
+            }
+            AdminRequest::StartBackup => {
+                let (download, last) = self.downloads.start(node).await?;
+                encode(&(download, last.term, last.index))
+            }
+            AdminRequest::BackupChunk { download } => self.downloads.next(download).await,
+        }
+    }
+}
+
+impl From<AdminError> for Failure {
+    fn from(error: AdminError) -> Self {
+        let code = match &error {
+            AdminError::NoLeader => Code::Elsewhere,
+            AdminError::Overloaded => Code::Busy,
+            AdminError::NotRunning => Code::Closed,
+            error if error.outcome() == Outcome::NotDone => Code::Refused,
+            _ => Code::InDoubt,
+        };
+        code.because(error)
+    }
+}

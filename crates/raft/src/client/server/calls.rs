@@ -1,0 +1,222 @@
+//! Carries out clients' requests on a node.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, try_join_all};
+use quorate_core::{NodeId, Outcome};
+use quorate_driver::Handle;
+use tokio::time::timeout;
+
+use super::Responder;
+use super::administration::Administration;
+use crate::client::admin::messages::{self, MemberList};
+use crate::client::link::POLL_WAIT;
+use crate::client::protocol::{self, Code, Failure, Reply, Request};
+use crate::client::{Consistency, Service};
+use crate::driver::panic_text;
+use crate::engine::Status;
+use crate::error::{ProposeError, ReadError};
+use crate::feed::subscription::PAGE_BYTES;
+use crate::node::Node;
+use crate::read_token::ReadToken;
+use crate::session::SessionId;
+use crate::state_machine::{Command, CommandError, StateMachine, nanos};
+use crate::status::Availability;
+use crate::typed;
+
+pub(super) struct Calls<S: StateMachine> {
+    node: Node<S>,
+    application: Option<Application<S>>,
+    administration: Option<Administration>,
+}
+
+/// What needs the bounds of [`Service`].
+struct Application<S: StateMachine> {
+    encode: fn(&S::Response) -> Result<Bytes, CommandError>,
+    query: fn(&S, &[u8]) -> Result<Bytes, Failure>,
+}
+
+impl<S: Service> Calls<S> {
+    pub(super) fn with_application(self) -> Self {
+        let query = |state: &S, query: &[u8]| {
+            let invalid = |what, error: CommandError| Code::Codec.because(format!("the {what}: {}", error.0));
+            let answer = state.query(typed::decode(query).map_err(|error| invalid("query", error))?);
+            typed::encode(&answer).map_err(|error| invalid("answer", error))
+        };
+        Self { application: Some(Application { encode: typed::encode, query }), ..self }
+    }
+}
+
+impl<S: StateMachine> Calls<S> {
+    pub(super) fn new(node: &Node<S>, allows_admin: bool) -> Self {
+        Self {
+            node: node.clone(),
+            application: None,
+            administration: allows_admin.then(Administration::default),
+        }
+    }
+
+    /// `position` is set to the index that a query has read.
+    async fn run(&self, request: Request, position: &mut Option<u64>) -> Result<Bytes, Failure> {
+        let node = &self.node;
+        let application = || {
+            self.application
+                .as_ref()
+                .ok_or_else(|| Code::Refused.because("this server allows only administration"))
+        };
+        match request {
+            Request::Route => messages::encode(&MemberList::from(node.local_members().await?)),
+            Request::Admin(request) => {
+                let administration =
+                    self.administration.as_ref().ok_or_else(|| Code::AdminDisabled.because(""))?;
+                // Boxed, to keep the futures of other calls small.
+                Box::pin(administration.run(node, messages::decode(&request)?)).await
+            }
+            Request::Open => {
+                application()?;
+                ready(node).await?;
+                let id = u128::from(node.open_marked_session(SessionId::EVICTABLE).await?);
+                Ok([&id.to_le_bytes()[..], &nanos(node.session_timeout()).to_le_bytes()].concat().into())
+            }
+            Request::Close(sessions) => {
+                application()?;
+                try_join_all(
+                    sessions.into_iter().take(CLOSED_MAX).map(|session| node.close_session(session)),
+                )
+                .await?;
+                Ok(Bytes::new())
+            }
+            Request::Propose { once, version, command } => {
+                let encode = application()?.encode;
+                let response = self.propose(once, version, command).await?;
+                encode(&response).map_err(|error| Code::ResponseLost.because(error.0))
+            }
+            Request::Query { consistency, mut token, query } => {
+                let (answer, feed) = (application()?.query, Arc::clone(node.feed()));
+                let read = move |state: &S| {
+                    (catch_unwind(AssertUnwindSafe(|| answer(state, &query))), feed.applied())
+                };
+                let (answer, applied) = match consistency {
+                    Consistency::Linearizable => ready(node).await.map(|_| node.read(read))?.await,
+                    Consistency::Lease => ready(node).await.map(|_| node.lease_read(read))?.await,
+                    Consistency::Sequential => node.sequential_read(&mut token, read).await,
+                    Consistency::Local => node.local(read).await,
+                }?;
+                *position = Some(applied);
+                answer.map_err(|panic| {
+                    Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic)))
+                })?
+            }
+            Request::Poll { cursor, keys, log, wait } => {
+                application()?;
+                // A node that is cut off would leave its subscribers waiting while the others commit.
+                ready(node).await?;
+                if !log.is_related(node.read_token()) {
+                    return Err(ReadError::ForeignToken.into());
+                }
+                let page = node.feed().poll(cursor, &keys, PAGE_BYTES, wait.min(POLL_WAIT)).await;
+                Ok(protocol::encode_page(&page.ok_or(ReadError::Stopped)?))
+            }
+        }
+    }
+
+    async fn propose(
+        &self,
+        once: Option<(SessionId, u64)>,
+        required: u32,
+        command: Bytes,
+    ) -> Result<S::Response, Failure> {
+        // An older server would not decode such a command, or would drop its new fields.
+        let current = ready(&self.node).await?.application_version;
+        if required > current {
+            return Err(ProposeError::VersionRequired { required, current }.into());
+        }
+        let command = S::Command::decode(command).map_err(ProposeError::Encode)?;
+        Ok(match once {
+            Some((session, sequence)) => self.node.propose_once(session, sequence, command).await,
+            None => self.node.propose(command).await,
+        }?)
+    }
+}
+
+impl<S: StateMachine> Responder for Calls<S> {
+    fn respond(&self, request: Request) -> BoxFuture<'_, Reply> {
+        async move {
+            let mut position = None;
+            let result = self.run(request, &mut position).await;
+            let token = self.node.read_token();
+            let token = ReadToken { index: position.unwrap_or(token.index), ..token };
+            Reply { leader: self.node.status().leader, token, result }
+        }
+        .boxed()
+    }
+
+    fn notify(&self, request: Request) {
+        if let (Request::Close(sessions), Some(_)) = (request, &self.application) {
+            sessions.into_iter().take(CLOSED_MAX).for_each(|session| self.node.forget_session(session));
+        }
+    }
+
+    fn id(&self) -> NodeId {
+        self.node.id()
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.node.is_stopping()
+    }
+}
+
+/// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout would not.
+pub(super) async fn ready<S: StateMachine>(node: &Node<S>) -> Result<Status, Failure> {
+    let (status, is_ready) = (node.status(), |status: &Status| status.availability == Availability::Ready);
+    if is_ready(&status) {
+        return Ok(status);
+    }
+    match timeout(READY_WAIT, node.wait(is_ready)).await {
+        Ok(status) => status.map_err(|reason| Code::Closed.because(reason)),
+        Err(_) => {
+            let why =
+                node.health().err().map_or_else(|| "it was not ready".to_owned(), |why| why.to_string());
+            Err(Code::Elsewhere.because(format!("node {}: {why}", node.id())))
+        }
+    }
+}
+
+impl From<ProposeError> for Failure {
+    fn from(error: ProposeError) -> Self {
+        let code = match &error {
+            ProposeError::Overloaded(_) => Code::Busy,
+            ProposeError::TooLarge { .. } => Code::TooLarge,
+            ProposeError::Encode(_) => Code::Codec,
+            ProposeError::Unsupported(_) => Code::Refused,
+            ProposeError::VersionRequired { .. } => Code::VersionRequired,
+            ProposeError::SessionExpired => Code::SessionExpired,
+            ProposeError::Superseded { .. } => Code::Indeterminate,
+            ProposeError::ResponseLost => Code::ResponseLost,
+            ProposeError::NotRunning => Code::Closed,
+            error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
+            _ => Code::InDoubt,
+        };
+        code.because(error)
+    }
+}
+
+impl From<ReadError> for Failure {
+    fn from(error: ReadError) -> Self {
+        let code = match error {
+            ReadError::Overloaded => Code::Busy,
+            ReadError::ForeignToken => Code::ForeignToken,
+            ReadError::Stopped => Code::Closed,
+            _ => Code::Elsewhere,
+        };
+        code.because(error)
+    }
+}
+
+const READY_WAIT: Duration = Duration::from_millis(250);
+/// The most sessions that one request closes. The others expire.
+const CLOSED_MAX: usize = 1024;

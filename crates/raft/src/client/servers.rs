@@ -1,0 +1,277 @@
+//! Which server a client calls.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_core::{InvalidConfig, NodeId};
+use quorate_transport::{AddressError, Transport};
+use tokio::time::{Instant, timeout};
+
+use crate::seed::Seed;
+
+/// Chooses one server of a cluster, and another when that fails.
+///
+/// A [`Client`](super::Client) has one. Use it directly for a protocol of your own beside Raft.
+pub struct Servers {
+    transport: Arc<dyn Transport>,
+    seeds: Vec<String>,
+    /// The servers that were given by ID, if there are no seeds.
+    listed: Vec<(NodeId, String)>,
+    state: Mutex<State>,
+    /// The last addresses of the seeds, which serve while the names do not resolve. It is locked during a search.
+    resolved: tokio::sync::Mutex<Vec<String>>,
+}
+
+#[derive(Default)]
+struct State {
+    current: Option<Choice>,
+    turn: u64,
+    /// The address of the latest choice. The next search starts after it.
+    address: Option<String>,
+    /// The members, as a server last reported them.
+    members: BTreeMap<NodeId, String>,
+    failed: Option<(NodeId, Instant)>,
+}
+
+/// The server to call, from [`Servers::current`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Choice {
+    node: NodeId,
+    turn: u64,
+}
+
+impl Choice {
+    /// The server's node ID.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+}
+
+impl Servers {
+    /// Uses the servers behind a name, or several names or addresses as for [`Seed::new`]. It resolves them again
+    /// whenever a server fails. Nothing connects before the first call.
+    ///
+    /// # Errors
+    ///
+    /// If there is no seed, or one that the transport cannot dial.
+    pub fn from_seed(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, InvalidConfig> {
+        let seeds = Seed::new(&seed, 1).addresses;
+        InvalidConfig::require(!seeds.is_empty(), "seed", seed.as_ref(), "at least one name or address")?;
+        for seed in &seeds {
+            transport.check_peer_address(seed).map_err(|error| undialable("seed", seed, &error))?;
+        }
+        Ok(Self {
+            transport,
+            seeds,
+            listed: Vec::new(),
+            state: Mutex::default(),
+            resolved: Vec::new().into(),
+        })
+    }
+
+    /// Uses the servers with these IDs and addresses, for a transport that cannot dial a seed. An address may be empty
+    /// if the transport needs none.
+    ///
+    /// # Errors
+    ///
+    /// If the list is empty, has a bad address or names the transport's own node.
+    pub fn from_list<N: Into<NodeId>, A: ToString>(
+        transport: Arc<dyn Transport>,
+        servers: impl IntoIterator<Item = (N, A)>,
+    ) -> Result<Self, InvalidConfig> {
+        let listed =
+            Vec::from_iter(servers.into_iter().map(|(id, address)| (id.into(), address.to_string())));
+        InvalidConfig::require(!listed.is_empty(), "servers", &listed, "at least one server")?;
+        for (id, address) in &listed {
+            let allowed = "an ID other than the client's own";
+            InvalidConfig::require(*id != transport.local().node, "servers", id.get(), allowed)?;
+            if let Some(Err(error @ AddressError::Invalid { .. })) =
+                (!address.is_empty()).then(|| transport.set_peer_address(*id, address))
+            {
+                return Err(undialable("servers", address, &error));
+            }
+        }
+        Ok(Self {
+            transport,
+            seeds: Vec::new(),
+            listed,
+            state: Mutex::default(),
+            resolved: Vec::new().into(),
+        })
+    }
+
+    /// The transport on which to call them.
+    pub fn transport(&self) -> &Arc<dyn Transport> {
+        &self.transport
+    }
+
+    /// The server to call. Without one, it dials the seeds and the known members in turn. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// Why none could be reached now.
+    pub async fn current(&self) -> Result<Choice, AddressError> {
+        if let Some(current) = self.lock().current {
+            return Ok(current);
+        }
+        let mut resolved = self.resolved.lock().await;
+        if let Some(current) = self.lock().current {
+            return Ok(current);
+        }
+        let (node, address) = if self.seeds.is_empty() {
+            (self.next_listed(), None)
+        } else {
+            self.search(&mut resolved).await?
+        };
+        Ok(self.choose(node, address))
+    }
+
+    /// Moves on from a server. Concurrent calls that fail on one server move only once.
+    pub fn failed(&self, choice: Choice) {
+        let mut state = self.lock();
+        if state.current.take_if(|current| *current == choice).is_some() {
+            state.failed = Some((choice.node, Instant::now()));
+            drop(state);
+            if !self.seeds.is_empty() {
+                self.transport.suspend_peer(choice.node);
+            }
+        }
+    }
+
+    pub(super) fn learn(&self, members: impl IntoIterator<Item = (NodeId, String)>) {
+        let local = self.transport.local().node;
+        let members = BTreeMap::from_iter(members.into_iter().filter(|(id, _)| *id != local));
+        if !members.is_empty() {
+            self.lock().members = members;
+        }
+    }
+
+    pub(super) fn members(&self) -> Vec<NodeId> {
+        self.lock().members.keys().copied().collect()
+    }
+
+    pub(super) fn has_just_failed(&self, node: NodeId) -> bool {
+        self.lock().failed.is_some_and(|(failed, at)| failed == node && at.elapsed() < FAILURE_MEMORY)
+    }
+
+    /// Gives the transport a member's address. Only a call shows whether that works.
+    pub(super) async fn reach(&self, node: NodeId) -> Result<(), AddressError> {
+        let address = self.listed.iter().find(|(id, _)| *id == node).map(|(_, address)| address.clone());
+        let address = address.or_else(|| self.lock().members.get(&node).cloned());
+        match address.filter(|address| !address.is_empty()) {
+            Some(address) if self.seeds.is_empty() => self.transport.set_peer_address(node, &address),
+            Some(address) => self.transport.dial(&address).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn choose(&self, node: NodeId, address: Option<String>) -> Choice {
+        let mut state = self.lock();
+        state.turn += 1;
+        state.address = address.or_else(|| state.members.get(&node).cloned());
+        let turn = state.turn;
+        *state.current.insert(Choice { node, turn })
+    }
+
+    /// Takes the listed servers in turn, and then the other members.
+    fn next_listed(&self) -> NodeId {
+        let (mut servers, state) = (self.listed.clone(), self.lock());
+        let others =
+            state.members.iter().filter(|(id, _)| self.listed.iter().all(|(listed, _)| listed != *id));
+        servers.extend(others.map(|(id, address)| (*id, address.clone())));
+        let failed = state.failed.and_then(|(failed, _)| servers.iter().rposition(|(id, _)| *id == failed));
+        drop(state);
+        let (node, address) = &servers[self.start(servers.len(), failed.map(|at| at + 1))];
+        // Gossip removes a failed member's address from a transport that cannot suspend it.
+        if !self.transport.has_peer_address(*node) && !address.is_empty() {
+            let _ = self.transport.set_peer_address(*node, address);
+        }
+        *node
+    }
+
+    /// Where to start among `count` servers. Without a `next` one, clients start at different ones.
+    fn start(&self, count: usize, next: Option<usize>) -> usize {
+        (next.map_or(self.transport.local().node.get(), |next| next as u64) % count.max(1) as u64) as usize
+    }
+
+    async fn search(&self, resolved: &mut Vec<String>) -> Result<(NodeId, Option<String>), AddressError> {
+        let (members, previous) = {
+            let state = self.lock();
+            (
+                Vec::from_iter(state.members.values().filter(|it| !it.is_empty()).cloned()),
+                state.address.clone(),
+            )
+        };
+        let limit = if resolved.is_empty() { Duration::MAX } else { RESOLVE_MAX };
+        let answers =
+            timeout(limit, join_all(self.seeds.iter().map(|seed| self.transport.resolve_seed(seed)))).await;
+        let (mut new, mut failure) = (Vec::new(), None);
+        for answer in answers.unwrap_or_default() {
+            answer.map_or_else(|error| failure = Some(error), |answer| new.extend(answer));
+        }
+        if !new.is_empty() {
+            *resolved = new;
+        }
+        // Name servers rotate their answers, which would defeat the turns.
+        let mut addresses = [resolved.clone(), members].concat();
+        addresses.sort();
+        addresses.dedup();
+        let next = previous.map(|previous| addresses.partition_point(|address| *address <= previous));
+        let start = self.start(addresses.len(), next);
+        addresses.rotate_left(start);
+        self.dial(addresses, failure).await
+    }
+
+    /// Dials in order. An attempt that is slow continues beside the next.
+    async fn dial(
+        &self,
+        addresses: Vec<String>,
+        mut failure: Option<AddressError>,
+    ) -> Result<(NodeId, Option<String>), AddressError> {
+        let (mut addresses, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
+        loop {
+            attempts.extend(addresses.next().map(|address| async {
+                self.transport.dial(&address).await.map(|node| (node, Some(address)))
+            }));
+            match timeout(STAGGER, attempts.next()).await {
+                Ok(Some(Ok(server))) => return Ok(server),
+                // A refusal, such as a wrong secret, says the most.
+                Ok(Some(Err(_))) if matches!(failure, Some(AddressError::Refused { .. })) => {}
+                Ok(Some(Err(error))) => failure = Some(error),
+                Ok(None) => {
+                    return Err(
+                        failure.unwrap_or_else(|| AddressError::unreachable("", "no seed has an address"))
+                    );
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Servers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Servers")
+            .field("seeds", &self.seeds)
+            .field("listed", &self.listed)
+            .finish_non_exhaustive()
+    }
+}
+
+fn undialable(field: &'static str, address: &str, error: &AddressError) -> InvalidConfig {
+    InvalidConfig::new(field, address, format_args!("an address that the transport can dial ({error})"))
+}
+
+/// How long the names may take to resolve while there is an earlier answer.
+const RESOLVE_MAX: Duration = Duration::from_millis(500);
+const STAGGER: Duration = Duration::from_millis(250);
+/// How long a client does not return to a leader that has failed it.
+const FAILURE_MEMORY: Duration = Duration::from_secs(3);

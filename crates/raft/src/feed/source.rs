@@ -1,0 +1,41 @@
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::buffer::{self, Record};
+use crate::state_machine::{ApplyContext, DiskStateMachine, OnDisk};
+use crate::typed;
+
+/// A state machine that emits events. Call `Self::emit` from `apply` or `migrate`, on the thread that runs it.
+///
+/// All replicas must emit the same events. Outside a node, as in a unit test, emitting does nothing.
+#[doc(alias("change data capture", "watch", "notification"))]
+pub trait Source {
+    /// The event type. It is sent with the names of its fields and variants, so it may gain fields later.
+    type Event: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Emits an event to all subscribers.
+    fn emit(context: &ApplyContext, event: &Self::Event) {
+        emit(context, None, event);
+    }
+
+    /// Emits an event to the subscribers whose [keys](super::Subscription::with_keys) include `key`.
+    fn emit_keyed(context: &ApplyContext, key: impl AsRef<[u8]>, event: &Self::Event) {
+        emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event);
+    }
+}
+
+impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
+    type Event = T::Event;
+}
+
+fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize) {
+    let index = context.index();
+    // Empty bytes do not decode, so subscribers learn that they have missed an event.
+    let event = typed::encode(event).unwrap_or_else(|error| {
+        tracing::error!(index, cause = error.0, "an event of the change feed cannot be encoded");
+        Bytes::new()
+    });
+    // The copy frees the encoder's spare capacity, which the buffer's limit would not count.
+    buffer::push(Record { index, key, event: Bytes::copy_from_slice(&event) });
+}
