@@ -28,7 +28,6 @@ mod client;
 mod expiry;
 mod message;
 mod server;
-mod servers;
 mod status;
 mod table;
 

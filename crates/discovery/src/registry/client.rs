@@ -3,12 +3,12 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
+use quorate_raft::client::Servers;
 use quorate_transport::{AddressError, CallError, Message, Reason, Transport};
 use tokio::sync::watch;
 
 use super::message::{Request, Response};
 use super::server::Replica;
-use super::servers::Servers;
 use super::{CALL_MAX, POLL_MAX, REGISTRY_PROTOCOL, Seed};
 use crate::provider::{Lease, Provider, Publisher, Renewal};
 use crate::{Error, wire};
@@ -28,7 +28,7 @@ pub struct Client {
 
 enum Route {
     Local(Weak<Replica>),
-    Remote(Servers),
+    Remote(Box<Servers>),
 }
 
 impl Client {
@@ -51,7 +51,8 @@ impl Client {
         if seeds.is_empty() {
             return Err(Error::invalid("seeds", "", "must name at least one seed"));
         }
-        Ok(Self::with(Route::Remote(Servers::seeded(transport, seeds))))
+        let servers = Servers::from_seed(transport, seeds.join(",")).map_err(Error::unavailable)?;
+        Ok(Self::with(Route::Remote(servers.into())))
     }
 
     /// Uses the servers with these IDs and addresses. The list need not be complete.
@@ -83,7 +84,7 @@ impl Client {
         if ids.is_empty() {
             return Err(Error::invalid("servers", "", "must name at least one server"));
         }
-        Ok(Self::with(Route::Remote(Servers::listed(transport, ids))))
+        Ok(Self::with(Route::Remote(Servers::from_list(transport, ids).map_err(Error::unavailable)?.into())))
     }
 
     pub(super) fn local(replica: Weak<Replica>) -> Self {
@@ -98,9 +99,9 @@ impl Client {
         let response = match &self.route {
             Route::Local(replica) => Replica::handle(replica, request).await,
             Route::Remote(servers) => match servers.current().await {
-                Ok((server, turn)) => call(&*servers.transport, server, &request)
+                Ok(server) => call(&**servers.transport(), server.node(), &request)
                     .await
-                    .inspect_err(|error| servers.failed(turn, call_error(error))),
+                    .inspect_err(|_| servers.failed(server)),
                 Err(error) => Err(Error::unavailable(error)),
             },
         };
