@@ -21,12 +21,18 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::etcd::Etcd;
+use crate::etcd::{Connection, Etcd};
 use crate::plot;
 
 pub(crate) trait Client: Send + 'static {
     /// Writes a value and waits until that is acknowledged.
     fn put(&mut self, key: &[u8], value: &[u8]) -> impl Future<Output = ()> + Send;
+}
+
+impl Client for Connection {
+    async fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.write(key, value).await;
+    }
 }
 
 /// Throughput and latency at one number of clients.

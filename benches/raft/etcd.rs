@@ -11,7 +11,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use crate::durable::Client;
 use crate::process::{self, Process};
 
 pub(crate) struct Etcd {
@@ -67,14 +66,14 @@ async fn leads(server: SocketAddr) -> Result<bool, Box<dyn Error>> {
 }
 
 #[derive(Clone)]
-pub(crate) struct Connection(Grpc<Channel>);
+pub(crate) struct Connection(pub(crate) Grpc<Channel>);
 
 impl Connection {
     async fn open(server: SocketAddr) -> Result<Self, Box<dyn Error>> {
         Ok(Self(Grpc::new(Channel::from_shared(format!("http://{server}"))?.connect().await?)))
     }
 
-    async fn call<R: prost::Message + Default + 'static>(
+    pub(crate) async fn call<R: prost::Message + Default + 'static>(
         &mut self,
         method: &'static str,
         request: impl prost::Message + 'static,
@@ -83,10 +82,8 @@ impl Connection {
         let (request, path) = (tonic::Request::new(request), PathAndQuery::from_static(method));
         Ok(self.0.unary(request, path, ProstCodec::default()).await?.into_inner())
     }
-}
 
-impl Client for Connection {
-    async fn put(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) async fn write(&mut self, key: &[u8], value: &[u8]) {
         let request = PutRequest { key: key.to_vec(), value: value.to_vec() };
         self.call::<()>("/etcdserverpb.KV/Put", request).await.expect("the write commits");
     }

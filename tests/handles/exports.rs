@@ -16,6 +16,7 @@ check_exports! {
     cqrs: quorate_cqrs,
     discovery: quorate_discovery,
     failure_detector: quorate_failure_detector,
+    kv: quorate_kv,
     membership: quorate_membership,
     messaging: quorate_messaging,
     multi_leader: quorate_replication::multi_leader,

@@ -8,6 +8,7 @@ mod contract;
 mod cqrs;
 mod discovery;
 mod exports;
+mod kv;
 mod leaders;
 mod messaging;
 mod outcomes;

@@ -3,6 +3,9 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+#[cfg(feature = "admin")]
+#[cfg_attr(docsrs, doc(cfg(feature = "admin")))]
+pub use quorate_admin as admin;
 #[cfg(feature = "balance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "balance")))]
 #[doc(alias("load balancing", "load balancer"))]
@@ -33,6 +36,10 @@ pub use quorate_driver as driver;
 #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
 #[doc(alias("phi accrual", "failure detection"))]
 pub use quorate_failure_detector as failure_detector;
+#[cfg(feature = "kv")]
+#[cfg_attr(docsrs, doc(cfg(feature = "kv")))]
+#[doc(alias("key-value store", "etcd"))]
+pub use quorate_kv as kv;
 #[cfg(feature = "membership")]
 #[cfg_attr(docsrs, doc(cfg(feature = "membership")))]
 #[doc(alias("gossip", "SWIM"))]

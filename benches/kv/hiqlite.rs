@@ -1,0 +1,49 @@
+//! Three hiqlite nodes and their clients, which run in the program of `benches/hiqlite`.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+use crate::load::{self, CLIENTS, KEYS, Operation};
+use crate::process::{self, Process};
+
+pub(crate) struct Hiqlite {
+    program: PathBuf,
+    addresses: String,
+    _nodes: [Process; 3],
+    _directory: TempDir,
+}
+
+impl Hiqlite {
+    /// Also writes the keys. Returns `None` if the program is not named.
+    pub(crate) fn start() -> Option<Self> {
+        let program = std::path::absolute(std::env::var_os("QUORATE_HIQLITE")?).expect("a path");
+        let directory = TempDir::new().expect("a temporary directory");
+        let addresses = process::free_addresses::<6>().map(|address| address.to_string()).join(",");
+        let start = |id| {
+            Process::start(Command::new(&program).args([&addresses, "node", id]).current_dir(&directory))
+        };
+        let hiqlite = Self { _nodes: ["1", "2", "3"].map(start), program, addresses, _directory: directory };
+        hiqlite.run("Fill");
+        Some(hiqlite)
+    }
+
+    pub(crate) fn throughput(&self, operation: Operation) -> f64 {
+        self.run(&format!("{operation:?}"))
+    }
+
+    fn run(&self, operation: &str) -> f64 {
+        let numbers =
+            [CLIENTS as u128, KEYS.into(), load::turn().as_millis()].map(|number| number.to_string());
+        let mut command = Command::new(&self.program);
+        let output =
+            command.args([&self.addresses, operation]).args(numbers).stderr(Stdio::inherit()).output();
+        String::from_utf8_lossy(&output.expect("the program runs").stdout)
+            .trim()
+            .parse()
+            .expect("it prints a rate")
+    }
+}
+
+pub(crate) const NAME: &str = "hiqlite-0.15.3";

@@ -1,0 +1,85 @@
+//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd and hiqlite.
+//!
+//! | Filter | Measures |
+//! |---|---|
+//! | `kv/put`, `kv/get` | writes and linearizable reads of 256-byte values, by 64 remote clients on one connection |
+//! | `kv/watch` | the time from the start of a put to its arrival, at 1,000 watchers of the key on ten connections |
+//! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
+//!
+//! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
+//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000.
+
+#[path = "../raft/etcd.rs"]
+mod etcd;
+mod etcd_calls;
+mod hiqlite;
+mod load;
+mod ours;
+#[path = "../raft/process.rs"]
+#[expect(dead_code, reason = "this benchmark measures no child's memory")]
+mod process;
+mod scale;
+
+use quorate_benches::{Better, Row, medians, selected, versus};
+use tokio::runtime::{Builder, Runtime};
+
+use self::etcd::Etcd;
+use self::hiqlite::Hiqlite;
+use self::load::{CLIENTS, Operation, delivery, fill, throughput};
+use self::ours::Cluster;
+
+fn main() {
+    match quorate_benches::role() {
+        Some(role) => ours::member(&role),
+        None => {
+            compare(&Builder::new_current_thread().enable_all().build().expect("a runtime"));
+            scale::run();
+        }
+    }
+}
+
+fn compare(runtime: &Runtime) {
+    let names = ["kv/put/clients=64", "kv/get/clients=64", "kv/watch/watchers=1000"];
+    if !names.into_iter().any(selected) {
+        return;
+    }
+    let (etcd_name, hiqlite) = (&Etcd::name(), Hiqlite::start());
+    let (cluster, etcd) = runtime.block_on(async { (Cluster::start(), Etcd::start().await) });
+    let (ours, peers) =
+        runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
+    runtime.block_on(async { (fill(&ours).await, fill(&peers).await) });
+    for (name, operation) in
+        names.into_iter().zip([Operation::Put, Operation::Get]).filter(|(name, _)| selected(name))
+    {
+        let [ours, etcd, embedded] = medians(
+            5,
+            [
+                &mut || runtime.block_on(throughput(&ours, operation)),
+                &mut || runtime.block_on(throughput(&peers, operation)),
+                &mut || hiqlite.as_ref().map_or(0.0, |hiqlite| hiqlite.throughput(operation)),
+            ],
+        );
+        let row =
+            |peer, peer_name| Row { name, ours, peer, peer_name, unit: "ops/s", better: Better::Higher };
+        println!("{}", row(etcd, etcd_name));
+        match hiqlite {
+            Some(_) => println!("{}", row(embedded, hiqlite::NAME)),
+            None => println!("skipped: {name} beside hiqlite: QUORATE_HIQLITE is not set"),
+        }
+    }
+    drop(hiqlite);
+    if selected(names[2]) {
+        let ours =
+            runtime.block_on(async { Vec::from_iter((0..WATCH_CONNECTIONS).map(|_| cluster.connect())) });
+        let peers = runtime
+            .block_on(futures::future::join_all((0..WATCH_CONNECTIONS).map(|_| etcd.clients(1))))
+            .concat();
+        let [ours, etcd] = medians(
+            5,
+            [&mut || runtime.block_on(delivery(&ours)), &mut || runtime.block_on(delivery(&peers))],
+        );
+        versus(&format!("{}/p99", names[2]), ours, etcd, etcd_name, "ms");
+    }
+}
+
+const WATCH_CONNECTIONS: usize = 10;

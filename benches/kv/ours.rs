@@ -1,0 +1,78 @@
+//! Three members in child processes, with default settings.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::stream::{self, BoxStream, StreamExt};
+use quorate_benches::this_program;
+use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
+use quorate_net::Endpoint;
+use tempfile::TempDir;
+
+use crate::load::Client;
+use crate::process::{self, Process};
+
+pub(crate) struct Cluster {
+    seed: String,
+    _members: [Process; 3],
+    _directory: TempDir,
+}
+
+impl Cluster {
+    pub(crate) fn start() -> Self {
+        let directory = TempDir::new().expect("a temporary directory");
+        let seed = process::free_addresses::<3>().map(|address| address.to_string()).join(",");
+        let start = |id: u64| Process::start(this_program(&format!("{id} {seed}")).current_dir(&directory));
+        Self { _members: [1, 2, 3].map(start), seed, _directory: directory }
+    }
+
+    /// A client with a connection of its own.
+    pub(crate) fn connect(&self) -> Kv {
+        Kv::connect(Arc::new(Endpoint::client(1.into()).expect("an endpoint")), &self.seed)
+            .expect("a valid seed")
+    }
+}
+
+/// Runs a child process. Its role is its ID and the members' addresses.
+pub(crate) fn member(role: &str) {
+    let (id, addresses) = role.split_once(' ').expect("the role has two parts");
+    let (id, addresses) = (id.parse().expect("an ID"), Vec::from_iter(addresses.split(',')));
+    quorate_benches::runtime().block_on(async {
+        let member = start(id, &addresses, Path::new(&id.to_string())).await.expect("the member starts");
+        panic!("{}", member.stopped().await);
+    });
+}
+
+pub(crate) async fn start(
+    id: u64,
+    addresses: &[&str],
+    directory: &Path,
+) -> Result<Member, Box<dyn std::error::Error>> {
+    let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(addresses[id as usize - 1]).await?);
+    let (log, store) =
+        (Log::open(directory.join("log"))?, Store::open(directory.join("store.redb"), CACHE_BYTES)?);
+    let config = Config::new(id).members((1u64..).zip(addresses));
+    Ok(Member::start_with(config, log, transport, store, ServerConfig::default()).await?)
+}
+
+impl Client for Kv {
+    async fn put(&mut self, key: &[u8], value: &[u8]) {
+        Kv::put(self, key, value).await.expect("the write commits");
+    }
+
+    async fn get(&mut self, key: &[u8]) -> usize {
+        Kv::get(self, key).await.expect("the read succeeds").map_or(0, |entry| entry.value.len())
+    }
+
+    async fn watch(&mut self, key: &[u8], count: usize) -> Vec<BoxStream<'static, Vec<u8>>> {
+        let mut streams = Vec::new();
+        for _ in 0..count {
+            let watch = Kv::watch(self, key).await.expect("the watch starts");
+            let changes = watch.flat_map(|changes| stream::iter(changes.expect("the watch continues")));
+            streams.push(changes.map(|change| change.entry.expect("it is a put").value.into()).boxed());
+        }
+        streams
+    }
+}
+
+pub(crate) const CACHE_BYTES: usize = 256 << 20;

@@ -1,0 +1,119 @@
+//! The command line.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Parser, Subcommand};
+use quorate_net::{ClusterId, NodeId};
+
+/// Administers a Raft cluster whose members allow it with `ServerConfig::with_admin`.
+#[derive(Parser)]
+#[command(name = "quorate-admin", version, after_help = STATUSES)]
+pub(crate) struct Arguments {
+    /// A name that resolves to the members, or addresses separated by commas
+    #[arg(long, global = true, env = "QUORATE_SEED_ADDRESS", value_name = "HOST:PORT")]
+    pub(crate) seed: Option<String>,
+    /// The cluster ID of the members' endpoints, in hexadecimal
+    #[arg(long, global = true, env = "QUORATE_CLUSTER", default_value = "1", value_name = "ID")]
+    pub(crate) cluster: ClusterId,
+    /// The Raft group
+    #[arg(long, global = true, default_value_t = 0)]
+    pub(crate) group: u64,
+    /// How long to look for a server and a leader
+    #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
+    pub(crate) timeout: Duration,
+    /// Print one JSON object instead of a table
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    #[cfg(feature = "tls")]
+    #[command(flatten)]
+    pub(crate) tls: TlsArguments,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[cfg(feature = "tls")]
+#[derive(Args)]
+#[command(next_help_heading = "TLS")]
+pub(crate) struct TlsArguments {
+    /// A file with the cluster's shared secret. Without one, QUORATE_SECRET is used if it is set
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
+    pub(crate) secret_file: Option<PathBuf>,
+    /// This program's certificate chain, in PEM
+    #[arg(long, global = true, value_name = "FILE", requires_all = ["key", "roots", "id"])]
+    pub(crate) certificate: Option<PathBuf>,
+    /// The certificate's private key, in PEM
+    #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
+    pub(crate) key: Option<PathBuf>,
+    /// The trusted roots, in PEM
+    #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
+    pub(crate) roots: Option<PathBuf>,
+    /// The node ID that the certificate names. No running node may have it
+    #[arg(long, global = true, requires = "certificate")]
+    pub(crate) id: Option<NodeId>,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the members, with their roles and lag
+    Members,
+    /// Ask each member whether it may serve. It needs no leader
+    Health,
+    /// Add, remove or move members in one change, and wait until it is complete
+    Change(ChangeArguments),
+    /// Make a voter the leader
+    Transfer {
+        /// The new leader
+        node: NodeId,
+    },
+    /// Take snapshots and compact the logs, one member at a time
+    Snapshot {
+        /// The members; by default, all
+        nodes: Vec<NodeId>,
+    },
+    /// Download a backup
+    Backup {
+        /// A new file on this machine
+        file: PathBuf,
+    },
+}
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("steps").required(true).multiple(true))]
+pub(crate) struct ChangeArguments {
+    /// Add a voter, or promote a learner
+    #[arg(long, group = "steps", value_name = "ID[=ADDRESS]", value_parser = member)]
+    pub(crate) add_voter: Vec<(NodeId, String)>,
+    /// Add a learner, or demote a voter
+    #[arg(long, group = "steps", value_name = "ID[=ADDRESS]", value_parser = member)]
+    pub(crate) add_learner: Vec<(NodeId, String)>,
+    /// Remove a member
+    #[arg(long, group = "steps", value_name = "ID")]
+    pub(crate) remove: Vec<NodeId>,
+    /// Change a member's address
+    #[arg(long, group = "steps", value_name = "ID=ADDRESS", value_parser = moved)]
+    pub(crate) set_address: Vec<(NodeId, String)>,
+    /// Refuse the change unless the member list has this version
+    #[arg(long, value_name = "VERSION")]
+    pub(crate) if_version: Option<u64>,
+}
+
+fn member(text: &str) -> Result<(NodeId, String), String> {
+    let (id, address) = text.split_once('=').unwrap_or((text, ""));
+    Ok((id.parse().map_err(|error| format!("{error}; write it as 4=db4:7000"))?, address.to_owned()))
+}
+
+fn moved(text: &str) -> Result<(NodeId, String), String> {
+    Some(member(text)?)
+        .filter(|(_, address)| !address.is_empty())
+        .ok_or("it needs an address, as in 4=db4:7000".into())
+}
+
+const STATUSES: &str = "Exit status: 0 done; 1 not done, or unhealthy; 2 wrong usage; 3 outcome unknown.";
+
+impl Command {
+    /// Whether it changes the cluster.
+    pub(crate) fn has_effect(&self) -> bool {
+        !matches!(self, Self::Members | Self::Health | Self::Backup { .. })
+    }
+}

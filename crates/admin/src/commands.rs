@@ -1,0 +1,151 @@
+//! Runs each command and describes its result.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use quorate_raft::NodeId;
+use quorate_raft::client::{Admin, MemberHealth};
+use quorate_raft::members::{Change, Member, Members};
+use serde_json::{Value, json};
+
+use crate::Failure;
+use crate::arguments::{ChangeArguments, Command};
+use crate::output::{Report, or_dash, table, with_progress};
+
+pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Failure> {
+    match command {
+        Command::Members => {
+            Ok(members(&with_progress(admin.members(), async || "looking for the leader".into()).await?))
+        }
+        Command::Health => {
+            Ok(health(&with_progress(admin.health(), async || "asking the members".into()).await?))
+        }
+        Command::Change(steps) => change(admin, steps).await,
+        Command::Transfer { node } => {
+            with_progress(admin.transfer_leadership(*node), async || format!("handing over to node {node}"))
+                .await?;
+            Ok(Report {
+                text: format!("node {node} is the leader\n"),
+                json: json!({ "leader": id(*node) }),
+                status: 0,
+            })
+        }
+        Command::Snapshot { nodes } => snapshot(admin, nodes.clone()).await,
+        Command::Backup { file } => backup(admin, file).await,
+    }
+}
+
+fn members(members: &Members) -> Report {
+    let row = |member: &Member| {
+        let notes = [
+            (member.lag.is_none(), "unreachable"),
+            (member.changing, "changing"),
+            (member.duplicate, "duplicate ID"),
+        ];
+        let notes = Vec::from_iter(notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)))
+            .join(", ");
+        let role = role(member, members.leader == Some(member.id));
+        let (address, application) = (or_dash(Some(&member.address)), or_dash(member.application_version));
+        [member.id.to_string(), address, role, or_dash(member.lag), application, notes]
+    };
+    let rows = table(["ID", "ADDRESS", "ROLE", "LAG", "APPLICATION", "NOTES"], members.nodes.iter().map(row));
+    let object = |member: &Member| {
+        json!({
+            "id": id(member.id), "address": member.address, "role": member.role.to_string(), "lag": member.lag,
+            "changing": member.changing, "duplicate": member.duplicate, "application_version": member.application_version,
+        })
+    };
+    let json = json!({
+        "version": members.version, "leader": members.leader.map(id), "application_version": members.application_version,
+        "members": Value::from_iter(members.nodes.iter().map(object)),
+    });
+    Report { text: format!("{rows}\nversion {}\n", members.version), json, status: 0 }
+}
+
+fn health(members: &[MemberHealth]) -> Report {
+    let row = |MemberHealth { member, problem, is_leader, term, applied, .. }: &MemberHealth| {
+        let (address, health) =
+            (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
+        [member.id.to_string(), address, role(member, *is_leader), or_dash(*term), or_dash(*applied), health]
+    };
+    let object = |MemberHealth { member, problem, is_leader, term, applied, .. }: &MemberHealth| {
+        json!({
+            "id": id(member.id), "address": member.address, "role": member.role.to_string(), "leader": is_leader,
+            "term": term, "applied": applied, "healthy": problem.is_none(), "problem": problem,
+        })
+    };
+    let is_healthy = members.iter().all(|member| member.problem.is_none());
+    Report {
+        text: table(["ID", "ADDRESS", "ROLE", "TERM", "APPLIED", "HEALTH"], members.iter().map(row)),
+        json: json!({ "healthy": is_healthy, "members": Value::from_iter(members.iter().map(object)) }),
+        status: (!is_healthy).into(),
+    }
+}
+
+async fn change(admin: &Admin, steps: &ChangeArguments) -> Result<Report, Failure> {
+    let change = steps.add_voter.iter().fold(Change::new(), |change, (id, to)| change.add_voter(*id, to));
+    let change = steps.add_learner.iter().fold(change, |change, (id, to)| change.add_learner(*id, to));
+    let change = steps.set_address.iter().fold(change, |change, (id, to)| change.set_address(*id, to));
+    let change = steps.remove.iter().copied().fold(change, Change::remove);
+    let change = steps.if_version.into_iter().fold(change, Change::if_version);
+    let describe = async || {
+        let Ok(members) = admin.members().await else { return "looking for the leader".to_owned() };
+        let waiting = members.nodes.iter().filter(|member| member.changing).map(|member| match member.lag {
+            Some(lag) => format!("; node {} is {lag} entries behind", member.id),
+            None => format!("; node {} does not answer at {}", member.id, member.address),
+        });
+        format!("changing the members{}", String::from_iter(waiting))
+    };
+    Ok(members(&with_progress(admin.change_members(change), describe).await?))
+}
+
+/// One member's failure does not hold up the others.
+async fn snapshot(admin: &Admin, mut nodes: Vec<NodeId>) -> Result<Report, Failure> {
+    if nodes.is_empty() {
+        let members = with_progress(admin.members(), async || "looking for the leader".into()).await?;
+        nodes.extend(members.nodes.iter().map(|member| member.id));
+    }
+    let mut results = Vec::new();
+    for node in nodes {
+        let taken =
+            with_progress(admin.snapshot(node), async || format!("node {node} is taking a snapshot")).await;
+        results.push((
+            node,
+            taken.as_ref().ok().map(|last| last.index),
+            taken.err().map(|error| error.to_string()),
+        ));
+    }
+    let rows = results.iter().map(|(node, index, error)| {
+        [node.to_string(), or_dash(*index), error.as_deref().unwrap_or("ok").to_owned()]
+    });
+    let objects =
+        results.iter().map(|(node, index, error)| json!({ "id": id(*node), "index": index, "error": error }));
+    Ok(Report {
+        text: table(["ID", "INDEX", "RESULT"], rows),
+        json: json!({ "snapshots": Value::from_iter(objects) }),
+        status: results.iter().any(|(.., error)| error.is_some()).into(),
+    })
+}
+
+async fn backup(admin: &Admin, file: &Path) -> Result<Report, Failure> {
+    let bytes = Cell::new(0);
+    let describe = async || match bytes.get() {
+        0 => "waiting for a server that is free to start a backup".to_owned(),
+        bytes => format!("downloaded {:.1} MiB", bytes as f64 / f64::from(1 << 20)),
+    };
+    let last = with_progress(admin.backup_to(file, |total| bytes.set(total)), describe).await?;
+    Ok(Report {
+        text: format!("wrote {} bytes to {}, up to index {}\n", bytes.get(), file.display(), last.index),
+        json: json!({ "file": file.to_string_lossy(), "bytes": bytes.get(), "index": last.index, "term": last.term }),
+        status: 0,
+    })
+}
+
+fn role(member: &Member, is_leader: bool) -> String {
+    if is_leader { "leader".to_owned() } else { member.role.to_string() }
+}
+
+/// As text, because many JSON readers round large integers.
+fn id(node: NodeId) -> String {
+    node.to_string()
+}

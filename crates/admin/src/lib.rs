@@ -1,0 +1,73 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod arguments;
+mod commands;
+mod connect;
+mod output;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Parser;
+use quorate_raft::client::ClientError;
+use quorate_raft::error::Outcome;
+
+use self::arguments::Arguments;
+use self::output::Report;
+
+type Failure = Box<dyn std::error::Error>;
+
+/// Runs the program with these arguments, of which the first is its name, and returns its exit status.
+///
+/// It starts a Tokio runtime of its own, so call it outside any.
+pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCode {
+    let words = Vec::<OsString>::from_iter(arguments.into_iter().map(Into::into));
+    let arguments = match Arguments::try_parse_from(&words) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            let _ = error.print();
+            if !error.use_stderr() {
+                return ExitCode::SUCCESS;
+            }
+            return Report::error(&error, 2).print(words.iter().any(|word| word == "--json"), 2);
+        }
+    };
+    let has_effect = arguments.command.has_effect();
+    let report = execute(&arguments).unwrap_or_else(|error| {
+        let is_unknown = |error: &ClientError| has_effect && error.outcome() == Outcome::Unknown;
+        eprintln!("error: {}", output::printable(&error.to_string()));
+        Report::error(&error, if error.downcast_ref().is_some_and(is_unknown) { 3 } else { 1 })
+    });
+    report.print(arguments.json, if has_effect { 3 } else { 1 })
+}
+
+fn execute(arguments: &Arguments) -> Result<Report, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let admin = connect::connect(arguments)?;
+        tokio::select! {
+            biased;
+            // Dropping the command removes a partial backup.
+            Ok(()) = interrupted() => Err(if arguments.command.has_effect() {
+                ClientError::Indeterminate("interrupted".to_owned()).into()
+            } else {
+                "not done: interrupted".into()
+            }),
+            report = commands::run(&admin, &arguments.command) => report,
+        }
+    })
+}
+
+#[cfg(unix)]
+async fn interrupted() -> std::io::Result<()> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        _ = terminate.recv() => Ok(()),
+        result = tokio::signal::ctrl_c() => result,
+    }
+}
+
+#[cfg(not(unix))]
+use tokio::signal::ctrl_c as interrupted;

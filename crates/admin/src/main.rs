@@ -1,0 +1,5 @@
+//! The `quorate-admin` program.
+
+fn main() -> std::process::ExitCode {
+    quorate_admin::run(std::env::args_os())
+}

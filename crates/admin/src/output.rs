@@ -1,0 +1,84 @@
+//! Tables and JSON on standard output, and progress on standard error.
+
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+/// A command's result in both forms.
+pub(crate) struct Report {
+    pub(crate) text: String,
+    pub(crate) json: Value,
+    pub(crate) status: u8,
+}
+
+impl Report {
+    /// It has no text, because that goes to standard error.
+    pub(crate) fn error(error: &impl ToString, status: u8) -> Self {
+        let outcome = if status == 3 { "unknown" } else { "not_done" };
+        Self { text: String::new(), json: json!({ "error": error.to_string(), "outcome": outcome }), status }
+    }
+
+    /// `unprinted` is the exit status if the output cannot be written.
+    pub(crate) fn print(&self, as_json: bool, unprinted: u8) -> ExitCode {
+        let text = if as_json { format!("{}\n", self.json) } else { self.text.clone() };
+        match io::stdout().write_all(text.as_bytes()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                eprintln!("error: cannot print the result: {error}");
+                ExitCode::from(unprinted)
+            }
+            _ => ExitCode::from(self.status),
+        }
+    }
+}
+
+pub(crate) fn table<const N: usize>(
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let rows = rows.into_iter().map(|row| row.map(|cell| printable(&cell)));
+    let rows = Vec::from_iter(std::iter::once(header.map(str::to_owned)).chain(rows));
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 2;
+    let line = |row: &[String; N]| {
+        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
+        String::from_iter(cells).trim_end().to_owned() + "\n"
+    };
+    rows.iter().map(line).collect()
+}
+
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+}
+
+/// A server's text must not move the cursor or start a row.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Runs `work`, and describes it each second: on one line of a terminal, or else on a line each.
+pub(crate) async fn with_progress<T>(work: impl Future<Output = T>, describe: impl AsyncFn() -> String) -> T {
+    let (start, is_terminal) = (Instant::now(), io::stderr().is_terminal());
+    let report = async {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            let line = format!("{} ({} s)", printable(&describe().await), start.elapsed().as_secs());
+            let _ = if is_terminal {
+                write!(io::stderr(), "{CLEAR}{line}")
+            } else {
+                writeln!(io::stderr(), "{line}")
+            };
+        }
+    };
+    let result = tokio::select! {
+        result = work => result,
+        never = report => never,
+    };
+    if is_terminal {
+        eprint!("{CLEAR}");
+    }
+    result
+}
+
+const CLEAR: &str = "\r\x1b[K";

@@ -1,0 +1,80 @@
+use bytes::Bytes;
+use quorate_transport::{Codec, CodecError, SelfDescribing};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::wire::wire_struct;
+use crate::{Error, LeaseId};
+
+/// The store's logical clock. An empty store has revision 1, and each transaction that changes a key adds one.
+pub type Revision = u64;
+
+/// A key with its value. Its bytes may keep a larger buffer alive, so copy those that you keep for long.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key.
+    pub key: Bytes,
+    /// The value.
+    pub value: Bytes,
+    /// The revision that last created the key.
+    pub create_revision: Revision,
+    /// The revision that last put it.
+    pub mod_revision: Revision,
+    /// How often it was put since it was created, from 1.
+    pub version: u64,
+    /// The lease whose end deletes it.
+    pub lease: Option<LeaseId>,
+}
+
+wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease });
+
+impl Entry {
+    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Codec`] if it is not such a value, or does not fit the type.
+    pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        let key = self.key.escape_ascii();
+        if !SelfDescribing::has_prefix(&self.value) {
+            return Err(Error::Codec(format!("the value of \"{key}\" is raw bytes, not a typed value")));
+        }
+        let decoded = SelfDescribing::new().decode(&self.value);
+        decoded.map_err(|error| {
+            Error::Codec(format!("the value of \"{key}\" does not fit this type: {}", cause(error)))
+        })
+    }
+}
+
+/// A put or a deletion, from a [`Watch`](crate::Watch).
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Change {
+    /// The key.
+    pub key: Bytes,
+    /// The revision that changed it.
+    pub revision: Revision,
+    /// The new entry, or `None` if the key was deleted or its lease ended.
+    pub entry: Option<Entry>,
+}
+
+/// Encodes a typed value, for a [transaction](crate::Txn) or a lease. It keeps the names of fields and variants, so the
+/// type may gain both later.
+///
+/// # Errors
+///
+/// [`Error::Codec`] if the value does not encode, or does not decode from its own encoding.
+pub fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error> {
+    let codec = SelfDescribing::new();
+    let checked = codec.encode(value).and_then(|bytes| codec.decode::<T>(&bytes).map(|_| bytes));
+    checked.map_err(|error| Error::Codec(format!("the value cannot be stored: {}", cause(error))))
+}
+
+/// An error without the codec's advice, which is meant for messages.
+fn cause(error: CodecError) -> String {
+    match error {
+        CodecError::Decode(cause) => cause,
+        error => error.to_string(),
+    }
+}

@@ -1,0 +1,235 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_raft::client::{Admin, Client, Consistency};
+use quorate_raft::session::ReadToken;
+use quorate_transport::Transport;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::Size;
+use crate::member::Services;
+use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
+use crate::txn::{Compare, TxnResult};
+use crate::{
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
+};
+
+/// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
+///
+/// Each call is linearizable, and retries through elections and failed servers for up to 15 s. A write is applied once.
+///
+/// # Errors
+///
+/// Each call can fail with [`Error::Client`] if no majority answers in time. Its [outcome](Error::outcome) says whether a
+/// write may still take effect. A write can also fail with [`Error::TooLarge`] or [`Error::Full`], and then changes
+/// nothing.
+///
+/// # Cancel safety
+///
+/// If the future of a write is dropped, the write may still be applied, once.
+#[derive(Clone, Debug)]
+#[doc(alias("client", "etcd"))]
+pub struct Kv {
+    pub(crate) client: Client<Store>,
+    pub(crate) consistency: Consistency,
+    /// A member's handles keep all of it running.
+    _services: Option<Arc<Services>>,
+}
+
+impl Kv {
+    /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It connects on first
+    /// use. For other settings, convert a [`Client`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Client`] for a seed that the transport cannot dial.
+    pub fn connect(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, Error> {
+        Ok(Client::connect(transport, seed)?.into())
+    }
+
+    pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
+        Self { client, consistency: Consistency::Linearizable, _services: services }
+    }
+
+    /// A handle whose gets, scans and usage have another consistency level. [`Consistency::Sequential`] and
+    /// [`Consistency::Local`] need no majority, but may be stale.
+    #[must_use]
+    #[doc(alias("serializable", "stale read"))]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        Self { consistency, ..self.clone() }
+    }
+
+    /// Reads a key.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
+        Size::Key.check(key.as_ref().len() as u64)?;
+        match self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key.as_ref()))).await? {
+            Reply::Entry(entry) => Ok(entry),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads and [decodes](Entry::decode) a typed value.
+    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode()).transpose()
+    }
+
+    /// Puts a value, and returns the new revision. It takes the key off any lease.
+    #[doc(alias = "set")]
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+    }
+
+    /// [Encodes](crate::encode) and puts a typed value.
+    pub async fn put_typed<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &T,
+    ) -> Result<Revision, Error> {
+        self.put(key, crate::encode(value)?).await
+    }
+
+    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has ended.
+    #[doc(alias("ttl", "expire"))]
+    pub async fn put_with_lease(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put_with_lease(key, value, lease))).await?.revision)
+    }
+
+    /// Puts a value if the key does not exist. Returns whether it did so.
+    pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
+        Ok(self.txn(Txn::new().when(Condition::absent(&key)).then(Op::put(key, value))).await?.succeeded)
+    }
+
+    /// Puts a value if the key has the `expected` one. Returns whether it did so.
+    ///
+    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
+    /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
+    #[doc(alias("cas", "compare_and_swap"))]
+    pub async fn compare_and_set(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        let txn = Txn::new().when(Condition::value(&key, Compare::Equal, expected)).then(Op::put(key, value));
+        Ok(self.txn(txn).await?.succeeded)
+    }
+
+    /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
+    pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
+    }
+
+    /// Runs a transaction. If any operation fails, none takes effect.
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
+        txn.check()?;
+        match self.propose(Command::Txn(txn)).await? {
+            Reply::Txn(result) => Ok(result),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads a prefix or a range in pages, all at one revision.
+    #[doc(alias("range", "list"))]
+    pub fn scan(&self, keys: impl Into<Keys>) -> Scan {
+        Scan::new(self.clone(), keys.into())
+    }
+
+    /// Watches a key, a prefix or a range. The watch has each change that is committed after this call returns.
+    pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch, Error> {
+        Watch::from_now(self.clone(), keys.into()).await
+    }
+
+    /// Watches from a past or future revision, inclusive. To follow a [scan](Self::scan), pass its revision plus one.
+    pub fn watch_from(&self, keys: impl Into<Keys>, revision: Revision) -> Watch {
+        Watch::from_revision(self.clone(), keys.into(), revision, ReadToken::default())
+    }
+
+    /// Grants a lease, and renews it in the background until it is dropped.
+    pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        Lease::grant(self.clone(), ttl).await
+    }
+
+    /// Grants a lease that ends after `ttl`, from 100 ms to 365 days, unless it is [renewed](Self::renew).
+    pub async fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        Ok(self.lease_call(Command::Grant(ttl)).await?.0)
+    }
+
+    /// Starts a lease's time to live again. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    #[doc(alias = "keep_alive")]
+    pub async fn renew(&self, lease: LeaseId) -> Result<(), Error> {
+        self.lease_call(Command::Renew(lease)).await.map(drop)
+    }
+
+    /// The time until a lease ends. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    pub async fn time_to_live(&self, lease: LeaseId) -> Result<Duration, Error> {
+        Ok(self.lease_call(Command::Inspect(lease)).await?.1)
+    }
+
+    /// Ends a lease, and deletes its keys in one revision. It fails with [`Error::LeaseNotFound`] if it has ended.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        self.propose(Command::Revoke(lease)).await.map(drop)
+    }
+
+    /// The store's revision, size and limits.
+    pub async fn usage(&self) -> Result<Usage, Error> {
+        match self.query(self.consistency, Query::Usage).await? {
+            Reply::Usage(usage) => Ok(usage),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes.
+    #[doc(alias("quota", "compact"))]
+    pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
+        self.propose(Command::SetLimits(limits)).await.map(drop)
+    }
+
+    /// The cluster's administration. Remote servers must allow it.
+    pub fn admin(&self) -> Admin {
+        self.client.admin()
+    }
+
+    /// Frees this client's idle sessions in the cluster, which otherwise expire or are evicted.
+    pub async fn close(&self) -> Result<(), Error> {
+        Ok(self.client.close().await?)
+    }
+
+    pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
+        accepted(self.client.query_with(consistency, StoreQuery(query)).await?)
+    }
+
+    async fn propose(&self, command: Command) -> Result<Reply, Error> {
+        accepted(self.client.propose(StoreCommand(command)).await?)
+    }
+
+    async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {
+        match self.propose(command).await? {
+            Reply::Lease { id, remaining } => Ok((id, remaining)),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Uses a client with other settings, such as another group or timeout.
+impl From<Client<Store>> for Kv {
+    fn from(client: Client<Store>) -> Self {
+        Self::new(client, None)
+    }
+}
+
+pub(crate) fn accepted(StoreReply(reply): StoreReply) -> Result<Reply, Error> {
+    if let Reply::Refused(refusal) = reply { Err(refusal.into()) } else { Ok(reply) }
+}
+
+/// The outcome is unknown, because the server is not the store that the client takes it for.
+pub(crate) fn unexpected(reply: &Reply) -> Error {
+    let cause = format!("the server's reply is of another kind ({:?})", std::mem::discriminant(reply));
+    quorate_raft::client::ClientError::Indeterminate(cause).into()
+}

@@ -1,0 +1,157 @@
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_driver::handle::{self, Events, Stop, Unhealthy};
+use quorate_raft::client::{Client, Server, ServerConfig};
+use quorate_raft::error::StartError;
+use quorate_raft::status::{Event, RoleKind, Status};
+use quorate_raft::storage::Storage;
+use quorate_raft::{Config, Handle, Node};
+use quorate_transport::Transport;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::message::{Command, StoreCommand};
+use crate::{Error, Keys, Kv, Store, Watch};
+
+/// A replica of the store, in this process. It dereferences to a [`Kv`], and serves remote ones.
+///
+/// It stops at [`Handle::shutdown`], or when it and all that came from it have been dropped. Its status, events and health
+/// are those of its [Raft node](Self::node).
+#[derive(Clone, Debug)]
+pub struct Member {
+    kv: Kv,
+    node: Node<Store>,
+}
+
+/// What a member runs beside its node.
+#[derive(Debug)]
+pub(crate) struct Services {
+    _server: Server,
+    _clock: JoinSet<()>,
+}
+
+impl Member {
+    /// Starts a member that keeps its data in memory. The arguments are those of [`Node::start`].
+    ///
+    /// It does not wait for the other members. The first calls do, within their timeout. The store's own
+    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops what it started.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`]. Nothing is left running.
+    pub async fn start(
+        config: Config,
+        log: impl Storage,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, StartError> {
+        Self::start_with(config, log, transport, Store::in_memory(), ServerConfig::default()).await
+    }
+
+    /// Like [`start`](Self::start), with a store on disk, other limits for clients, or administration.
+    ///
+    /// # Errors
+    ///
+    /// As for [`start`](Self::start).
+    pub async fn start_with(
+        mut config: Config,
+        log: impl Storage,
+        transport: Arc<dyn Transport>,
+        store: Store,
+        server: ServerConfig,
+    ) -> Result<Self, StartError> {
+        // The store's own limits bound a snapshot. With a lower limit here, a member could never catch up.
+        config.snapshot_bytes_max = u64::MAX;
+        let until_expiry = store.until_expiry();
+        let node = Node::start(config, log, store, transport).await?;
+        let server = match Server::start(&node, server) {
+            Ok(server) => server,
+            Err(error) => {
+                node.shutdown().await;
+                return Err(error);
+            }
+        };
+        let mut clock = JoinSet::new();
+        clock.spawn(run_clock(node.clone(), until_expiry));
+        let services = Arc::new(Services { _server: server, _clock: clock });
+        Ok(Self { kv: Kv::new(Client::local(&node), Some(services)), node })
+    }
+
+    /// The Raft node, for membership changes and backups.
+    pub fn node(&self) -> &Node<Store> {
+        &self.node
+    }
+
+    /// The same as [`Kv::watch`]. To follow the member's status, write `Handle::watch(&member)`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Kv::watch`].
+    pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch, Error> {
+        self.kv.watch(keys).await
+    }
+}
+
+impl Deref for Member {
+    type Target = Kv;
+
+    fn deref(&self) -> &Kv {
+        &self.kv
+    }
+}
+
+impl Handle for Member {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.node.status()
+    }
+
+    fn watch(&self) -> handle::Watch<Status> {
+        Handle::watch(&self.node)
+    }
+
+    fn events(&self) -> Events<Event> {
+        Handle::events(&self.node)
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.node.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&self.node).await
+    }
+
+    async fn stopped(&self) -> Stop {
+        Handle::stopped(&self.node).await
+    }
+}
+
+/// The replicated clock moves only with commands, so the leader proposes some while there are leases.
+async fn run_clock(node: Node<Store>, mut until_expiry: watch::Receiver<Option<Duration>>) {
+    let mut ticked_term = 0;
+    while until_expiry.wait_for(Option::is_some).await.is_ok() {
+        let Ok(status) = node.wait(|status| status.role == RoleKind::Leader).await else { return };
+        let Some(until) = *until_expiry.borrow_and_update() else { continue };
+        // A new leader ticks at once, because it may not last until the next tick.
+        let pause = if status.term == ticked_term { until.min(TICK_INTERVAL) } else { Duration::ZERO };
+        if timeout(pause, until_expiry.changed()).await.is_err() {
+            ticked_term = status.term;
+            if node.propose(StoreCommand(Command::Tick)).await.is_err() {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Regular ticks limit the time that is lost when a leader fails.
+pub(crate) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);

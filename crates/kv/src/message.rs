@@ -1,0 +1,200 @@
+//! Commands, queries, their replies and the change feed's events. The log stores commands, and sessions store replies.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_raft::state_machine::{self, CommandError};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::error::Refusal;
+use crate::txn::TxnResult;
+use crate::wire::{self, Reader, Wire, wire_enum};
+use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Command {
+    Txn(Txn),
+    Grant(Duration),
+    Renew(LeaseId),
+    Inspect(LeaseId),
+    Revoke(LeaseId),
+    SetLimits(Limits),
+    /// Advances the clock.
+    Tick,
+}
+
+wire_enum!(Command {
+    0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
+    6 => Tick,
+});
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Query {
+    Get(Bytes),
+    Range {
+        keys: Keys,
+        revision: Option<Revision>,
+        limit: u64,
+    },
+    /// The changes from a revision, and within that from a key.
+    History {
+        keys: Keys,
+        from: (Revision, Bytes),
+    },
+    Usage,
+}
+
+wire_enum!(Query { 0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage, });
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Reply {
+    Refused(Refusal),
+    Done,
+    Txn(TxnResult),
+    Lease {
+        id: LeaseId,
+        remaining: Duration,
+    },
+    Entry(Option<Entry>),
+    /// `next` is where to continue.
+    Range {
+        revision: Revision,
+        entries: Vec<Entry>,
+        next: Option<Bytes>,
+    },
+    History {
+        revision: Revision,
+        changes: Vec<Change>,
+        next: Option<(Revision, Bytes)>,
+    },
+    Usage(Usage),
+}
+
+wire_enum!(Reply {
+    0 => Refused(refusal),
+    1 => Done,
+    2 => Txn(result),
+    3 => Lease { id, remaining },
+    4 => Entry(entry),
+    5 => Range { revision, entries, next },
+    6 => History { revision, changes, next },
+    7 => Usage(usage),
+});
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Event {
+    Change(Change),
+    /// Tells the watches of quiet keys that they are current, so that they do not need old history after a gap.
+    Progress(Revision),
+}
+
+wire_enum!(Event { 0 => Change(change), 1 => Progress(revision), });
+
+/// An entry repeats the key and the revision, so only a deletion spells them out.
+impl Wire for Change {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.entry.write(out);
+        if self.entry.is_none() {
+            (self.key.clone(), self.revision).write(out);
+        }
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, quorate_core::wire::Error> {
+        let entry = Option::<Entry>::read(reader)?;
+        let (key, revision) = match &entry {
+            Some(entry) => (entry.key.clone(), entry.mod_revision),
+            None => Wire::read(reader)?,
+        };
+        Ok(Self { key, revision, entry })
+    }
+}
+
+/// Defines an opaque type for Raft's traits. Serde sees it as bytes.
+macro_rules! opaque {
+    ($($name:ident($inner:ty),)*) => {$(
+        #[derive(Debug)]
+        pub struct $name(pub(crate) $inner);
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_bytes(&wire::encode(&self.0))
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                wire::decode(Bytes::deserialize(deserializer)?).map(Self).map_err(de::Error::custom)
+            }
+        }
+
+        impl state_machine::Command for $name {
+            fn encode(&self) -> Result<Bytes, CommandError> {
+                Ok(wire::encode(&self.0))
+            }
+
+            fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+                wire::decode(bytes).map(Self).map_err(|error| CommandError(error.to_string()))
+            }
+        }
+    )*};
+}
+
+opaque! {
+    StoreCommand(Command),
+    StoreQuery(Query),
+    StoreReply(Reply),
+    StoreEvent(Event),
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::txn::Compare;
+    use crate::{Condition, Op};
+
+    fn txn(key: &[u8], number: u64) -> Command {
+        let txn = Txn::new().when(Condition::mod_revision(key, Compare::Less, number));
+        Command::Txn(
+            txn.then(Op::put_with_lease(key, "v", number.into())).otherwise(Op::delete(Keys::prefix(key))),
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn messages_decode_to_themselves_and_cut_ones_do_not(key: Vec<u8>, number: u64, cut in 1..20usize) {
+            let (command, key) = (txn(&key, number), Bytes::from(key));
+            let encoded = wire::encode(&command);
+            prop_assert!(wire::decode::<Command>(encoded.slice(..encoded.len().saturating_sub(cut))).is_err());
+            prop_assert_eq!(wire::decode(encoded), Ok(command));
+            let changes = vec![Change { key: key.clone(), revision: number, entry: None }];
+            let reply = Reply::History { revision: number, changes, next: Some((number, key)) };
+            prop_assert_eq!(wire::decode(wire::encode(&reply)), Ok(reply));
+        }
+
+        #[test]
+        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..9u8, any::<u8>()], 0..40)) {
+            let bytes = Bytes::from([&[1][..], &rest].concat());
+            let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
+            let _ = (wire::decode::<Reply>(bytes.clone()), wire::decode::<Event>(bytes));
+        }
+    }
+
+    #[test]
+    fn the_layout_of_commands_is_frozen() {
+        let expected =
+            b"\x01\x00\x01\x01a\x03\xac\x02\x02\x01\x01\x01a\x01v\x01\xac\x02\x01\x02\x01a\x01\x01b";
+        assert_eq!(wire::encode(&txn(b"a", 300)), expected[..]);
+        let limits = Limits::default().with_bytes_max(1).with_history_bytes_max(2);
+        let (lease, ttl) = (LeaseId::from(7), Duration::from_nanos(7));
+        let others =
+            [Command::Grant(ttl), Command::Renew(lease), Command::Inspect(lease), Command::Revoke(lease)];
+        let encoded = others
+            .iter()
+            .chain(&[Command::SetLimits(limits), Command::Tick])
+            .flat_map(wire::encode)
+            .collect::<Vec<_>>();
+        assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6]);
+    }
+}

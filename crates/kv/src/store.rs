@@ -1,0 +1,270 @@
+//! The replicated state machine.
+
+mod leases;
+mod reads;
+#[cfg(feature = "redb")]
+mod redb;
+mod rows;
+mod state;
+mod tables;
+
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::{Buf, Bytes};
+use quorate_raft::client::Queryable;
+use quorate_raft::feed::Source;
+use quorate_raft::state_machine::{
+    Checkpoint, Command as _, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,
+};
+use quorate_raft::{ApplyContext, StateMachine};
+use tokio::sync::watch;
+
+use self::state::State;
+use self::tables::Tables;
+use crate::error::Refusal;
+use crate::message::{Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
+
+/// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
+///
+/// The Raft log makes writes durable in both cases. Members of one cluster may differ, and a backup restores to either.
+pub struct Store(Machine);
+
+struct Machine {
+    state: State,
+    is_restoring: bool,
+    /// The time from the last command to the next expiry of a lease.
+    until_expiry: watch::Sender<Option<Duration>>,
+}
+
+impl Store {
+    /// An empty store in memory. A restart rebuilds it from the log's snapshot and entries.
+    pub fn in_memory() -> Self {
+        Self::on(Tables::default())
+    }
+
+    /// Opens or creates a store in a redb file, for data that is larger than memory. The call blocks.
+    ///
+    /// `cache_bytes` is the memory to spend on caching. redb gets a quarter of it, because per-thread allocator arenas
+    /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read or written, is open in another process, or is not such a store.
+    #[cfg(feature = "redb")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
+    pub fn open(path: impl AsRef<std::path::Path>, cache_bytes: usize) -> io::Result<Self> {
+        let open = || {
+            let mut tables = Tables::default();
+            tables.database = Some(Box::new(redb::Redb::open(path.as_ref(), cache_bytes)?));
+            let mut store = Self::on(tables);
+            store.0.load().map(|()| store)
+        };
+        open().map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("cannot open the store {}: {error}", path.as_ref().display()),
+            )
+        })
+    }
+
+    fn on(tables: Tables) -> Self {
+        Self(Machine {
+            state: State::new(tables),
+            is_restoring: false,
+            until_expiry: watch::Sender::new(None),
+        })
+    }
+
+    pub(crate) fn until_expiry(&self) -> watch::Receiver<Option<Duration>> {
+        self.0.until_expiry.subscribe()
+    }
+}
+
+impl Machine {
+    fn execute(&mut self, command: Command, context: &ApplyContext) -> Result<Reply, Refusal> {
+        let state = &mut self.state;
+        state.advance(context)?;
+        match command {
+            Command::Txn(txn) => state.transact(txn).map(Reply::Txn),
+            Command::Grant(ttl) => state.grant(ttl, context),
+            Command::Renew(lease) => state.renew(lease),
+            Command::Inspect(lease) => state.inspect(lease),
+            Command::Revoke(lease) => state.revoke(lease).map(|_| Reply::Done),
+            Command::SetLimits(limits) => {
+                state.usage.limits = limits;
+                Ok(Reply::Done)
+            }
+            Command::Tick => Ok(Reply::Done),
+        }
+    }
+
+    fn load(&mut self) -> io::Result<()> {
+        self.state.load().map(|()| self.publish_expiry())
+    }
+
+    /// Wakes the member's task only if the expiry has come closer than that knows.
+    fn publish_expiry(&self) {
+        let until = self.state.until_expiry();
+        self.until_expiry.send_if_modified(|known| {
+            let known = std::mem::replace(known, until);
+            until.is_some_and(|until| {
+                known.is_none_or(|known| until < known && until < crate::member::TICK_INTERVAL)
+            })
+        });
+    }
+}
+
+impl DiskStateMachine for Machine {
+    type Command = StoreCommand;
+    type Response = StoreReply;
+
+    fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
+        self.state.tables.database.as_ref().map_or(Ok(None), |database| database.checkpoint())
+    }
+
+    fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
+        let mut replies = Vec::with_capacity(batch.len());
+        for (StoreCommand(command), context) in batch.into_iter().zip(context) {
+            let before = self.state.usage.revision;
+            replies.push(StoreReply(match self.execute(command, context) {
+                Err(Refusal::Storage(cause)) => return Err(io::Error::other(cause)),
+                reply => reply.unwrap_or_else(Reply::Refused),
+            }));
+            for change in std::mem::take(&mut self.state.changes) {
+                Store::emit_keyed(context, change.key.clone(), &StoreEvent(Event::Change(change)));
+            }
+            let revision = self.state.usage.revision;
+            if revision / PROGRESS_REVISIONS > before / PROGRESS_REVISIONS {
+                Store::emit(context, &StoreEvent(Event::Progress(revision)));
+            }
+        }
+        self.state.save();
+        self.publish_expiry();
+        Ok(replies)
+    }
+
+    fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
+        let is_restoring = std::mem::take(&mut self.is_restoring);
+        self.state.tables.commit(checkpoint, sync || is_restoring)?;
+        if is_restoring { self.load() } else { Ok(()) }
+    }
+
+    fn snapshot(&self) -> io::Result<SnapshotWriter> {
+        Ok(self.state.tables.snapshot())
+    }
+
+    fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
+        self.is_restoring = true;
+        self.state.tables.restore(snapshot)
+    }
+
+    fn buffers_commits(&self) -> bool {
+        true
+    }
+}
+
+/// In memory, no method can fail. A node does not call these for a store on disk.
+impl StateMachine for Store {
+    type Command = StoreCommand;
+    type Response = StoreReply;
+
+    fn apply(&mut self, batch: Vec<StoreCommand>) -> Vec<StoreReply> {
+        let context = vec![ApplyContext::default(); batch.len()];
+        self.apply_with(batch, &context)
+    }
+
+    fn apply_with(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> Vec<StoreReply> {
+        self.0.apply(batch, context).expect("the rows in memory are intact")
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.snapshot_writer().into_bytes().expect("the rows in memory are intact")
+    }
+
+    fn snapshot_writer(&self) -> SnapshotWriter {
+        self.0.state.tables.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        self.restore_from(&mut snapshot.reader())
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn io::Read) -> Result<(), RestoreError> {
+        self.0.state.tables.restore(snapshot)?;
+        Ok(self.0.load()?)
+    }
+
+    fn uses_time(&self) -> bool {
+        true
+    }
+
+    fn response_codec(&self) -> Option<ResponseCodec<StoreReply>> {
+        Some(ResponseCodec::new(StoreReply::encode, StoreReply::decode))
+    }
+
+    fn as_disk(
+        &mut self,
+    ) -> Option<&mut dyn DiskStateMachine<Command = StoreCommand, Response = StoreReply>> {
+        self.0.state.tables.database.is_some().then_some(&mut self.0)
+    }
+}
+
+impl Queryable for Store {
+    type Query = StoreQuery;
+    type Answer = StoreReply;
+
+    fn query(&self, StoreQuery(query): StoreQuery) -> StoreReply {
+        StoreReply(self.0.state.answer(query).unwrap_or_else(Reply::Refused))
+    }
+}
+
+impl Source for Store {
+    type Event = StoreEvent;
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Store").field(&self.0.state.usage).finish()
+    }
+}
+
+const PROGRESS_REVISIONS: u64 = 256;
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+    use crate::{Op, Txn};
+
+    #[test]
+    fn the_layouts_of_rows_and_replies_are_frozen() {
+        let (mut store, put) = (Store::in_memory(), Txn::new().then(Op::put_with_lease("a", "v", 1.into())));
+        let commands = [Command::Grant(Duration::from_secs(1)), Command::Txn(put.then(Op::get("a")))];
+        let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, Duration::from_nanos(5)); 2];
+        let replies = store.apply_with(commands.map(StoreCommand).into(), &context);
+        let replies = Vec::from_iter(replies.iter().map(|reply| reply.encode().unwrap()));
+        assert_eq!(
+            replies,
+            [
+                &b"\x01\x03\x01\x80\x94\xeb\xdc\x03"[..],
+                b"\x01\x02\x01\x02\x02\0\x01\x01\x01a\x01v\x02\x02\x01\x01\x01\x01"
+            ]
+        );
+        let row = |key: &[u8], value: &[u8]| {
+            [&[key.len() as u8, 0, 0, 0], key, &[value.len() as u8, 0, 0, 0], value].concat()
+        };
+        let snapshot = [
+            b"quorate-kv\x01".to_vec(),
+            row(b"a\0\0\0\0\0\0\0\x01a", b""),
+            row(b"h\0\0\0\0\0\0\0\x02a", b"\x01\x02\x02\x01\x01\x01\x01v\0"),
+            row(b"ka", b"\x01\x02\x02\x01\x01\x01\x01v"),
+            row(b"l\0\0\0\0\0\0\0\x01", b"\x01\x80\x94\xeb\xdc\x03\x85\x94\xeb\xdc\x03\x82\x01"),
+            row(b"m", b"\x01\x02\x01\x01\x01\x82\x02\x93\x01\x80\x80\x80\x80\x08\x80\x80\x80\x20\x01\x05"),
+            vec![0; 4],
+        ];
+        assert_eq!(store.snapshot(), snapshot.concat());
+        assert!(Store::in_memory().restore(store.snapshot().slice(..40)).is_err());
+    }
+}

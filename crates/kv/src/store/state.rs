@@ -1,0 +1,194 @@
+//! Applies transactions to the keys and their history.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::rows::{self, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row};
+use super::tables::Tables;
+use crate::error::{Refusal, Size};
+use crate::txn::{Kind, OpResult, TxnResult};
+use crate::wire::{self, Wire};
+use crate::{Change, Entry, Keys, LeaseId, Limits, Txn, Usage};
+
+pub(super) struct State {
+    pub(super) tables: Tables,
+    pub(super) usage: Usage,
+    pub(super) last_lease: u64,
+    /// The replicated monotonic clock at the last command.
+    pub(super) now: Duration,
+    /// An index of the leases, which is rebuilt at a start.
+    pub(super) deadlines: BTreeSet<(Duration, LeaseId)>,
+    /// The changes of the current command.
+    pub(super) changes: Vec<Change>,
+}
+
+impl State {
+    pub(super) fn new(tables: Tables) -> Self {
+        let limits = Limits::default();
+        let usage =
+            Usage { revision: 1, oldest_revision: 1, keys: 0, leases: 0, bytes: 0, history_bytes: 0, limits };
+        Self {
+            tables,
+            usage,
+            last_lease: 0,
+            now: Duration::ZERO,
+            deadlines: BTreeSet::new(),
+            changes: Vec::new(),
+        }
+    }
+
+    /// Reads the counters and the leases from the tables.
+    pub(super) fn load(&mut self) -> io::Result<()> {
+        *self = Self::new(std::mem::take(&mut self.tables));
+        if let Some(meta) = self.get(META)? {
+            (self.usage, (self.last_lease, self.now)) = meta;
+        }
+        for row in self.tables.range(&[LEASES], &[LEASES + 1])? {
+            let (key, value) = row?;
+            self.deadlines
+                .insert((rows::decode::<LeaseRecord>(value)?.deadline, rows::split_numbered(&key)?.0.into()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn save(&mut self) {
+        self.tables
+            .set(Bytes::from_static(META), Some(wire::encode(&(self.usage, (self.last_lease, self.now)))));
+        self.tables.keep();
+    }
+
+    pub(super) fn get<T: Wire>(&self, row: &[u8]) -> io::Result<Option<T>> {
+        self.tables.get(row)?.map(rows::decode).transpose()
+    }
+
+    pub(super) fn entry(&self, key: &Bytes) -> io::Result<Option<Entry>> {
+        Ok(self.get::<Record>(&key_row(key))?.and_then(|record| record.entry(key.clone())))
+    }
+
+    /// Runs `work` as at most one revision. If it fails or overfills the store, nothing changes.
+    pub(super) fn atomically<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let (before, first) = (self.usage, self.changes.len());
+        let result = work(self).and_then(|value| match (self.usage.bytes, self.usage.limits.bytes_max) {
+            (bytes, max) if bytes > max && bytes > before.bytes => Err(Refusal::Full { bytes, max }),
+            _ => Ok(value),
+        });
+        if result.is_err() {
+            self.tables.undo();
+            self.changes.truncate(first);
+            self.usage = before;
+        } else if self.changes.len() > first {
+            self.changes[first..].sort_by(|a, b| a.key.cmp(&b.key));
+            self.usage.revision += 1;
+            self.compact(self.usage.history_bytes - before.history_bytes)?;
+        }
+        self.tables.keep();
+        result
+    }
+
+    pub(super) fn transact(&mut self, txn: Txn) -> Result<TxnResult, Refusal> {
+        txn.check()?;
+        let mut succeeded = true;
+        for condition in &txn.conditions {
+            succeeded = succeeded && condition.holds(self.entry(&condition.key)?.as_ref());
+        }
+        let results = self.atomically(|state| {
+            let (mut read, mut deleted) = (0, 0);
+            let run = |op: crate::Op| match op.kind {
+                Kind::Get(keys) => {
+                    let entries = state.entries(&keys, Size::Reads, &mut read)?;
+                    Ok(OpResult { count: entries.len() as u64, entries })
+                }
+                Kind::Put { key, value, lease } => state
+                    .write(key, Some((value, lease)))
+                    .map(|()| OpResult { entries: Vec::new(), count: 1 }),
+                Kind::Delete(keys) => {
+                    let entries = state.entries(&keys, Size::Deletions, &mut deleted)?;
+                    let count = entries.len() as u64;
+                    entries.into_iter().try_for_each(|entry| state.write(entry.key, None))?;
+                    Ok(OpResult { entries: Vec::new(), count })
+                }
+            };
+            if succeeded { txn.then } else { txn.otherwise }.into_iter().map(run).collect()
+        })?;
+        Ok(TxnResult { succeeded, revision: self.usage.revision, results })
+    }
+
+    /// All current entries of `keys`. Their cost is added to `total`, which must stay within `limit`.
+    fn entries(&self, keys: &Keys, limit: Size, total: &mut u64) -> Result<Vec<Entry>, Refusal> {
+        let ((start, end), mut entries) = (rows::bounds(keys), Vec::new());
+        for row in self.tables.range(&start, &end)? {
+            let (key, record) =
+                row.and_then(|(row, value)| Ok((row.slice(1..), rows::decode::<Record>(value)?)))?;
+            *total += record.cost(&key);
+            limit.check(*total)?;
+            entries.extend(record.entry(key));
+        }
+        Ok(entries)
+    }
+
+    /// Puts a key or deletes an existing one, in the next revision.
+    pub(super) fn write(&mut self, key: Bytes, put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
+        let (row, revision) = (key_row(&key), self.usage.revision + 1);
+        let previous = self.get::<Record>(&row)?;
+        let old = previous.clone().filter(Record::exists).unwrap_or_default();
+        let new = match put {
+            Some((value, lease)) => {
+                let create_revision = if old.exists() { old.create_revision } else { revision };
+                Record { mod_revision: revision, create_revision, version: old.version + 1, lease, value }
+            }
+            None => Record { mod_revision: revision, ..Record::default() },
+        };
+        self.detach(&key, &old)?;
+        self.attach(&key, &new)?;
+        let (change_row, change) =
+            (numbered_row(HISTORY, revision, &key), wire::encode(&(new.clone(), previous)));
+        let usage = &mut self.usage;
+        usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.exists());
+        usage.bytes = usage.bytes + new.cost(&key) - old.cost(&key);
+        usage.history_bytes += rows::cost(&change_row, &change);
+        self.tables.set(change_row, Some(change));
+        self.tables.set(row, Some(wire::encode(&new)));
+        self.changes.push(new.change(key));
+        Ok(())
+    }
+
+    /// Drops the oldest revisions once the history exceeds its limit. It drops a little more, so that most writes drop
+    /// none, but not much more than `added`, so that lowering the limit stalls nothing.
+    fn compact(&mut self, added: u64) -> io::Result<()> {
+        let Usage { revision, oldest_revision, history_bytes, limits, .. } = self.usage;
+        let max = limits.history_bytes_max;
+        if history_bytes <= max {
+            return Ok(());
+        }
+        let wanted = (history_bytes - max + max / 64).min(added + COMPACTED_BYTES);
+        let (start, end) =
+            (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, revision, &[]));
+        let (mut dropped, mut freed, mut oldest) = (Vec::new(), 0, oldest_revision);
+        for row in self.tables.range(&start, &end)? {
+            let (row, value) = row?;
+            let (changed, key) = rows::split_numbered(&row)?;
+            if freed >= wanted && changed >= oldest {
+                break;
+            }
+            (freed, oldest) = (freed + rows::cost(&row, &value), changed + 1);
+            if !rows::decode::<(Record, Option<Record>)>(value)?.0.exists() {
+                let latest = key_row(&key);
+                let is_latest =
+                    self.get::<Record>(&latest)?.is_some_and(|record| record.mod_revision == changed);
+                dropped.extend(is_latest.then_some(latest));
+            }
+            dropped.push(row);
+        }
+        dropped.into_iter().for_each(|row| self.tables.set(row, None));
+        (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);
+        Ok(())
+    }
+}
+
+const COMPACTED_BYTES: u64 = 128 << 10;

@@ -1,0 +1,193 @@
+//! Keys, transactions, scans and limits, on a member and on a remote client.
+
+use quorate_kv::error::{Outcome, Size};
+use quorate_kv::txn::Compare;
+use quorate_kv::{Condition, Consistency, Error, Keys, Kv, Limits, Op, Txn};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{Cluster, SECOND};
+
+pub(crate) async fn on_both(check: impl AsyncFn(&Kv)) {
+    check(&Cluster::formed().await.members[&2]).await;
+    let mut cluster = Cluster::formed().await;
+    check(&cluster.client(100)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn revisions_and_versions_follow_etcd() {
+    on_both(async |kv| {
+        let numbers =
+            async || kv.get("a").await.unwrap().map(|it| (it.create_revision, it.mod_revision, it.version));
+        assert_eq!((kv.usage().await.unwrap().revision, numbers().await), (1, None));
+        assert_eq!((kv.put("a", "1").await, kv.put("a", "1").await), (Ok(2), Ok(3)));
+        assert_eq!(numbers().await, Some((2, 3, 2)));
+        assert_eq!((kv.delete("a").await, kv.delete("a").await), (Ok(1), Ok(0)));
+        assert_eq!(kv.put("a", "").await, Ok(5), "deleting nothing makes no revision");
+        assert_eq!(numbers().await, Some((5, 5, 1)));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditions_select_the_branch() {
+    on_both(async |kv| {
+        assert_eq!(
+            (kv.put_if_absent("a", "m").await, kv.put_if_absent("a", "x").await),
+            (Ok(true), Ok(false))
+        );
+        assert_eq!(kv.compare_and_set("a", "x", "y").await, Ok(false));
+        assert_eq!(kv.compare_and_set("a", "m", "n").await, Ok(true));
+        let entry = kv.get("a").await.unwrap().unwrap();
+        for (condition, holds) in [
+            (Condition::exists("a"), true),
+            (Condition::exists("b"), false),
+            (Condition::unchanged(&entry), true),
+            (Condition::value("a", Compare::Less, "o"), true),
+            (Condition::value("a", Compare::Greater, "o"), false),
+            (Condition::value("b", Compare::NotEqual, "o"), false),
+            (Condition::version("a", Compare::Equal, 2), true),
+            (Condition::create_revision("a", Compare::NotEqual, 2), false),
+            (Condition::mod_revision("b", Compare::Equal, 0), true),
+            (Condition::lease("a", Compare::Equal, None), true),
+            (Condition::lease("a", Compare::Equal, Some(7.into())), false),
+        ] {
+            let result = kv.txn(Txn::new().when(condition.clone()).otherwise(Op::get("a"))).await.unwrap();
+            assert_eq!(
+                (result.succeeded, result.results.len(), result.revision),
+                (holds, (!holds).into(), 3),
+                "{condition:?}"
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_has_one_revision_and_reads_its_own_writes() {
+    on_both(async |kv| {
+        kv.put("c", "old").await.unwrap();
+        let txn = Txn::new()
+            .then(Op::put("b", "1"))
+            .then(Op::delete("c"))
+            .then(Op::put("a", "2"))
+            .then(Op::get(Keys::all()));
+        let result = kv.txn(txn).await.unwrap();
+        let read = Vec::from_iter(
+            result.results[3].entries.iter().map(|entry| (&entry.key[..], entry.mod_revision)),
+        );
+        assert_eq!((result.revision, read), (3, vec![(&b"a"[..], 3), (b"b", 3)]));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_transaction_applies_nothing() {
+    on_both(async |kv| {
+        let large = vec![0; Size::Value.max() as usize];
+        for key in 0..33u8 {
+            kv.put([b'l', key], &large).await.unwrap();
+        }
+        let (before, txn) = (kv.usage().await.unwrap(), || Txn::new().then(Op::put("a", "1")));
+        for (txn, expected) in [
+            (txn().then(Op::put(vec![1; 4097], "")), Size::Key),
+            (txn().then(Op::put("b", [&large[..], &[0]].concat())), Size::Value),
+            (txn().then(Op::put("b", &large)).otherwise(Op::put("b", &large)), Size::Transaction),
+            ((0..128).fold(txn(), |txn, _| txn.then(Op::get("a"))), Size::Operations),
+            (txn().then(Op::get(Keys::prefix("l"))), Size::Reads),
+            (txn().then(Op::delete(Keys::prefix("l"))), Size::Deletions),
+        ] {
+            let error = kv.txn(txn).await.unwrap_err();
+            assert!(matches!(error, Error::TooLarge { what, .. } if what == expected), "{error}");
+            assert_eq!(error.outcome(), Outcome::NotDone);
+        }
+        assert_eq!(kv.txn(txn().then(Op::put("", ""))).await, Err(Error::EmptyKey));
+        assert_eq!(kv.txn(txn().then(Op::delete(Keys::all()))).await, Err(Error::DuplicateKey("a".into())));
+        assert_eq!(
+            kv.txn(txn().then(Op::put_with_lease("b", "", 7.into()))).await,
+            Err(Error::LeaseNotFound(7.into()))
+        );
+        assert_eq!((kv.usage().await, kv.get("a").await), (Ok(before), Ok(None)));
+        assert_eq!(kv.scan(Keys::prefix("l")).all().await.unwrap().len(), 33);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_store_takes_only_writes_that_do_not_grow_it() {
+    on_both(async |kv| {
+        kv.put("a", "long value").await.unwrap();
+        kv.set_limits(Limits::default().with_bytes_max(1)).await.unwrap();
+        assert!(matches!(kv.put("b", "").await, Err(Error::Full { bytes: 268, max: 1, .. })));
+        assert!(matches!(kv.grant(SECOND).await, Err(Error::Full { .. })));
+        assert_eq!((kv.put("a", "short").await, kv.delete("a").await), (Ok(3), Ok(1)));
+        let usage = kv.usage().await.unwrap();
+        assert_eq!((usage.keys, usage.leases, usage.bytes), (0, 0, 0));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_keeps_its_revision_until_that_is_compacted() {
+    on_both(async |kv| {
+        for key in ["p/a", "p/b", "p/c", "q"] {
+            kv.put(key, "old").await.unwrap();
+        }
+        let mut scan = kv.scan(Keys::prefix("p/")).page_size(1);
+        assert_eq!(scan.next_page().await.unwrap().unwrap()[0].key, "p/a");
+        kv.txn(Txn::new().then(Op::put("p/b", "new")).then(Op::put("p/bb", "new")).then(Op::delete("p/c")))
+            .await
+            .unwrap();
+        let (mut late, rest) = (scan.clone(), scan.all().await.unwrap());
+        assert_eq!(
+            Vec::from_iter(rest.iter().map(|it| [&it.key, &it.value])),
+            [["p/b", "old"], ["p/c", "old"]]
+        );
+        assert_eq!(scan.watch().next().await.unwrap().len(), 3);
+        assert!(matches!(
+            kv.scan("q").at(7).all().await,
+            Err(Error::FutureRevision { requested: 7, current: 6, .. })
+        ));
+        kv.set_limits(Limits::default().with_history_bytes_max(0)).await.unwrap();
+        kv.put("q", "new").await.unwrap();
+        assert!(matches!(late.next_page().await, Err(Error::Compacted { requested: 5, oldest: 7, .. })));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_value_survives_a_new_field_and_is_not_misread() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        port: u16,
+    }
+    #[derive(Serialize, Deserialize, PartialEq, Debug)]
+    struct New {
+        host: Option<String>,
+        port: u16,
+    }
+    on_both(async |kv| {
+        kv.put_typed("a", &Old { port: 80 }).await.unwrap();
+        assert_eq!(kv.get_typed("a").await, Ok(Some(New { host: None, port: 80 })));
+        kv.put("raw", [1, 0]).await.unwrap();
+        for key in ["a", "raw"] {
+            assert!(matches!(kv.get_typed::<u16>(key).await, Err(Error::Codec(text)) if text.contains(key)));
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_majority_only_stale_reads_work() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    kv.put("a", "1").await.unwrap();
+    tokio::time::sleep(SECOND).await;
+    [1, 2].into_iter().for_each(|id| cluster.crash(id));
+    tokio::time::sleep(2 * SECOND).await;
+    for kv in [&kv, &cluster.members[&3]] {
+        let error = kv.put("a", "2").await.unwrap_err();
+        assert!(error.is_transient() && error.outcome() == Outcome::NotDone, "{error}");
+        assert!(kv.get("a").await.is_err());
+        assert_eq!(kv.with_consistency(Consistency::Sequential).get("a").await.unwrap().unwrap().value, "1");
+    }
+}

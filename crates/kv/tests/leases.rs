@@ -1,0 +1,114 @@
+//! Leases on the paused clock.
+
+use quorate_kv::error::Size;
+use quorate_kv::{Error, Keys};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::api::on_both;
+use crate::cluster::{Cluster, SECOND};
+
+#[tokio::test(start_paused = true)]
+async fn an_expiry_deletes_the_keys_in_one_revision_and_on_time() {
+    on_both(async |kv| {
+        let _long = kv.grant(1000 * SECOND).await.unwrap();
+        let lease = kv.grant(3 * SECOND).await.unwrap();
+        for key in ["b", "a", "taken off"] {
+            kv.put_with_lease(key, "", lease).await.unwrap();
+        }
+        kv.put("taken off", "").await.unwrap();
+        sleep(2 * SECOND).await;
+        assert_eq!(kv.time_to_live(lease).await, Ok(SECOND));
+        kv.renew(lease).await.unwrap();
+        let (renewed, mut watch) = (Instant::now(), kv.watch(Keys::all()).await.unwrap());
+        let changes = watch.next().await.unwrap();
+        assert!((3 * SECOND..SECOND * 31 / 10).contains(&renewed.elapsed()), "{:?}", renewed.elapsed());
+        assert_eq!(
+            Vec::from_iter(changes.iter().map(|it| (&it.key[..], it.entry.is_none()))),
+            [(&b"a"[..], true), (b"b", true)]
+        );
+        assert_eq!(
+            [kv.renew(lease).await, kv.revoke(lease).await],
+            [(); 2].map(|()| Err(Error::LeaseNotFound(lease)))
+        );
+        assert_eq!(kv.grant(SECOND / 100).await, Err(Error::InvalidTtl(SECOND / 100)));
+        assert_eq!(kv.usage().await.map(|usage| (usage.keys, usage.leases)), Ok((1, 1)));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewed_lease_survives_frozen_leaders_and_ends_after_a_drop() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    let lease = kv.lease(3 * SECOND).await.unwrap();
+    kv.put_with_lease("a", "", lease.id()).await.unwrap();
+    for _ in 0..4 {
+        cluster.freeze(cluster.leader().unwrap());
+        assert!(timeout(10 * SECOND, lease.lost()).await.is_err());
+        cluster.heal();
+        cluster.settle().await;
+    }
+    assert!(kv.get("a").await.unwrap().is_some());
+    drop(lease);
+    sleep(4 * SECOND).await;
+    assert_eq!(kv.get("a").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_is_cut_off_learns_of_the_loss_before_the_expiry() {
+    let mut cluster = Cluster::formed().await;
+    let lease = cluster.client(100).lease(3 * SECOND).await.unwrap();
+    let member = &cluster.members[&1];
+    member.put_with_lease("a", "", lease.id()).await.unwrap();
+    sleep(5 * SECOND).await;
+    cluster.freeze(100);
+    lease.lost().await;
+    assert!(member.get("a").await.unwrap().is_some());
+    sleep(SECOND).await;
+    assert_eq!(member.get("a").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_outlast_an_outage_and_expire_after_a_restart_from_snapshots() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    kv.put_with_lease("a", "", kv.grant(10 * SECOND).await.unwrap()).await.unwrap();
+    for id in 1..=3 {
+        cluster.members[&id].node().snapshot().await.unwrap();
+    }
+    (1..=3).for_each(|id| cluster.crash(id));
+    sleep(100 * SECOND).await;
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    assert!(kv.get("a").await.unwrap().is_some());
+    sleep(11 * SECOND).await;
+    assert_eq!(kv.get("a").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_leases_that_end_at_once_all_expire() {
+    let cluster = Cluster::formed().await;
+    let kv = &cluster.members[&1];
+    for key in 0..20u8 {
+        kv.put_with_lease([key], vec![0; 100_000], kv.grant(SECOND).await.unwrap()).await.unwrap();
+    }
+    sleep(SECOND * 3 / 2).await;
+    assert_eq!(kv.usage().await.map(|usage| (usage.bytes, usage.revision)), Ok((0, 41)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_takes_no_more_than_it_can_delete() {
+    let cluster = Cluster::formed().await;
+    let (kv, value) = (&cluster.members[&1], vec![0; Size::Value.max() as usize]);
+    let lease = kv.lease(SECOND).await.unwrap();
+    for key in 0..31u8 {
+        kv.put_with_lease([key], &value, lease.id()).await.unwrap();
+    }
+    assert!(matches!(
+        kv.put_with_lease("a", &value, lease.id()).await,
+        Err(Error::TooLarge { what: Size::Lease, .. })
+    ));
+    lease.revoke().await.unwrap();
+    assert_eq!(kv.usage().await.unwrap().bytes, 0);
+}

@@ -1,0 +1,14 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+#![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
+
+mod api;
+mod cluster;
+mod disk;
+mod leases;
+mod model;
+#[cfg(unix)]
+mod processes;
+mod simulation;
+mod watches;
+mod workload;

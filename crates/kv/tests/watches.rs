@@ -1,0 +1,134 @@
+//! Watches through gaps, compaction and restores.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use quorate_kv::raft::storage::Memory;
+use quorate_kv::{Config, Error, Handle, Keys, Limits, Member, Op, Txn};
+use tokio::time::{sleep, timeout};
+
+use crate::api::on_both;
+use crate::cluster::{Cluster, SECOND};
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_starts_now_or_at_a_past_or_future_revision() {
+    on_both(async |kv| {
+        kv.put("a", "2").await.unwrap();
+        let mut watches = [kv.watch_from("a", 0), kv.watch("a").await.unwrap(), kv.watch_from("a", 5)];
+        assert!(timeout(SECOND, watches[2].next()).await.is_err());
+        for key in ["ab", "a", "a"] {
+            kv.put(key, "").await.unwrap();
+        }
+        for (watch, expected) in watches.iter_mut().zip([2, 4, 5]) {
+            assert_eq!(watch.next().await.unwrap()[0].revision, expected);
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revision_that_is_larger_than_a_page_arrives_whole() {
+    for feed_bytes_max in [1, 16 << 20] {
+        let mut cluster = Cluster::with(0, feed_bytes_max).await;
+        let kv = cluster.client(100);
+        for batch in 0..8u8 {
+            let put = |txn: Txn, key| txn.then(Op::put([&[batch, key][..], &[0; 1000]].concat(), ""));
+            kv.txn((0..100).fold(Txn::new(), put)).await.unwrap();
+        }
+        let mut watch = kv.watch(Keys::all()).await.unwrap();
+        assert_eq!(kv.delete(Keys::all()).await, Ok(800));
+        let changes = watch.next().await.unwrap();
+        assert!(changes.len() == 800 && changes.is_sorted_by_key(|change| &change.key));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_watch_ends_at_a_compaction_and_a_quiet_one_does_not() {
+    let mut cluster = Cluster::with(0, 20_000).await;
+    let kv = cluster.client(100);
+    kv.set_limits(Limits::default().with_history_bytes_max(100_000)).await.unwrap();
+    let (slow, mut quiet) = (kv.watch("busy").await.unwrap(), kv.watch("quiet").await.unwrap());
+    let quiet = tokio::spawn(async move { quiet.next().await });
+    for _ in 0..1000 {
+        kv.put("busy", "").await.unwrap();
+        sleep(SECOND / 200).await;
+    }
+    assert!(matches!(slow.collect::<Vec<_>>().await[..], [Err(Error::Compacted { requested: 2, .. })]));
+    // No member keeps its feed, so the quiet watch needs the history.
+    sleep(3 * SECOND).await;
+    cluster.freeze(100);
+    cluster.members[&1].put("quiet", "").await.unwrap();
+    for id in 1..=3 {
+        cluster.members[&id].node().snapshot().await.unwrap();
+        cluster.crash(id);
+        cluster.start(id).await;
+        cluster.settle().await;
+    }
+    cluster.heal();
+    assert_eq!(quiet.await.unwrap().unwrap()[0].revision, 1002);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reports_an_outage_and_then_continues() {
+    let mut cluster = Cluster::formed().await;
+    let mut watch = cluster.client(100).watch("a").await.unwrap();
+    cluster.freeze(100);
+    cluster.members[&1].put("a", "").await.unwrap();
+    assert!(watch.next().await.unwrap_err().is_transient());
+    cluster.heal();
+    assert_eq!(watch.next().await.unwrap()[0].revision, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_watches_than_each_limit_get_their_changes_and_leave_room_for_writes() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    let watches = join_all((0..1200).map(|_| kv.watch("a"))).await;
+    let waiting = watches.into_iter().map(|watch| tokio::spawn(async { watch.unwrap().next().await }));
+    let waiting = join_all(Vec::from_iter(waiting));
+    sleep(SECOND / 4).await;
+    let written = async { (kv.put("a", "").await, waiting.await) };
+    let (revision, seen) = timeout(SECOND / 5, written).await.unwrap();
+    assert!(seen.into_iter().all(|changes| Ok(changes.unwrap().unwrap()[0].revision) == revision));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_ends_watches_and_scans() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    kv.put("a", "").await.unwrap();
+    let backup = cluster.members[&1].node().backup().await.unwrap();
+    kv.put("b", "").await.unwrap();
+    let (mut watch, mut scan) = (kv.watch("a").await.unwrap(), kv.scan(Keys::all()).page_size(1));
+    scan.next_page().await.unwrap();
+    let mut unused = scan.watch();
+    (1..=3).for_each(|id| cluster.crash(id));
+    let disk = Memory::new(99);
+    backup.restore(disk.clone(), 1).unwrap();
+    let restored =
+        Member::start(Config::new(1), disk, Arc::new(cluster.network.join(1.into()))).await.unwrap();
+    assert_eq!(restored.put("a", "another revision 3").await, Ok(3));
+    assert_eq!(kv.put("a", "").await, Ok(4));
+    assert_eq!([watch.next().await, unused.next().await], [Err(Error::Restored), Err(Error::Restored)]);
+    assert_eq!(scan.next_page().await, Err(Error::Restored));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_members_watch_ends_with_the_member() {
+    let cluster = Cluster::formed().await;
+    let member = &cluster.members[&1];
+    let watch = member.watch("a").await.unwrap();
+    member.put("a", "").await.unwrap();
+    member.shutdown().await;
+    assert!(matches!(&watch.collect::<Vec<_>>().await[..], [Ok(_), Err(error)] if !error.is_transient()));
+    assert!(timeout(SECOND, member.put("a", "")).await.unwrap().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_tells_its_watches() {
+    let cluster = Cluster::formed().await;
+    let mut watch = cluster.members[&1].watch("a").await.unwrap();
+    cluster.freeze(1);
+    assert!(watch.next().await.unwrap_err().to_string().contains("no leader"));
+}
