@@ -172,7 +172,7 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// A [`StartError`] if there is no Tokio runtime, or system randomness is unavailable.
+    /// A [`StartError`](crate::StartError) if there is no Tokio runtime, or system randomness is unavailable.
     pub fn client(cluster: ClusterId) -> Result<Self, crate::StartError> {
         Builder::anonymous(cluster)?.start_client(crate::Names::new(crate::Tcp, crate::SystemResolver))
     }
