@@ -1,6 +1,7 @@
 //! Leader election and distributed locks with leases and fencing tokens, on a Raft group of their own.
 //!
-//! Start a [`Coordinator`] in each member, and a [`LockClient`] in any other process. The [manual](crate::manual::locks) gives the guarantees and limits.
+//! Start a [`Coordinator`] in each member, and a [`LockClient`] in any other process. The
+//! [manual](crate::manual::locks) gives the guarantees and limits.
 //!
 #![cfg_attr(feature = "wal", doc = concat!("```no_run\n", include_str!("../../examples/election.rs"), "```"))]
 

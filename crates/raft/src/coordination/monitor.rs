@@ -55,19 +55,17 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
             }
         };
         published.send_if_modified(|it| replace(&mut it.handovers, count) != count);
-        let changed = node.wait(|status| progress(status) != seen);
+        let (term, changed) = (node.status().term, node.wait(|status| progress(status) != seen));
         let changed = match until_expiry.filter(|_| is_leader) {
             // A new leader ticks at once, because it may not last until the next tick.
-            Some(_) if replace(&mut ticked_term, node.status().term) != ticked_term => {
-                timeout(Duration::ZERO, changed).await
-            }
+            Some(_) if term != ticked_term => timeout(Duration::ZERO, changed).await,
             Some(pause) => timeout(pause.min(TICK_INTERVAL_MAX), changed).await,
             None => Ok(changed.await),
         };
         match changed {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return,
-            Err(_) if node.propose(Request::Tick).await.is_ok() => {}
+            Err(_) if node.propose(Request::Tick).await.is_ok() => ticked_term = term,
             Err(_) => sleep(RETRY_PAUSE).await,
         }
     }
