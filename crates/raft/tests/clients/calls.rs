@@ -10,7 +10,11 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn commands_apply_once_through_loss_and_crashes() {
     let mut cluster = Cluster::formed(|_, _| {}).await;
-    let (client, mut faults) = (cluster.client(100), Faults::default());
+    // A fifth of the attempts are lost. The default timeouts leave room for only four in a call.
+    let (mut config, mut faults) = (ClientConfig::default().with_timeout(120 * SECOND), Faults::default());
+    config.attempt_timeout = SECOND / 50;
+    let client =
+        Client::<Counter>::with_config(Servers::from_seed(cluster.join(100), SEED).unwrap(), config).unwrap();
     (faults.loss, faults.duplication, faults.jitter) = (100_000, 100_000, SECOND / 50);
     cluster.transports[&100].set(faults);
     let mut totals = Vec::new();
