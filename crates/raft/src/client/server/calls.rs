@@ -113,8 +113,11 @@ impl<S: StateMachine> Calls<S> {
             }
             Request::Poll { cursor, keys, log, wait } => {
                 application()?;
-                // A node that is cut off would leave its subscribers waiting while the others commit.
-                ready(node).await?;
+                // A node that is cut off would leave its subscribers waiting while the others commit. One that has
+                // stopped still delivers what it has applied.
+                if !node.is_stopping() {
+                    ready(node).await?;
+                }
                 if !log.is_related(node.read_token()) {
                     return Err(ReadError::ForeignToken.into());
                 }
