@@ -97,7 +97,7 @@ struct Shared<S: StateMachine> {
     feed: Arc<Buffer>,
     /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
     #[cfg_attr(not(feature = "typed"), allow(dead_code))]
-    endpoint: Option<(Weak<dyn Transport>, u64)>,
+    endpoint: AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
     _claim: StorageClaim,
 }
 
@@ -218,7 +218,7 @@ impl<S: StateMachine> Node<S> {
             quota,
             reads: Gauge::new(config.reads_max),
             feed,
-            endpoint,
+            endpoint: AssertUnwindSafe(endpoint),
             _claim: claim,
         }));
         node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;

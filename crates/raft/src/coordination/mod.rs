@@ -59,6 +59,10 @@ enum Access {
     Remote(Client<LockTable>),
 }
 
+// A client's state is behind locks and stays valid after a panic. `Observer` has these traits in released versions.
+impl std::panic::UnwindSafe for Access {}
+impl std::panic::RefUnwindSafe for Access {}
+
 impl Access {
     fn member(&self) -> Option<&Coordinator> {
         if let Self::Member(coordinator) = self { Some(coordinator) } else { None }
