@@ -1,6 +1,7 @@
-use std::collections::BTreeMap;
+mod encoding;
 
-use crate::codec::{self, Reader, Writer};
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::{Error, Operation, PartitionId, PartitionMap, Plan, Step};
 
 /// The durable state of a partitioned cluster: the map, the latest plan and its progress.
@@ -13,8 +14,15 @@ pub struct Catalog {
     map: PartitionMap,
     revision: u64,
     plan: Plan,
-    /// Operations start in order, and this many have started.
+    /// How many operations at the plan's end were carried over from earlier plans.
+    carried: usize,
+    /// The operations before this index have started, except for those in `passed`.
     started: usize,
+    /// The waiting operations that later ones have overtaken. A split keeps the ID that the plan gives its right half;
+    /// other operations have 0.
+    passed: BTreeMap<usize, PartitionId>,
+    /// The running operations that are set aside.
+    stuck: BTreeSet<usize>,
     /// The current step of each unfinished operation, by its index in the plan.
     running: BTreeMap<usize, Step>,
     progress: Progress,
@@ -49,13 +57,25 @@ pub(crate) enum Change {
     StartNext,
     FinishStep(usize),
     Cancel,
+    Start(usize),
+    SetAside(usize),
 }
 
 impl Catalog {
     /// Creates a catalog with an empty plan. All replicas of a catalog must start from the same map.
     pub fn new(map: PartitionMap) -> Self {
         let plan = Plan::unchecked(&map, Vec::new());
-        Self { map, revision: 0, plan, started: 0, running: BTreeMap::new(), progress: Progress::default() }
+        Self {
+            map,
+            revision: 0,
+            plan,
+            carried: 0,
+            started: 0,
+            passed: BTreeMap::new(),
+            stuck: BTreeSet::new(),
+            running: BTreeMap::new(),
+            progress: Progress::default(),
+        }
     }
 
     /// The map, with all finished steps.
@@ -68,7 +88,7 @@ impl Catalog {
         self.revision
     }
 
-    /// The latest plan, finished or not.
+    /// The latest plan, finished or not. It ends with the operations that were [stuck](Self::stuck) when it was submitted.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
@@ -83,9 +103,24 @@ impl Catalog {
         self.running.iter().map(|(index, step)| (*index, step))
     }
 
-    /// Whether the latest plan has ended, so that another can be submitted.
+    /// The partitions of the steps that failed and are set aside. Pass them to
+    /// [`Planner::skip`](crate::planner::Planner::skip), because a new plan may not change them.
+    ///
+    /// Such a step stays in [`steps`](Self::steps) until a retry succeeds.
+    pub fn stuck(&self) -> impl Iterator<Item = PartitionId> {
+        let operations = self.stuck.iter().map(|index| &self.plan.operations()[*index]);
+        BTreeSet::from_iter(operations.flat_map(Operation::partitions)).into_iter()
+    }
+
+    /// Whether the latest plan has ended, and no step is stuck.
     pub fn is_idle(&self) -> bool {
-        self.running.is_empty() && self.waiting().is_none()
+        self.running.is_empty() && self.waiting().next().is_none()
+    }
+
+    /// Whether another plan can be submitted: all that is left of the latest one is stuck, or waits for a stuck step.
+    /// The new plan takes over the stuck steps, and replaces the waiting operations.
+    pub fn accepts_plans(&self) -> bool {
+        self.running.len() == self.stuck.len() && self.startable().next().is_none()
     }
 
     /// Applies a command.
@@ -100,14 +135,14 @@ impl Catalog {
             return Err(stale);
         }
         match &command.change {
-            Change::Submit(plan) => {
-                self.admit(plan)?;
-                (self.plan, self.started, self.progress) = (plan.clone(), 0, Progress::of(plan));
-            }
-            Change::StartNext => {
-                let step = Step::first(self.startable().ok_or(stale)?, &self.map, self.next_id())?;
-                self.running.insert(self.started, step);
-                self.started += 1;
+            Change::Submit(plan) => self.submit(plan)?,
+            Change::StartNext => self.start(self.started, stale)?,
+            Change::Start(index) => self.start(*index, stale)?,
+            Change::SetAside(index) => {
+                self.running.get(index).ok_or(stale)?;
+                self.stuck.insert(*index);
+                // Later plans predict the IDs of their splits from the map.
+                self.map.reserve(self.next_id());
             }
             Change::FinishStep(index) => {
                 let step = self.running.get(index).ok_or(stale)?;
@@ -119,6 +154,7 @@ impl Catalog {
                     self.progress.bytes_done = self.progress.bytes_done.saturating_add(operation.bytes());
                 }
                 self.running.remove(index);
+                self.stuck.remove(index);
                 self.running.extend(next.map(|step| (*index, step)));
             }
             Change::Cancel => {
@@ -135,16 +171,90 @@ impl Catalog {
     }
 
     pub(crate) fn admit(&self, plan: &Plan) -> Result<(), Error> {
-        if self.is_idle() { plan.applied_to(&self.map).map(drop) } else { Err(Error::Busy) }
+        if !self.accepts_plans() || plan.operations().iter().any(|operation| self.conflicts(operation)) {
+            return Err(Error::Busy);
+        }
+        plan.applied_to(&self.map).map(drop)
     }
 
-    /// The next operation, unless a running one uses or creates one of its partitions.
-    pub(crate) fn startable(&self) -> Option<&Operation> {
-        self.waiting().filter(|operation| !self.conflicts(operation))
+    fn submit(&mut self, plan: &Plan) -> Result<(), Error> {
+        self.admit(plan)?;
+        self.plan = plan.followed_by(self.stuck.iter().map(|index| self.plan.operations()[*index].clone()));
+        self.running =
+            (plan.operations().len()..).zip(std::mem::take(&mut self.running).into_values()).collect();
+        self.stuck = self.running.keys().copied().collect();
+        (self.carried, self.started, self.progress) = (self.stuck.len(), 0, Progress::of(&self.plan));
+        self.passed.clear();
+        Ok(())
     }
 
-    fn waiting(&self) -> Option<&Operation> {
-        self.plan.operations().get(self.started).filter(|_| !self.progress.cancelled)
+    fn start(&mut self, index: usize, stale: Error) -> Result<(), Error> {
+        let operations = self.plan.operations();
+        if !self.waiting().any(|other| other == index) || self.conflicts(&operations[index]) {
+            return Err(stale);
+        }
+        let mut next_id = self.next_id();
+        let passed = Vec::from_iter((self.started..index).map(|passed| match operations[passed] {
+            Operation::Split { .. } => {
+                let after = PartitionId::new(next_id.get() + 1);
+                (passed, std::mem::replace(&mut next_id, after))
+            }
+            _ => (passed, PartitionId::new(0)),
+        }));
+        let step =
+            Step::first(&operations[index], &self.map, self.passed.get(&index).copied().unwrap_or(next_id))?;
+        self.passed.extend(passed);
+        self.passed.remove(&index);
+        self.running.insert(index, step);
+        self.started = self.started.max(index + 1);
+        Ok(())
+    }
+
+    /// The number of operations in the plan as it was submitted.
+    pub(crate) fn submitted(&self) -> usize {
+        self.plan.operations().len() - self.carried
+    }
+
+    #[cfg(feature = "tokio")]
+    pub(crate) fn is_stuck(&self, index: usize) -> bool {
+        self.stuck.contains(&index)
+    }
+
+    /// The change that starts an operation, in format version 1 if that can express it.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn change_to_start(&self, index: usize) -> Change {
+        if index == self.started { Change::StartNext } else { Change::Start(index) }
+    }
+
+    /// The operations that have not started, in order.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = usize> {
+        self.passed
+            .keys()
+            .copied()
+            .chain(self.started..self.submitted())
+            .take_while(|_| !self.progress.cancelled)
+    }
+
+    /// The waiting operations that depend on no unfinished one. An operation depends on the earlier ones that use or
+    /// create one of its partitions, and on those that free room on its target.
+    pub(crate) fn startable(&self) -> impl Iterator<Item = usize> {
+        let operations = self.plan.operations();
+        let own = self.running.keys().filter(|index| **index < self.submitted());
+        let mut vacated = BTreeMap::new();
+        own.rev().for_each(|index| vacated.extend(operations[*index].source().map(|node| (node, *index))));
+        let mut used =
+            BTreeSet::from_iter(self.running.keys().flat_map(|index| operations[*index].partitions()));
+        self.waiting().filter(move |index| {
+            let (operation, partitions) = (&operations[*index], operations[*index].partitions());
+            let is_free = partitions.iter().all(|id| !used.contains(id) && self.map.get(*id).is_some());
+            let lacks_room =
+                operation.target().and_then(|to| vacated.get(&to)).is_some_and(|first| first < index);
+            used.extend(partitions);
+            if let Some(from) = operation.source() {
+                vacated.entry(from).and_modify(|first| *first = *index.min(first)).or_insert(*index);
+            }
+            is_free && !lacks_room
+        })
     }
 
     fn conflicts(&self, operation: &Operation) -> bool {
@@ -154,55 +264,19 @@ impl Catalog {
         })
     }
 
-    /// Skips the IDs that running splits have taken.
+    /// The IDs in the results of running steps, and those kept for waiting splits.
+    fn taken_ids(&self) -> impl Iterator<Item = PartitionId> {
+        self.running
+            .values()
+            .flat_map(Step::results)
+            .map(|result| result.id)
+            .chain(self.passed.values().copied())
+    }
+
     fn next_id(&self) -> PartitionId {
-        let taken = self.running.values().flat_map(Step::results);
-        taken.map(|result| PartitionId::new(result.id.get() + 1)).fold(self.map.next_id(), Ord::max)
-    }
-
-    fn write(&self, writer: &mut Writer) {
-        self.map.write(writer);
-        self.plan.write(writer);
-        let Progress { done, bytes_done, cancelled, .. } = self.progress;
-        writer.u64(self.revision).count(self.started).count(done).u64(bytes_done).u8(cancelled.into());
-        writer.count(self.running.len());
-        for (index, step) in self.steps() {
-            let new_id = if let Step::Split { right, .. } = step { right.id.get() } else { 0 };
-            writer.count(index).u8(phase(step, &self.plan.operations()[index])).u64(new_id);
-        }
-    }
-
-    /// Derives the running steps from the map again, so that they cannot disagree with it.
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        let (map, plan) = (PartitionMap::read(reader)?, Plan::read(reader)?);
-        let (revision, started) = (codec::counter(reader, "revision")?, reader.u32()? as usize);
-        let (done, bytes_done, cancelled) =
-            (reader.u32()? as usize, reader.u64()?, reader.flag("cancelled")?);
-        codec::check(done <= started && started <= plan.operations().len(), "started")?;
-        let progress = Progress { done, bytes_done, cancelled, ..Progress::of(&plan) };
-        let mut catalog = Self { map, revision, plan, started, running: BTreeMap::new(), progress };
-        for _ in 0..reader.count(13)? {
-            let (index, phase, new_id) = (reader.u32()? as usize, reader.u8()?, PartitionId::read(reader)?);
-            codec::check(index < started && !catalog.conflicts(&catalog.plan.operations()[index]), "step")?;
-            let (operation, map) = (&catalog.plan.operations()[index], &catalog.map);
-            let step = match (phase, operation) {
-                (FIRST, _) => Some(Step::first(operation, map, new_id)?),
-                (SECOND, &Operation::Move { partition, from, .. }) => {
-                    Some(Step::first(&Operation::RemoveReplica { partition, from }, map, new_id)?)
-                }
-                (ROLLING_BACK, _) => Step::first(operation, map, new_id)?.rollback(),
-                _ => None,
-            };
-            let taken = catalog.running.values().flat_map(Step::results).any(|result| result.id == new_id);
-            let unused = !taken && map.get(new_id).is_none();
-            codec::check(unused || !matches!(operation, Operation::Split { .. }), "step")?;
-            catalog.running.insert(index, step.ok_or(codec::invalid("phase"))?);
-        }
-        Ok(catalog)
+        self.taken_ids().map(|id| PartitionId::new(id.get() + 1)).fold(self.map.next_id(), Ord::max)
     }
 }
-
-codec::encoding!(Catalog, b'C');
 
 impl Progress {
     fn of(plan: &Plan) -> Self {
@@ -210,32 +284,6 @@ impl Progress {
         Self { total: plan.operations().len(), bytes_total, ..Self::default() }
     }
 }
-
-impl Command {
-    fn write(&self, writer: &mut Writer) {
-        writer.u64(self.revision);
-        match &self.change {
-            Change::Submit(plan) => plan.write(writer.u8(0)),
-            Change::StartNext => _ = writer.u8(1),
-            Change::FinishStep(index) => _ = writer.u8(2).count(*index),
-            Change::Cancel => _ = writer.u8(3),
-        }
-    }
-
-    fn read(reader: &mut Reader<'_>) -> Result<Self, Error> {
-        let revision = reader.u64()?;
-        let change = match reader.u8()? {
-            0 => Change::Submit(Plan::read(reader)?),
-            1 => Change::StartNext,
-            2 => Change::FinishStep(reader.u32()? as usize),
-            3 => Change::Cancel,
-            _ => return Err(codec::invalid("command")),
-        };
-        Ok(Self { revision, change })
-    }
-}
-
-codec::encoding!(Command, b'O');
 
 fn phase(step: &Step, operation: &Operation) -> u8 {
     match (step, operation.target()) {

@@ -1,4 +1,5 @@
-//! An encoding is a byte that names the type, a byte with the format version, and little-endian fields.
+//! An encoding is a byte that names the type, a byte with the format version, and little-endian fields. A value is
+//! written in version 1 unless it needs version 2.
 
 use quorate_core::wire;
 
@@ -9,6 +10,16 @@ pub(crate) type Reader<'a> = wire::Reader<&'a [u8], Error>;
 pub(crate) struct Writer(Vec<u8>);
 
 impl Writer {
+    /// Marks the encoding as version 2.
+    pub(crate) fn extended(&mut self) -> &mut Self {
+        self.0[1] = 2;
+        self
+    }
+
+    pub(crate) fn is_extended(&self) -> bool {
+        self.0[1] == 2
+    }
+
     pub(crate) fn u8(&mut self, value: u8) -> &mut Self {
         self.0.push(value);
         self
@@ -35,23 +46,26 @@ impl Writer {
 }
 
 pub(crate) fn encode(kind: u8, write: impl FnOnce(&mut Writer)) -> Vec<u8> {
-    let mut writer = Writer(vec![kind, VERSION]);
+    let mut writer = Writer(vec![kind, 1]);
     write(&mut writer);
     writer.0
 }
 
+/// `extend` runs after `read`, and is told whether the fields of version 2 follow.
 pub(crate) fn decode<T>(
     kind: u8,
     bytes: &[u8],
     read: impl FnOnce(&mut Reader<'_>) -> Result<T, Error>,
+    extend: impl FnOnce(&mut T, &mut Reader<'_>, bool) -> Result<(), Error>,
 ) -> Result<T, Error> {
     let mut reader = Reader::new(bytes);
     check(reader.u8()? == kind, "type")?;
-    match reader.u8()? {
-        VERSION => {}
+    let is_extended = match reader.u8()? {
+        version @ 1..=2 => version == 2,
         other => return Err(Error::FormatVersion(other)),
-    }
-    let value = read(&mut reader)?;
+    };
+    let mut value = read(&mut reader)?;
+    extend(&mut value, &mut reader, is_extended)?;
     reader.finish()?;
     Ok(value)
 }
@@ -75,9 +89,12 @@ pub(crate) fn invalid(field: &'static str) -> Error {
     wire::Error::Field(field).into()
 }
 
-/// Adds `encode` and `decode` to a type that has `write` and `read`.
+/// Adds `encode`, `decode` and serde to a type that has `write` and `read`.
 macro_rules! encoding {
     ($type:ty, $kind:literal) => {
+        $crate::codec::encoding!($type, $kind, |_, _, _| Ok(()), Self::encode);
+    };
+    ($type:ty, $kind:literal, $extend:expr, $serialize:expr) => {
         impl $type {
             /// Encodes the value in a versioned format that is the same on all platforms. It has no checksum.
             pub fn encode(&self) -> Vec<u8> {
@@ -91,11 +108,24 @@ macro_rules! encoding {
             /// [`Error::FormatVersion`] for another format version, [`Error::Decode`] for malformed bytes, or the
             /// error for the invariant that the value would violate.
             pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
-                $crate::codec::decode($kind, bytes, Self::read)
+                $crate::codec::decode($kind, bytes, Self::read, $extend)
+            }
+        }
+
+        /// Serializes as bytes, in the type's own versioned format.
+        #[cfg(feature = "serde")]
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_bytes(&$serialize(self))
+            }
+        }
+
+        #[cfg(feature = "serde")]
+        impl<'de> serde::Deserialize<'de> for $type {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                Self::decode(&bytes::Bytes::deserialize(deserializer)?).map_err(serde::de::Error::custom)
             }
         }
     };
 }
 pub(crate) use encoding;
-
-const VERSION: u8 = 1;

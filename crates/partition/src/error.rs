@@ -50,7 +50,7 @@ pub enum Error {
     /// The map has changed since the plan was made.
     #[error("the plan is for map version {planned}, but the map is at {version}; plan again")]
     StalePlan { planned: u64, version: u64 },
-    /// Another plan is unfinished.
+    /// Another plan is unfinished, or the plan changes a [stuck](crate::Catalog::stuck) partition.
     #[error("another plan is unfinished; resume or cancel it first")]
     Busy,
     /// A command is a duplicate, or lost a race with another.
@@ -60,7 +60,7 @@ pub enum Error {
     #[error("cannot decode: {0}")]
     Decode(#[from] wire::Error),
     /// The bytes were written in another format version.
-    #[error("cannot decode format version {0}; this release reads version 1")]
+    #[error("cannot decode format version {0}; this release reads versions 1 and 2")]
     FormatVersion(u8),
 }
 

@@ -2,7 +2,10 @@
 //!
 //! The application implements [`Cluster`]. The executor keeps no state of its own: its progress is in the [`Catalog`].
 //! Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each new plan. Or
-//! [`start`](Executor::start) it in the background, where it also retries a plan that has failed.
+//! [`start`](Executor::start) it in the background, where it also retries the steps that have failed.
+//!
+//! A step that keeps failing is set aside. It blocks only its own partition: the rest of the plan runs, and so do later
+//! plans. [`Catalog::stuck`] lists such partitions.
 //!
 //! ```
 //! use std::sync::Mutex;
@@ -53,12 +56,12 @@ mod run;
 mod running;
 mod session;
 
-use run::Run;
+use run::{Run, Scope};
 use running::Reporter;
 pub use running::{ExecutorEvent, ExecutorStatus, RunningExecutor};
 use session::Session;
 
-/// The application's side of a rebalance: storage for the [`Catalog`], and the four steps that change data.
+/// The application's side of a rebalance: storage for the [`Catalog`], and the steps that change data.
 ///
 /// Each step gets the descriptors that result from it. Store them with the data, for [`Partition::check`].
 ///
@@ -103,6 +106,30 @@ pub trait Cluster: Send + Sync + 'static {
         merged: &Partition,
         right: &Partition,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
+
+    /// Stores the descriptor and makes `node` the leader. Implement it before you turn on
+    /// [`Planner::balance_leaders`](crate::planner::Planner::balance_leaders), because the default fails.
+    fn transfer_leadership(
+        &self,
+        partition: &Partition,
+        node: NodeId,
+    ) -> impl Future<Output = Result<(), BoxError>> + Send {
+        let _ = (partition, node);
+        async { Err(Stuck::new("`Cluster::transfer_leadership` is not implemented").into()) }
+    }
+}
+
+/// The error of a step that cannot succeed for now, as when its partition has no majority. The executor sets the step
+/// aside without further attempts.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Stuck(String);
+
+impl Stuck {
+    /// Creates the error.
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self(reason.into())
+    }
 }
 
 /// The throttle and retry limits of an [`Executor`].
@@ -129,7 +156,8 @@ pub struct Config {
     /// How long one `load` or `commit` may take. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub catalog_timeout: Duration,
-    /// How often a step or catalog access is tried before the run fails, at least 1. Default: 10.
+    /// How often a step is tried before it is set aside, and a catalog access before the run fails, at least 1.
+    /// Default: 10.
     pub attempts_max: u32,
     /// The delay before the first retry. It doubles each time. Default: 50 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
@@ -137,6 +165,9 @@ pub struct Config {
     /// The longest delay before a retry. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
+    /// Whether a failing step can be overtaken and set aside. Both need format version 2 of the catalog, so turn this off
+    /// while release 0.1.1 runs one of its replicas. Default: on.
+    pub set_aside: bool,
 }
 
 impl Config {
@@ -169,6 +200,7 @@ impl Default for Config {
             attempts_max: 10,
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(5),
+            set_aside: true,
         }
     }
 }
@@ -197,6 +229,8 @@ pub enum EventKind<'a> {
     Retrying(&'a (dyn std::error::Error + Send + Sync)),
     /// The step is done and recorded in the map.
     Finished,
+    /// The last attempt failed. The step is set aside, and the plan goes on without it.
+    Stuck(&'a (dyn std::error::Error + Send + Sync)),
 }
 
 /// Why a run stopped early.
@@ -209,10 +243,10 @@ pub enum RunError {
     /// The catalog could not be read or written. The last command may still take effect.
     #[error("cannot access the catalog; call `resume` when it is available")]
     Catalog(#[source] BoxError),
-    /// A step failed `attempts_max` times. The plan is unfinished.
+    /// A step failed `attempts_max` times. All operations that do not depend on a failed step are done.
     #[error("cannot {step}; resume the plan, or cancel and resume it")]
     Step {
-        /// The step that failed.
+        /// The first step that failed. [`Catalog::stuck`] lists the partitions of all.
         step: Box<Step>,
         /// The error of the last attempt.
         source: BoxError,
@@ -236,8 +270,8 @@ impl HasOutcome for RunError {
 
 /// Runs plans against a [`Cluster`].
 ///
-/// Operations start in the plan's order and overlap if they concern different partitions. Two executors may run at
-/// once, as after a leader change: each command applies once, and epochs fence the steps.
+/// Operations overlap if they concern different partitions. They start in the plan's order, unless a step is failing.
+/// Two executors may run at once, as after a leader change: each command applies once, and epochs fence the steps.
 #[doc(alias("rebalancer", "migration"))]
 pub struct Executor<C> {
     cluster: Arc<C>,
@@ -278,7 +312,8 @@ impl<C: Cluster> Executor<C> {
     }
 
     /// Stores the plan in the catalog and runs it until it is complete or cancelled. If the catalog's latest plan is
-    /// this one, it resumes. A cancelled plan that has changed nothing starts again.
+    /// this one, it resumes. A cancelled plan that has changed nothing starts again. The stuck steps of earlier plans
+    /// are left for [`resume`](Self::resume).
     ///
     /// Dropping the future aborts the steps in flight, like a crash.
     ///
@@ -287,29 +322,32 @@ impl<C: Cluster> Executor<C> {
     /// See [`RunError`].
     pub async fn run(&self, plan: &Plan) -> Result<Progress, RunError> {
         let changed = self.changed.subscribe();
-        Run::new(self, self.submit(plan).await?).finish(changed).await
+        Run::new(self, self.submit(plan).await?, Scope::Submitted).finish(changed).await
     }
 
     async fn submit(&self, plan: &Plan) -> Result<Session<'_, C>, RunError> {
         let mut session = Session::open(self).await?;
         let revision = session.catalog.revision();
         let catalog = &session.catalog;
-        let again = catalog.is_idle() && catalog.map().version() == plan.map_version();
-        while session.catalog.plan() != plan || (again && session.catalog.revision() == revision) {
+        let has_ended = catalog.waiting().next().is_none()
+            && catalog.steps().all(|(index, _)| index >= catalog.submitted());
+        let again = has_ended && catalog.map().version() == plan.map_version();
+        let is_stored = |catalog: &Catalog| plan.is_prefix_of(catalog.plan(), catalog.submitted());
+        while !is_stored(&session.catalog) || (again && session.catalog.revision() == revision) {
             session.catalog.admit(plan)?;
             session.commit(Change::Submit(plan.clone())).await?;
         }
         Ok(session)
     }
 
-    /// Runs what is left of the catalog's latest plan, if anything. Dropping the future is like a crash.
+    /// Runs what is left of the catalog's latest plan, and retries all stuck steps. Dropping the future is like a crash.
     ///
     /// # Errors
     ///
     /// See [`RunError`].
     pub async fn resume(&self) -> Result<Progress, RunError> {
         let changed = self.changed.subscribe();
-        Run::new(self, Session::open(self).await?).finish(changed).await
+        Run::new(self, Session::open(self).await?, Scope::All).finish(changed).await
     }
 
     /// Durably cancels the catalog's unfinished plan, if there is one.

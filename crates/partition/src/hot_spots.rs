@@ -113,7 +113,8 @@ pub enum Advice {
     SplitBySize(Vec<u8>),
     /// The partition is hot. This position halves its sampled requests.
     SplitByLoad(Vec<u8>),
-    /// This key, or its hash slot, has over three quarters of the load or all of the bytes, so no split helps.
+    /// This key, or its hash slot, has over three quarters of the load or all of the bytes, so no split helps. Or the
+    /// load moves through the keys in order, as with time stamps, and has reached this one.
     #[doc(alias("hot key"))]
     Unsplittable(Vec<u8>),
     /// The partition has stayed small and idle. Merge it with a neighbour that is also cold.
@@ -136,8 +137,9 @@ struct Watch {
     window_start: Option<Duration>,
     requests: u64,
     load: u64,
-    /// A uniform sample of the `sampled` requests since the partition became hot (reservoir sampling).
-    sample: Vec<Vec<u8>>,
+    /// A uniform sample of the `sampled` requests since the partition became hot (reservoir sampling), each with
+    /// its number.
+    sample: Vec<(u64, Vec<u8>)>,
     sampled: u64,
     hot_for: Duration,
     cold_for: Duration,
@@ -164,9 +166,10 @@ impl Detector {
         watch.requests += 1;
         watch.sampled += 1;
         if watch.sample.len() < self.config.samples {
-            watch.sample.push(key.to_vec());
+            watch.sample.push((watch.sampled, key.to_vec()));
         } else if let Some(evicted) = watch.sample.get_mut(self.rng.range(0..watch.sampled) as usize) {
-            key.clone_into(evicted);
+            evicted.0 = watch.sampled;
+            key.clone_into(&mut evicted.1);
         }
     }
 
@@ -188,7 +191,7 @@ impl Detector {
         }
         let sustained = |time: Duration| !time.is_zero() && time >= config.sustain;
         let by_size = (bytes > config.split_bytes).then(|| halve(partition, sizes, 1.0, Advice::SplitBySize));
-        let by_load = || halve(partition, watch.sample.iter().map(|key| (key, 1)), 0.75, Advice::SplitByLoad);
+        let by_load = || watch.advise(partition);
         let Some(advice) = by_size.flatten().or_else(|| sustained(watch.hot_for).then(by_load)?) else {
             return sustained(watch.cold_for).then_some(Advice::Cold);
         };
@@ -208,6 +211,23 @@ impl Detector {
 }
 
 impl Watch {
+    fn advise(&self, partition: &Partition) -> Option<Advice> {
+        let advice =
+            halve(partition, self.sample.iter().map(|(_, key)| (key, 1)), 0.75, Advice::SplitByLoad)?;
+        let (Advice::SplitByLoad(at), quarter @ QUARTER_MIN..) = (&advice, self.sample.len() / 4) else {
+            return Some(advice);
+        };
+        // If the load has crossed the split point, one half would get all of it.
+        let mut sample = Vec::from_iter(&self.sample);
+        sample.sort_unstable();
+        let [oldest, newest] = [&sample[..quarter], &sample[sample.len() - quarter..]].map(|part| {
+            let right = part.iter().filter(|(_, key)| *partition.scheme.position(key) >= **at);
+            right.count() as f64 / quarter as f64
+        });
+        let has_crossed = (newest - oldest).abs() > 0.5 && !(0.25..=0.75).contains(&newest);
+        Some(if has_crossed { Advice::Unsplittable(sample.last()?.1.clone()) } else { advice })
+    }
+
     fn measure(&mut self, now: Duration, bytes: u64, config: &Config) {
         if bytes > config.merge_bytes {
             self.cold_for = Duration::ZERO;
@@ -266,3 +286,6 @@ fn halve<K: AsRef<[u8]>>(
     });
     imbalances.skip(1).min().map(|(_, position)| split(position))
 }
+
+/// The fewest keys in a quarter of the sample that can show a trend.
+const QUARTER_MIN: usize = 4;

@@ -93,7 +93,15 @@ impl PartitionMap {
             Error::require(valid, "start", format_args!("\"{}\"", given.escape_ascii()), reason)?;
             let (id, replicas) = (PartitionId::new(id), replica_set(replicas)?);
             entries.push(Entry {
-                partition: Partition { id, epoch: 1, scheme, start, end: None, replicas },
+                partition: Partition {
+                    cluster: ClusterId::default(),
+                    id,
+                    epoch: 1,
+                    scheme,
+                    start,
+                    end: None,
+                    replicas,
+                },
                 changed: 1,
             });
         }
@@ -109,10 +117,13 @@ impl PartitionMap {
         })
     }
 
-    /// Names the map's cluster, so that it rejects the deltas and plans of another. The default is cluster 0.
+    /// Names the map's cluster, so that it rejects the deltas and plans of another, and a router its redirects. The
+    /// default is cluster 0.
     #[must_use]
     pub fn with_cluster(self, cluster: ClusterId) -> Self {
-        Self { cluster, ..self }
+        let named =
+            |entry: &Entry| Entry { partition: entry.partition.clone().with_cluster(cluster), ..*entry };
+        Self { cluster, table: Table::new(self.table.iter_from(&[]).map(named).collect()), ..self }
     }
 
     /// The cluster that the map belongs to.
@@ -285,6 +296,13 @@ impl PartitionMap {
         let delta = self.delta(self.version - 1, entries);
         self.install(&delta);
         delta
+    }
+
+    /// Keeps later splits from using the IDs below `next_id`.
+    pub(crate) fn reserve(&mut self, next_id: PartitionId) {
+        if next_id > self.next_id {
+            (self.next_id, self.version) = (next_id, self.version + 1);
+        }
     }
 
     pub(crate) fn next_id(&self) -> PartitionId {

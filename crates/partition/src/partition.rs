@@ -3,8 +3,8 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
 use quorate_core::text::pad;
+use quorate_core::{ClusterId, NodeId};
 use quorate_ring::{KeyHash, Slots};
 
 use crate::codec::{self, Reader, Writer};
@@ -99,8 +99,9 @@ impl Scheme {
 
 /// A partition's descriptor: its range, replicas and epoch. Cloning it does not allocate.
 #[doc(alias("shard", "region", "tablet", "range descriptor"))]
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub struct Partition {
+    pub(crate) cluster: ClusterId,
     pub(crate) id: PartitionId,
     pub(crate) epoch: u64,
     pub(crate) scheme: Scheme,
@@ -113,6 +114,18 @@ impl Partition {
     /// The partition's ID.
     pub fn id(&self) -> PartitionId {
         self.id
+    }
+
+    /// The [cluster](crate::PartitionMap::with_cluster) of the partition's map, or 0 if it is unknown. A router refuses a
+    /// redirect with another cluster's descriptor. `==` ignores it.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// Names the cluster. Call it after [`decode`](Self::decode): serde keeps the cluster, but `encode` does not.
+    #[must_use]
+    pub fn with_cluster(self, cluster: ClusterId) -> Self {
+        Self { cluster, ..self }
     }
 
     /// Grows with each split, merge and replica change. Of two descriptors that contain a key, the one with the higher
@@ -137,7 +150,8 @@ impl Partition {
         Some(slot(&self.start).unwrap_or(0)..self.end().and_then(slot).unwrap_or(count))
     }
 
-    /// The nodes that hold the partition: at least one, all distinct. A router tries the first one first.
+    /// The nodes that hold the partition: at least one, all distinct. The first is the preferred leader,
+    /// which a router tries first.
     pub fn replicas(&self) -> &[NodeId] {
         &self.replicas
     }
@@ -210,6 +224,15 @@ impl Partition {
         self.with_replicas(self.replicas.iter().copied().filter(|other| *other != node))
     }
 
+    pub(crate) fn led_by(&self, node: NodeId) -> Result<Self, Error> {
+        if !self.replicas.contains(&node) {
+            return Err(Error::NotReplica { partition: self.id, node });
+        }
+        self.with_replicas(
+            [node].into_iter().chain(self.replicas.iter().copied().filter(|other| *other != node)),
+        )
+    }
+
     /// The replicas that `other` lacks.
     pub(crate) fn absent_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = NodeId> + 'a {
         self.replicas.iter().copied().filter(|node| !other.replicas.contains(node))
@@ -236,6 +259,7 @@ impl Partition {
         codec::check(end.is_empty() || (scheme.is_boundary(end) && start < end), "end")?;
         let replicas = replica_set(reader.list::<_, Vec<_>>(|reader| reader.u64().map(NodeId::new))?)?;
         Ok(Self {
+            cluster: ClusterId::default(),
             id,
             epoch,
             scheme,
@@ -244,9 +268,34 @@ impl Partition {
             replicas,
         })
     }
+
+    fn read_cluster(&mut self, reader: &mut Reader<'_>, is_extended: bool) -> Result<(), Error> {
+        if is_extended {
+            self.cluster = reader.u64()?.into();
+        }
+        Ok(())
+    }
+
+    #[cfg(feature = "serde")]
+    fn encode_with_cluster(&self) -> Vec<u8> {
+        codec::encode(b'P', |writer| {
+            self.write(writer);
+            if self.cluster != ClusterId::default() {
+                writer.extended().u64(self.cluster.get());
+            }
+        })
+    }
 }
 
-codec::encoding!(Partition, b'P');
+codec::encoding!(Partition, b'P', Self::read_cluster, Self::encode_with_cluster);
+
+impl PartialEq for Partition {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { cluster: _, id, epoch, scheme, start, end, replicas } = self;
+        (id, epoch, scheme, start, end, replicas)
+            == (&other.id, &other.epoch, &other.scheme, &other.start, &other.end, &other.replicas)
+    }
+}
 
 /// For example, `p2 ["g", "p") on [1, 2, 3] at epoch 4`.
 impl fmt::Display for Partition {

@@ -20,13 +20,17 @@ pub enum Operation {
     Split { partition: PartitionId, at: Vec<u8> },
     /// Merges two adjacent partitions that have the same replicas.
     Merge { left: PartitionId, right: PartitionId },
+    /// A move off a dead node. The executor does not limit how many of these leave one node at once.
+    Replace { partition: PartitionId, from: NodeId, to: NodeId, bytes: u64 },
+    /// Makes `to` the first replica, which is the preferred leader.
+    TransferLeadership { partition: PartitionId, to: NodeId },
 }
 
 impl Operation {
     /// The estimated number of bytes to copy.
     pub fn bytes(&self) -> u64 {
         match self {
-            Self::Move { bytes, .. } | Self::AddReplica { bytes, .. } => *bytes,
+            Self::Move { bytes, .. } | Self::Replace { bytes, .. } | Self::AddReplica { bytes, .. } => *bytes,
             _ => 0,
         }
     }
@@ -34,7 +38,7 @@ impl Operation {
     /// The node that gains a replica.
     pub fn target(&self) -> Option<NodeId> {
         match self {
-            Self::Move { to, .. } | Self::AddReplica { to, .. } => Some(*to),
+            Self::Move { to, .. } | Self::Replace { to, .. } | Self::AddReplica { to, .. } => Some(*to),
             _ => None,
         }
     }
@@ -42,7 +46,9 @@ impl Operation {
     /// The node that loses a replica.
     pub fn source(&self) -> Option<NodeId> {
         match self {
-            Self::Move { from, .. } | Self::RemoveReplica { from, .. } => Some(*from),
+            Self::Move { from, .. } | Self::Replace { from, .. } | Self::RemoveReplica { from, .. } => {
+                Some(*from)
+            }
             _ => None,
         }
     }
@@ -61,10 +67,12 @@ impl Operation {
         }
     }
 
-    /// The partitions that must exist before the operation. One may be listed twice.
-    pub(crate) fn partitions(&self) -> [PartitionId; 2] {
+    /// The partitions that the operation changes. Both are the same, except in a merge.
+    pub fn partitions(&self) -> [PartitionId; 2] {
         match *self {
             Self::Move { partition, .. }
+            | Self::Replace { partition, .. }
+            | Self::TransferLeadership { partition, .. }
             | Self::AddReplica { partition, .. }
             | Self::RemoveReplica { partition, .. }
             | Self::Split { partition, .. } => [partition; 2],
@@ -93,6 +101,12 @@ impl Operation {
             Self::RemoveReplica { partition, from } => writer.u8(2).u64(partition.get()).u64(from.get()),
             Self::Split { partition, at } => writer.u8(3).u64(partition.get()).bytes(at),
             Self::Merge { left, right } => writer.u8(4).u64(left.get()).u64(right.get()),
+            Self::Replace { partition, from, to, bytes } => {
+                writer.extended().u8(5).u64(partition.get()).u64(from.get()).u64(to.get()).u64(*bytes)
+            }
+            Self::TransferLeadership { partition, to } => {
+                writer.extended().u8(6).u64(partition.get()).u64(to.get())
+            }
         };
     }
 
@@ -109,6 +123,13 @@ impl Operation {
             2 => Self::RemoveReplica { partition, from: reader.u64()?.into() },
             3 => Self::Split { partition, at: codec::bytes(reader)?.to_vec() },
             4 => Self::Merge { left: partition, right: PartitionId::read(reader)? },
+            5 => Self::Replace {
+                partition,
+                from: reader.u64()?.into(),
+                to: reader.u64()?.into(),
+                bytes: reader.u64()?,
+            },
+            6 => Self::TransferLeadership { partition, to: reader.u64()?.into() },
             _ => return Err(codec::invalid("operation")),
         })
     }
@@ -126,6 +147,10 @@ impl fmt::Display for Operation {
             }
             Self::Split { partition, at } => write!(f, "split {partition} at \"{}\"", at.escape_ascii()),
             Self::Merge { left, right } => write!(f, "merge {right} into {left}"),
+            Self::Replace { partition, from, to, .. } => {
+                write!(f, "replace the replica of {partition} on dead node {from} with one on node {to}")
+            }
+            Self::TransferLeadership { partition, to } => write!(f, "let node {to} lead {partition}"),
         }?;
         match self.bytes() {
             0 => Ok(()),
@@ -219,6 +244,17 @@ impl Plan {
 
     pub(crate) fn unchecked(map: &PartitionMap, operations: Vec<Operation>) -> Self {
         Self { cluster: map.cluster(), map_version: map.version(), operations }
+    }
+
+    pub(crate) fn followed_by(&self, more: impl IntoIterator<Item = Operation>) -> Self {
+        Self { operations: self.operations.iter().cloned().chain(more).collect(), ..*self }
+    }
+
+    /// Whether this is the first `len` operations of `other`.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn is_prefix_of(&self, other: &Self, len: usize) -> bool {
+        (self.cluster, self.map_version) == (other.cluster, other.map_version)
+            && self.operations == other.operations[..len]
     }
 
     pub(crate) fn applied_to(&self, map: &PartitionMap) -> Result<PartitionMap, Error> {

@@ -1,16 +1,17 @@
-//! Plans the moves that balance partitions over nodes.
+//! Plans the moves that repair partitions and balance them over nodes.
 //!
 //! ```
-//! use quorate_partition::planner::{Node, Planner};
+//! use quorate_partition::planner::{Node, NodeState, Planner};
 //! use quorate_partition::{PartitionMap, Slots};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut map = PartitionMap::from_slots(&Slots::with_copies(12, 2, [1, 2, 3])?)?;
-//! let planner = Planner::new(2).nodes([Node::new(1), Node::new(2), Node::new(3).drain(), Node::new(4)]);
-//! let plan = planner.plan(&map)?;
-//! assert_eq!(plan.operations().len(), 8); // the replicas of node 3
-//! plan.apply(&mut map)?;
-//! assert!(planner.plan(&map)?.is_empty());
+//! let mut map = PartitionMap::from_slots(&Slots::with_copies(12, 3, [1, 2, 3])?)?;
+//! let planner = Planner::new(3).nodes([1, 2, 4]).nodes([Node::new(3).state(NodeState::Dead)]);
+//! let proposal = planner.propose(&map)?;
+//! assert_eq!(proposal.plan.operations().len(), 12); // the replicas of node 3
+//! assert!(proposal.problems.is_empty());
+//! proposal.plan.apply(&mut map)?;
+//! assert!(planner.propose(&map)?.plan.is_empty());
 //! # Ok(())
 //! # }
 //! ```
@@ -18,12 +19,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::NodeId;
-use quorate_ring::Location;
 
 use crate::{Error, PartitionId, PartitionMap, Plan};
 
 mod balance;
 mod layout;
+mod leaders;
+mod node;
 mod order;
 mod places;
 mod ranking;
@@ -31,70 +33,7 @@ mod refine;
 mod repair;
 
 use layout::Layout;
-
-/// A node that can hold replicas.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Node {
-    id: NodeId,
-    weight: u32,
-    capacity: u64,
-    location: Option<Location>,
-}
-
-impl Node {
-    /// Creates a node with weight 1, no capacity limit and no location.
-    pub fn new(id: impl Into<NodeId>) -> Self {
-        Self { id: id.into(), weight: 1, capacity: u64::MAX, location: None }
-    }
-
-    /// Sets the node's relative share of the size and load.
-    #[must_use]
-    pub fn weight(self, weight: u32) -> Self {
-        Self { weight, ..self }
-    }
-
-    /// Sets the weight to zero, which moves all replicas away. Use it for a dead node too.
-    #[must_use]
-    pub fn drain(self) -> Self {
-        self.weight(0)
-    }
-
-    /// Limits the total size of the node's replicas, in bytes.
-    #[must_use]
-    pub fn capacity(self, bytes: u64) -> Self {
-        Self { capacity: bytes, ..self }
-    }
-
-    /// Sets the node's zone and rack. If one node has a location, each node with a positive weight needs one.
-    #[must_use]
-    pub fn location(self, location: Location) -> Self {
-        Self { location: Some(location), ..self }
-    }
-
-    /// Sets the node's zone, with an unnamed rack.
-    #[must_use]
-    pub fn zone(self, zone: impl Into<String>) -> Self {
-        self.location(Location::new(zone, ""))
-    }
-}
-
-impl From<NodeId> for Node {
-    fn from(id: NodeId) -> Self {
-        Self::new(id)
-    }
-}
-
-impl From<u64> for Node {
-    fn from(id: u64) -> Self {
-        Self::new(id)
-    }
-}
-
-impl From<quorate_ring::Node> for Node {
-    fn from(node: quorate_ring::Node) -> Self {
-        Self::new(node.id).weight(node.weight)
-    }
-}
+pub use node::{Node, NodeState};
 
 /// What one replica of a partition costs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -113,7 +52,7 @@ impl Usage {
     }
 }
 
-/// The level of [`Location`] over which a partition's replicas are spread.
+/// The level of [`Location`](crate::Location) over which a partition's replicas are spread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub enum FailureDomain {
@@ -136,7 +75,7 @@ pub enum PlanError {
     #[error("node {0} is listed twice")]
     DuplicateNode(NodeId),
     /// The map names a node that the planner was not given.
-    #[error("node {node} holds {partition} but is not listed; to empty it, list it with `Node::drain`")]
+    #[error("node {node} holds {partition} but is not listed; to empty it, list it as draining or dead")]
     UnknownNode { partition: PartitionId, node: NodeId },
     /// Only some nodes have a location.
     #[error("node {0} has no location, but other nodes have one")]
@@ -156,11 +95,16 @@ pub enum PlanError {
     /// A pinned partition would have to change.
     #[error("{partition} is pinned, but {reason}")]
     Pinned { partition: PartitionId, reason: String },
+    /// Too few of a partition's replicas answer for it to change.
+    #[error(
+        "{partition} cannot be repaired: only {live} of its {replicas} replicas answer; restart one of its nodes"
+    )]
+    NoQuorum { partition: PartitionId, live: usize, replicas: usize },
 }
 
 /// The goal of a rebalance: the nodes, the replication factor and the constraints.
 ///
-/// The planner first restores the replication factor, empties drained nodes, and enforces failure domains and
+/// The planner first replaces dead replicas, restores the replication factor, empties draining nodes, and enforces failure domains and
 /// capacities. It then evens out the cost per unit of weight. A partition's cost is the sum of its shares of all bytes
 /// and all load, plus a little for its existence. One number for both keeps the two goals from undoing each other.
 ///
@@ -176,6 +120,10 @@ pub struct Planner {
     domain: FailureDomain,
     per_domain_max: Option<usize>,
     tolerance: f64,
+    negligible: Usage,
+    skipped: BTreeSet<PartitionId>,
+    needs_majority: bool,
+    balance_leaders: bool,
 }
 
 impl Planner {
@@ -189,6 +137,10 @@ impl Planner {
             domain: FailureDomain::Zone,
             per_domain_max: None,
             tolerance: 0.05,
+            negligible: Usage::new(1 << 10, 100),
+            skipped: BTreeSet::new(),
+            needs_majority: true,
+            balance_leaders: false,
         }
     }
 
@@ -219,7 +171,8 @@ impl Planner {
         Self { domain, ..self }
     }
 
-    /// Limits a partition's replicas in one failure domain. The default is the lowest limit that the nodes allow.
+    /// Limits a partition's replicas in one failure domain. By default the limit is the lowest that the nodes allow, and
+    /// a partition with more replicas than there are domains uses each domain.
     #[must_use]
     pub fn replicas_per_domain_max(self, limit: usize) -> Self {
         Self { per_domain_max: Some(limit), ..self }
@@ -233,18 +186,48 @@ impl Planner {
         Self { tolerance, ..self }
     }
 
-    /// Plans the operations that take `map` to the goal. The same inputs give the same plan.
+    /// Sets the differences between two nodes that are too small to matter. A measure counts less as the cluster's total
+    /// approaches them, so that a nearly idle or empty cluster is not rebalanced. The default is 1 KiB and a load of 100,
+    /// which suits requests a second.
+    #[must_use]
+    pub fn negligible(self, negligible: Usage) -> Self {
+        Self { negligible, ..self }
+    }
+
+    /// Leaves these partitions as they are, even if they need a repair. Use it for [`Catalog::stuck`](crate::Catalog::stuck).
+    #[must_use]
+    pub fn skip(mut self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
+        self.skipped.extend(partitions);
+        self
+    }
+
+    /// Sets whether a partition can change only while a majority of its replicas answers, as with Raft. Otherwise one is
+    /// enough. The default is `true`.
+    #[must_use]
+    pub fn needs_majority(self, needs_majority: bool) -> Self {
+        Self { needs_majority, ..self }
+    }
+
+    /// Sets whether plans end by evening out the first replicas, which are the preferred leaders. It needs
+    /// `Cluster::transfer_leadership`. The default is `false`.
+    #[must_use]
+    pub fn balance_leaders(self, balance_leaders: bool) -> Self {
+        Self { balance_leaders, ..self }
+    }
+
+    /// Plans all that can be done towards the goal, and lists the constraints that stay unmet. The partitions with the
+    /// fewest sound replicas come first. The same inputs give the same result.
     ///
     /// # Errors
     ///
-    /// A [`PlanError`] that names the constraint.
-    pub fn plan(&self, map: &PartitionMap) -> Result<Plan, PlanError> {
+    /// A [`PlanError`] for an invalid setting or list of nodes.
+    pub fn propose(&self, map: &PartitionMap) -> Result<Proposal, PlanError> {
         Error::require((1..=16).contains(&self.replicas), "replicas", self.replicas, "must be 1 to 16")?;
         Error::require((0.0..=1.0).contains(&self.tolerance), "tolerance", self.tolerance, "must be 0 to 1")?;
         Error::positive("replicas_per_domain_max", self.per_domain_max.unwrap_or(1))?;
         self.pinned.iter().try_for_each(|id| map.require(*id).map(drop))?;
         let mut layout = Layout::new(self, map)?;
-        repair::repair(&mut layout, self.replicas)?;
+        repair::repair(&mut layout, self.replicas);
         if layout.uniform {
             balance::balance(&mut layout, 0.0);
             refine::refine(&mut layout);
@@ -252,6 +235,42 @@ impl Planner {
             // The floor exceeds rounding errors, so each move is a true gain and the search ends.
             balance::balance(&mut layout, self.tolerance.max(1e-9));
         }
-        Ok(Plan::unchecked(map, order::operations(&layout)))
+        let shifts = order::shifts(&layout);
+        let mut operations = order::operations(&layout, &shifts);
+        if self.balance_leaders {
+            operations.extend(leaders::transfers(&layout, &shifts));
+        }
+        Ok(Proposal { plan: Plan::unchecked(map, operations), problems: layout.problems })
     }
+
+    /// Like [`propose`](Self::propose), but makes a plan only if it reaches the goal.
+    ///
+    /// # Errors
+    ///
+    /// A [`PlanError`] that names the first unmet constraint.
+    pub fn plan(&self, map: &PartitionMap) -> Result<Plan, PlanError> {
+        let Proposal { plan, problems } = self.propose(map).map_err(|error| self.first_error(error))?;
+        problems.into_iter().next().map_or(Ok(plan), Err)
+    }
+
+    /// Too few nodes are reported before the nodes that the list lacks.
+    fn first_error(&self, error: PlanError) -> PlanError {
+        let nodes = self.nodes.iter().filter(|node| node.weight > 0).count();
+        match error {
+            PlanError::UnknownNode { .. } if nodes < self.replicas => {
+                PlanError::TooFewNodes { replicas: self.replicas, nodes }
+            }
+            error => error,
+        }
+    }
+}
+
+/// The result of [`Planner::propose`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Proposal {
+    /// What can be done.
+    pub plan: Plan,
+    /// The constraints that are unmet after the plan.
+    pub problems: Vec<PlanError>,
 }

@@ -1,4 +1,4 @@
-use quorate_core::{HasOutcome, NodeId, Outcome};
+use quorate_core::{ClusterId, HasOutcome, NodeId, Outcome};
 
 use crate::codec::{self, Reader, Writer};
 use crate::{Error, Partition};
@@ -32,6 +32,11 @@ impl Redirect {
             Self::Stale(partitions) => {
                 writer.u8(0).count(partitions.len());
                 partitions.iter().for_each(|partition| partition.write(writer));
+                if partitions.iter().any(|partition| partition.cluster != ClusterId::default()) {
+                    partitions
+                        .iter()
+                        .for_each(|partition| _ = writer.extended().u64(partition.cluster.get()));
+                }
                 writer
             }
             Self::NotLeader(None) => writer.u8(1).u8(0),
@@ -48,6 +53,15 @@ impl Redirect {
             _ => Err(codec::invalid("redirect")),
         }
     }
+
+    fn read_clusters(&mut self, reader: &mut Reader<'_>, is_extended: bool) -> Result<(), Error> {
+        if let (Self::Stale(partitions), true) = (self, is_extended) {
+            for partition in partitions {
+                partition.cluster = reader.u64()?.into();
+            }
+        }
+        Ok(())
+    }
 }
 
-codec::encoding!(Redirect, b'R');
+codec::encoding!(Redirect, b'R', Self::read_clusters, Self::encode);

@@ -26,16 +26,18 @@
 //! # }
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+mod cache;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_core::{Backoff, Checkable, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome, Rng};
+use quorate_core::{Backoff, Checkable, ClusterId, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{BoxError, Delta, Error, Partition, PartitionId, PartitionMap, Redirect};
+use self::cache::Cache;
+use crate::{BoxError, Delta, Error, Partition, PartitionMap, Redirect};
 
 /// Where a router gets newer versions of the map.
 pub trait MapSource: Send + Sync {
@@ -73,6 +75,9 @@ pub struct Config {
     /// How long a fetch may take. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_timeout: Duration,
+    /// How long calls avoid a node that has failed a request. One call then tries it again. Default: 5 s.
+    #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
+    pub avoid_for: Duration,
     /// Seeds the jitter. Give each process its own seed. Default: 0.
     pub seed: u64,
 }
@@ -98,6 +103,7 @@ impl Default for Config {
             backoff_max: Duration::from_millis(500),
             refresh_interval_min: Duration::from_millis(10),
             refresh_timeout: Duration::from_secs(2),
+            avoid_for: Duration::from_secs(5),
             seed: 0,
         }
     }
@@ -131,12 +137,21 @@ pub enum CallError<E> {
     /// The caller's function failed. The request may have been executed, so it was not sent again.
     #[error(transparent)]
     Request(E),
+    /// No replica executed the request, and one answered with a descriptor of another cluster.
+    #[error("request not executed: node {node} belongs to cluster {theirs}; check its address")]
+    #[non_exhaustive]
+    WrongCluster {
+        /// The node that was asked.
+        node: NodeId,
+        /// The cluster in its answer.
+        theirs: ClusterId,
+    },
 }
 
 impl<E> HasOutcome for CallError<E> {
     fn outcome(&self) -> Outcome {
         match self {
-            Self::Redirects { .. } => Outcome::NotDone,
+            Self::Redirects { .. } | Self::WrongCluster { .. } => Outcome::NotDone,
             Self::Request(_) => Outcome::Unknown,
         }
     }
@@ -164,20 +179,6 @@ struct Shared<S> {
     fetching: tokio::sync::Mutex<Option<Instant>>,
 }
 
-struct Cache {
-    map: Arc<PartitionMap>,
-    /// Descriptors from redirects that are newer than the map. They keep a partition reachable before the authority
-    /// has recorded a step.
-    hints: VecDeque<Partition>,
-    /// The node to try first, where it is not the first replica.
-    preferred: BTreeMap<PartitionId, NodeId>,
-    /// Partitions whose last replica has failed a request since the map changed. Nodes that are gone send no redirects.
-    suspects: BTreeSet<PartitionId>,
-    fetches: u64,
-    last_fetch: Result<(), RefreshError>,
-    rng: Rng,
-}
-
 impl<S: MapSource> Router<S> {
     /// Creates a router that starts from `map`, which may be any earlier version of the source's map.
     ///
@@ -186,15 +187,7 @@ impl<S: MapSource> Router<S> {
     /// [`Error::Config`] if `backoff_min` or `refresh_timeout` is zero, or `backoff_max` is below `backoff_min`.
     pub fn new(map: PartitionMap, source: S, config: Config) -> Result<Self, Error> {
         config.validate()?;
-        let cache = Mutex::new(Cache {
-            map: Arc::new(map),
-            hints: VecDeque::new(),
-            preferred: BTreeMap::new(),
-            suspects: BTreeSet::new(),
-            fetches: 0,
-            last_fetch: Ok(()),
-            rng: Rng::from_seed(config.seed),
-        });
+        let cache = Mutex::new(Cache::new(map, &config));
         Ok(Self(Arc::new(Shared { source, config, cache, fetching: tokio::sync::Mutex::new(None) })))
     }
 
@@ -205,16 +198,16 @@ impl<S: MapSource> Router<S> {
 
     /// Returns the cached route of `key`.
     pub fn route(&self, key: &[u8]) -> Route {
-        self.cache().route(key)
+        self.cache().route(key, None)
     }
 
     /// Calls `send` with the key's route, and again with a better route after each [`Redirect`].
     ///
-    /// `send` must bound its own wait. It returns a redirect only if the request was certainly not executed. After any
-    /// other error, later calls try the next replica, and refresh the map after the last one. To scan key ranges, call with a cursor, and continue from the
-    /// [`end`](Partition::end) of the route that was served.
+    /// `send` must bound its own wait. It returns a redirect only if the request was certainly not executed. To scan
+    /// key ranges, call with a cursor, and continue from the [`end`](Partition::end) of the route that was served.
     ///
-    /// Dropping the future drops the attempt in flight and does not affect other calls.
+    /// After an error or [`Redirect::Unavailable`], calls for all partitions [avoid](Config::avoid_for) the node, unless a
+    /// replica names it as the leader. Dropping the future drops the attempt in flight, which counts as an error.
     ///
     /// # Errors
     ///
@@ -224,36 +217,39 @@ impl<S: MapSource> Router<S> {
         F: Future<Output = Result<Result<T, Redirect>, E>>,
     {
         let config = &self.0.config;
-        let (mut backoff, mut refresh, mut redirects) = (None, None, 0_u32);
+        let (mut backoff, mut refresh, mut redirects, mut foreign) = (None, None, 0_u32, None);
         let mut tried = Vec::new();
-        let mut route = self.route(key);
-        if self.cache().suspects.remove(&route.partition.id) {
+        if self.cache().take_outdated(key) {
             refresh = self.refresh().await.err();
-            route = self.route(key);
         }
+        let mut route = self.cache().dispatch(key, None);
         loop {
-            let last = match send(route.clone()).await {
-                Ok(Ok(response)) => return Ok(response),
-                Ok(Err(redirect)) => redirect,
-                Err(error) => {
-                    self.cache().fail(&route);
-                    return Err(CallError::Request(error));
-                }
+            let mut attempt = Attempt { cache: &self.0.cache, route: &route, is_answered: false };
+            let answer = send(route.clone()).await.map_err(CallError::Request)?;
+            attempt.is_answered = true;
+            drop(attempt);
+            let mut last = match answer {
+                Ok(response) => return Ok(response),
+                Err(redirect) => redirect,
             };
+            if let Some(theirs) = self.cache().foreign_cluster(&last) {
+                (foreign, last) =
+                    (Some(CallError::WrongCluster { node: route.node, theirs }), Redirect::Unavailable);
+            }
             let crowded = self.cache().learn(key, &route, &last);
             redirects = redirects.saturating_add(1);
             if redirects > config.redirects_max {
-                return Err(CallError::Redirects { redirects, last, refresh });
+                return Err(foreign.unwrap_or(CallError::Redirects { redirects, last, refresh }));
             }
             tried.push((route.partition.epoch, route.node));
             let untried = |route: &Route| !tried.contains(&(route.partition.epoch, route.node));
-            let next = self.route(key);
+            let next = self.cache().route(key, Some(&last));
             let unexplained =
                 matches!(last, Redirect::Stale(_)) && next.partition.epoch <= route.partition.epoch;
             if crowded || unexplained || !untried(&next) {
                 refresh = self.refresh().await.err();
             }
-            if !untried(&self.route(key)) {
+            if !untried(&self.cache().route(key, Some(&last))) {
                 let backoff = backoff.get_or_insert_with(|| {
                     Backoff::new(
                         config.backoff_min,
@@ -264,7 +260,13 @@ impl<S: MapSource> Router<S> {
                 });
                 sleep(backoff.next_pause()).await;
             }
-            route = self.route(key);
+            // Once the others have been tried, a suspect may be the only replica that can serve.
+            let mut cache = self.cache();
+            route = cache.dispatch(key, Some(&last));
+            if !untried(&route) && !matches!(last, Redirect::NotLeader(Some(leader)) if leader == route.node)
+            {
+                route.node = route.partition.replicas[redirects as usize % route.partition.replicas.len()];
+            }
         }
     }
 
@@ -302,15 +304,7 @@ impl<S: MapSource> Router<S> {
     ///
     /// The errors of [`PartitionMap::apply`].
     pub fn apply(&self, delta: &Delta) -> Result<(), Error> {
-        let Cache { map, hints, preferred, suspects, .. } = &mut *self.cache();
-        let version = map.version();
-        Arc::make_mut(map).apply(delta)?;
-        if map.version() > version {
-            suspects.clear();
-            hints.retain(|hint| hint.epoch > map.at(hint.start()).epoch);
-            preferred.retain(|id, _| map.get(*id).is_some() || hints.iter().any(|hint| hint.id == *id));
-        }
-        Ok(())
+        self.cache().apply(delta)
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -330,61 +324,16 @@ impl<S> fmt::Debug for Router<S> {
     }
 }
 
-impl Cache {
-    fn route(&self, key: &[u8]) -> Route {
-        let partition = self.map.scheme().with_position(key, |position| {
-            let hints = self.hints.iter().filter(|hint| hint.covers(position));
-            hints.fold(self.map.at(position), |best, hint| if hint.epoch > best.epoch { hint } else { best })
-        });
-        let preferred = self.preferred.get(&partition.id).filter(|node| partition.replicas.contains(node));
-        Route { node: *preferred.unwrap_or(&partition.replicas[0]), partition: partition.clone() }
-    }
-
-    /// Returns whether the map is so far behind that hints were dropped.
-    fn learn(&mut self, key: &[u8], route: &Route, redirect: &Redirect) -> bool {
-        match redirect {
-            Redirect::NotLeader(Some(leader))
-                if *leader != route.node && route.partition.replicas.contains(leader) =>
-            {
-                self.preferred.insert(route.partition.id, *leader);
-            }
-            Redirect::Stale(partitions) => {
-                for new in partitions {
-                    let newer = new.scheme == self.map.scheme()
-                        && new.epoch > self.map.at(new.start()).epoch
-                        && !self.hints.iter().any(|hint| hint.id == new.id && hint.epoch >= new.epoch);
-                    if newer {
-                        self.hints.retain(|hint| hint.id != new.id);
-                        self.hints.push_back(new.clone());
-                    }
-                }
-                if self.route(key) == *route {
-                    self.skip(route);
-                }
-            }
-            _ => self.skip(route),
-        }
-        let excess = self.hints.len().saturating_sub(HINTS_MAX);
-        self.hints.drain(..excess);
-        excess > 0
-    }
-
-    fn fail(&mut self, route: &Route) {
-        self.skip(route);
-        if route.partition.replicas.last() == Some(&route.node) {
-            self.suspects.insert(route.partition.id);
-        }
-    }
-
-    /// Prefers the replica after the route's, unless another call has already chosen a different one.
-    fn skip(&mut self, route: &Route) {
-        let replicas = route.partition.replicas();
-        let index = replicas.iter().position(|node| *node == route.node).unwrap_or(0);
-        let preferred = self.preferred.entry(route.partition.id).or_insert(route.node);
-        if *preferred == route.node || !replicas.contains(preferred) {
-            *preferred = replicas[(index + 1) % replicas.len()];
-        }
-    }
+/// A request in flight. Without an answer it counts against its node, also if the caller gives up on it.
+struct Attempt<'a> {
+    cache: &'a Mutex<Cache>,
+    route: &'a Route,
+    is_answered: bool,
 }
 
-const HINTS_MAX: usize = 32;
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.is_answered { cache.trust(self.route.node) } else { cache.fail(self.route) }
+    }
+}

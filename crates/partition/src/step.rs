@@ -17,6 +17,8 @@ pub enum Step {
     Split { left: Partition, right: Partition },
     /// Merges `right` into the partition with the ID of `merged`. `right` is its last descriptor.
     Merge { merged: Partition, right: Partition },
+    /// Makes `node` the leader. `partition` is the descriptor afterwards, which lists it first.
+    TransferLeadership { partition: Partition, node: NodeId },
 }
 
 impl Step {
@@ -27,13 +29,18 @@ impl Step {
     ) -> Result<Self, Error> {
         let partition = map.require(operation.partitions()[0])?;
         Ok(match *operation {
-            Operation::Move { from, .. } if !partition.replicas.contains(&from) => {
+            Operation::Move { from, .. } | Operation::Replace { from, .. }
+                if !partition.replicas.contains(&from) =>
+            {
                 return Err(Error::NotReplica { partition: partition.id, node: from });
             }
-            Operation::Move { to, .. } | Operation::AddReplica { to, .. } => {
+            Operation::Move { to, .. } | Operation::Replace { to, .. } | Operation::AddReplica { to, .. } => {
                 Self::AddReplica { partition: partition.with(to)?, node: to }
             }
             Operation::RemoveReplica { from, .. } => Self::remove(partition, from)?,
+            Operation::TransferLeadership { to, .. } => {
+                Self::TransferLeadership { partition: partition.led_by(to)?, node: to }
+            }
             Operation::Split { ref at, .. } => {
                 let [left, right] = partition.split(at, new_id)?;
                 Self::Split { left, right }
@@ -47,10 +54,8 @@ impl Step {
 
     /// The step of `operation` that follows this one.
     pub(crate) fn next(&self, operation: &Operation) -> Result<Option<Self>, Error> {
-        match (self, operation) {
-            (Self::AddReplica { partition, .. }, Operation::Move { from, .. }) => {
-                Self::remove(partition, *from).map(Some)
-            }
+        match (self, operation.source()) {
+            (Self::AddReplica { partition, .. }, Some(from)) => Self::remove(partition, from).map(Some),
             _ => Ok(None),
         }
     }
@@ -64,7 +69,9 @@ impl Step {
     /// The descriptors that the map gets when the step is done.
     pub(crate) fn results(&self) -> impl Iterator<Item = &Partition> {
         let (first, second) = match self {
-            Self::AddReplica { partition, .. } | Self::RemoveReplica { partition, .. } => (partition, None),
+            Self::AddReplica { partition, .. }
+            | Self::RemoveReplica { partition, .. }
+            | Self::TransferLeadership { partition, .. } => (partition, None),
             Self::Split { left, right } => (left, Some(right)),
             Self::Merge { merged, .. } => (merged, None),
         };
@@ -83,6 +90,9 @@ impl fmt::Display for Step {
             Self::RemoveReplica { partition, node } => write!(f, "remove node {node} from {}", partition.id),
             Self::Split { left, right } => write!(f, "split {} off {}", right.id, left.id),
             Self::Merge { merged, right } => write!(f, "merge {} into {}", right.id, merged.id),
+            Self::TransferLeadership { partition, node } => {
+                write!(f, "let node {node} lead {}", partition.id)
+            }
         }
     }
 }

@@ -20,6 +20,12 @@ pub(crate) struct State {
     pub(crate) faults: u32,
     /// A node that never catches up.
     pub(crate) dead: Option<NodeId>,
+    /// A partition whose steps all fail.
+    pub(crate) lost: Option<PartitionId>,
+    /// A node whose additions fail at once.
+    pub(crate) refusing: Option<NodeId>,
+    pub(crate) copy_time: Duration,
+    pub(crate) copies_begun: usize,
     replicas_min: usize,
     rng: Rng,
 }
@@ -31,6 +37,10 @@ impl Memory {
             groups: map.iter().map(|partition| (partition.id(), partition.clone())).collect(),
             faults: 0,
             dead: None,
+            lost: None,
+            refusing: None,
+            copy_time: Duration::from_millis(20),
+            copies_begun: 0,
             replicas_min: map.iter().map(|partition| partition.replicas().len()).min().unwrap(),
             rng: Rng::from_seed(seed),
         })))
@@ -86,6 +96,9 @@ impl Memory {
         new: &Partition,
         also: impl FnOnce(&mut State, Partition) + Send + 'static,
     ) -> Result<(), BoxError> {
+        if self.state().lost == Some(new.id()) {
+            return Err("no majority".into());
+        }
         let new = new.clone();
         self.call(move |state| {
             let Some(old) = state.groups.get(&new.id()).filter(|old| old.epoch() < new.epoch()).cloned()
@@ -127,7 +140,12 @@ impl Cluster for Memory {
         if self.state().dead == Some(node) {
             std::future::pending::<()>().await;
         }
-        sleep(Duration::from_millis(20)).await;
+        if self.state().refusing == Some(node) {
+            return Err("connection refused".into());
+        }
+        self.state().copies_begun += 1;
+        let copy_time = self.state().copy_time;
+        sleep(copy_time).await;
         Ok(())
     }
 
@@ -137,6 +155,10 @@ impl Cluster for Memory {
             assert!(old.replicas().iter().filter(|id| **id != node).eq(new.replicas()))
         })
         .await
+    }
+
+    async fn transfer_leadership(&self, partition: &Partition, _: NodeId) -> Result<(), BoxError> {
+        self.step(partition, |_, _| {}).await
     }
 
     async fn split(&self, left: &Partition, right: &Partition) -> Result<(), BoxError> {

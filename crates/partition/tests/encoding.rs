@@ -42,6 +42,68 @@ fn samples() -> [Vec<u8>; 7] {
     ]
 }
 
+/// The encodings that need version 2. The catalog has a stuck split from an earlier plan, and an overtaken one.
+fn extended_samples() -> [Vec<u8>; 4] {
+    let mut catalog = Catalog::new(map_on([[1, 2]; 4]).with_cluster(7.into()));
+    let apply = |catalog: &mut Catalog, change: &[u8]| {
+        let mut bytes = command(catalog.revision(), change);
+        bytes[1] = 2;
+        catalog.apply(&Command::decode(&bytes).unwrap()).unwrap();
+        bytes
+    };
+    let submit = |plan: &Plan| [&[0], &plan.encode()[2..]].concat();
+    let split = Plan::split(catalog.map(), p(1), &[0, 1]).unwrap();
+    for change in [&submit(&split)[..], &[1], &[5, 0, 0, 0, 0]] {
+        apply(&mut catalog, change);
+    }
+    let operations = [
+        Operation::Split { partition: p(2), at: vec![1, 1] },
+        Operation::Replace { partition: p(3), from: n(1), to: n(3), bytes: 9 },
+        Operation::TransferLeadership { partition: p(4), to: n(2) },
+    ];
+    let plan = Plan::new(catalog.map(), operations).unwrap();
+    apply(&mut catalog, &submit(&plan));
+    let start = apply(&mut catalog, &[4, 1, 0, 0, 0]);
+    [
+        Redirect::Stale(vec![catalog.map().lookup(b"").clone()]).encode(),
+        plan.encode(),
+        start,
+        catalog.encode(),
+    ]
+}
+
+#[test]
+fn version_2_bytes_are_fixed_and_decode_only_whole() {
+    for (bytes, kind) in extended_samples().into_iter().zip([1, 4, 5, 6]) {
+        assert_eq!((bytes[1], reencode(&bytes)[kind].as_ref()), (2, Ok(&bytes)));
+        assert!((0..bytes.len()).all(|length| reencode(&bytes[..length])[kind].is_err()));
+    }
+    assert_eq!(
+        extended_samples().map(|bytes| quorate_ring::KeyHash::of(&bytes).get() as u32),
+        [2093897571, 2519267389, 2088573509, 3112881281]
+    );
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn serde_keeps_each_type_and_the_cluster_of_a_descriptor() {
+    fn check<T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + std::fmt::Debug>(value: T) -> T {
+        let copy = serde_json::from_str(&serde_json::to_string(&value).unwrap()).unwrap();
+        assert_eq!(value, copy);
+        copy
+    }
+    let [redirect, plan, command, catalog] = extended_samples();
+    check((
+        Redirect::decode(&redirect).unwrap(),
+        Plan::decode(&plan).unwrap(),
+        Command::decode(&command).unwrap(),
+    ));
+    let map = check(check(Catalog::decode(&catalog).unwrap()).map().clone());
+    check(map.delta_since(0));
+    assert_eq!(check(map.lookup(b"").clone()).cluster(), 7.into());
+    assert!(serde_json::from_str::<Catalog>("[67, 1]").is_err());
+}
+
 /// Decodes `bytes` as each type, and uses what it gets.
 fn reencode(bytes: &[u8]) -> [Result<Vec<u8>, Error>; 7] {
     let delta = |delta: Delta| {
@@ -78,8 +140,8 @@ fn each_encoding_decodes_only_whole_as_its_own_type_and_version() {
         }
         assert!((0..bytes.len()).all(|length| reencode(&bytes[..length])[kind].is_err()));
         assert!(reencode(&[&bytes[..], &[0]].concat())[kind].is_err());
-        bytes[1] = 2;
-        assert_eq!(reencode(&bytes)[kind], Err(Error::FormatVersion(2)));
+        bytes[1] = 3;
+        assert_eq!(reencode(&bytes)[kind], Err(Error::FormatVersion(3)));
     }
     for redirect in [Redirect::NotLeader(None), Redirect::NotLeader(Some(n(3))), Redirect::Unavailable] {
         assert_eq!(Redirect::decode(&redirect.encode()), Ok(redirect));
@@ -110,10 +172,10 @@ proptest! {
 
     #[test]
     fn damaged_bytes_never_panic_or_break_the_map(
-        kind in 0..7_usize,
+        kind in 0..11_usize,
         damage in prop::collection::vec((any::<Index>(), prop_oneof![0..9_u8, any::<u8>()]), 1..4),
     ) {
-        let mut bytes = samples()[kind].clone();
+        let mut bytes = samples().into_iter().chain(extended_samples()).nth(kind).unwrap();
         for (index, byte) in damage {
             *index.get_mut(&mut bytes) = byte;
         }

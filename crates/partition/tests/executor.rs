@@ -15,7 +15,7 @@ fn moving(partition: u64, from: u64, to: u64) -> Operation {
 }
 
 /// Each kind of operation. Some depend on earlier ones, and two splits overlap.
-fn mixed() -> (PartitionMap, Plan) {
+pub(crate) fn mixed() -> (PartitionMap, Plan) {
     let map = map_on([[1, 2]; 4]);
     let operations = [
         Operation::Split { partition: p(1), at: vec![0, 5] },

@@ -120,3 +120,44 @@ fn thresholds_that_would_oscillate_are_refused() {
     config.merge_bytes = u64::MAX;
     assert!(matches!(Detector::new(config), Err(Error::Config { field: "merge_bytes", .. })));
 }
+
+/// Follows the advice for three minutes at 3,000 requests a second, and returns it.
+fn advice_for(mut key: impl FnMut(u32) -> u32) -> Vec<Advice> {
+    let (mut map, mut detector) =
+        (PartitionMap::ranges([1]).unwrap(), Detector::new(Config::default()).unwrap());
+    let mut given = Vec::new();
+    for second in 0..180 {
+        for key in (0..3000).map(|request| key(second * 3000 + request).to_be_bytes()) {
+            detector.record(map.lookup(&key), &key);
+        }
+        for partition in map.clone().iter() {
+            let advice = detector.evaluate(
+                Duration::from_secs(second.into()),
+                partition,
+                u64::from(u32::MAX >> 4),
+                NO_SIZES,
+            );
+            if let Some(Advice::SplitByLoad(at)) = &advice {
+                map.split(partition.id(), at).unwrap();
+            }
+            given.extend(advice);
+        }
+    }
+    given
+}
+
+#[test]
+fn load_that_moves_through_the_keys_is_unsplittable() {
+    let mut rng = quorate_core::Rng::from_seed(1);
+    let mostly_ascending =
+        |request| if request % 10 == 0 { rng.range(0..1 << 31) as u32 } else { (1 << 31) + request };
+    for advice in
+        [advice_for(|request| request), advice_for(|request| !request), advice_for(mostly_ascending)]
+    {
+        assert!(
+            !advice.is_empty() && advice.iter().all(|it| matches!(it, Advice::Unsplittable(_))),
+            "{advice:?}"
+        );
+    }
+    assert!(matches!(advice_for(|_| rng.next_u64() as u32)[..], [Advice::SplitByLoad(_)]));
+}

@@ -11,6 +11,8 @@ mod hot_spots;
 mod map;
 mod planner;
 #[cfg(feature = "tokio")]
+mod recovery;
+#[cfg(feature = "tokio")]
 mod router;
 
 use quorate_partition::{NodeId, PartitionId, PartitionMap, Scheme};

@@ -1,8 +1,9 @@
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Rng;
-use quorate_partition::planner::{FailureDomain, Node, PlanError, Planner, Usage};
-use quorate_partition::{Location, Operation, PartitionMap, Plan, Slots};
+use quorate_partition::planner::{FailureDomain, Node, NodeState, PlanError, Planner, Usage};
+use quorate_partition::{Location, Operation, PartitionMap, Plan, Scheme, Slots};
 
 use crate::{map_on, n, p, seeds};
 
@@ -19,7 +20,7 @@ struct Case {
 
 impl Case {
     fn new(rng: &mut Rng, nodes_max: usize, partitions_max: usize) -> Self {
-        let (replicas, zones) = (1 + rng.index(3), 1 + rng.index(4));
+        let (replicas, zones) = (1 + rng.index(5), 1 + rng.index(4));
         let (nodes, partitions) =
             (replicas + 1 + rng.index(nodes_max - replicas), 1 + rng.index(partitions_max));
         let heaviest = [1, 1, 3][rng.index(3)];
@@ -73,8 +74,11 @@ impl Case {
         let masks = (0_u32..1 << nodes.len()).filter(|mask| mask.count_ones() as usize == self.replicas);
         let sets = masks.map(|mask| BTreeSet::from_iter(nodes.clone().filter(|node| mask >> node & 1 == 1)));
         let mut sets = Vec::from_iter(sets.filter(|set| set.iter().all(|node| self.weights[*node] > 0)));
-        let best = sets.iter().map(|set| self.crowding(set)).min();
-        sets.retain(|set| Some(self.crowding(set)) == best);
+        let zones =
+            |set: &BTreeSet<usize>| BTreeSet::from_iter(set.iter().map(|node| self.zones[*node])).len();
+        let spread = |set: &BTreeSet<usize>| (self.crowding(set), Reverse(zones(set)));
+        let best = sets.iter().map(spread).min();
+        sets.retain(|set| Some(spread(set)) == best);
         sets
     }
 
@@ -279,4 +283,98 @@ fn extreme_numbers_do_not_overflow() {
     let usage = [(p(1), Usage::new(u64::MAX, u64::MAX)), (p(2), Usage::new(1, u64::MAX))];
     let planner = Planner::new(1).nodes([Node::new(1), Node::new(2).weight(u32::MAX)]).usage(usage);
     assert!(planner.plan(&map_on([[1], [1]])).unwrap().to_string().contains("to node 2"));
+}
+
+fn balanced(partitions: u32, planner: &Planner) -> PartitionMap {
+    let slots = (0..partitions).map(|slot| (slot.to_be_bytes(), [0, 1, 2]));
+    let mut map = PartitionMap::new(Scheme::HashSlots(partitions), slots).unwrap();
+    planner.plan(&map).unwrap().apply(&mut map).unwrap();
+    map
+}
+
+#[test]
+fn a_trickle_of_requests_or_bytes_moves_nothing() {
+    for nodes in [4, 7, 10, 50] {
+        let planner = Planner::new(3).nodes(0..nodes);
+        let map = balanced(300, &planner);
+        let moves = |bytes, first| {
+            let usage = (1..=300).map(|id| (p(id), Usage::new(bytes, 0))).chain([(p(1), first)]);
+            planner.clone().usage(usage).plan(&map).unwrap().operations().len()
+        };
+        assert_eq!([1, 20].map(|load| moves(512 << 20, Usage::new(512 << 20, load))), [0, 0]);
+        assert_eq!([moves(0, Usage::new(0, 1)), moves(0, Usage::new(20, 0))], [0, 0]);
+        assert!(moves(512 << 20, Usage::new(512 << 20, 10_000)) > 0);
+    }
+}
+
+#[test]
+fn leaders_are_balanced_after_growth() {
+    let planner = |nodes| Planner::new(3).nodes(0..nodes).balance_leaders(true);
+    let mut map = balanced(120, &planner(3));
+    for nodes in [6, 7, 20] {
+        planner(nodes).plan(&map).unwrap().apply(&mut map).unwrap();
+        for node in 0..nodes {
+            let led = map.iter().filter(|partition| partition.replicas()[0] == n(node)).count() as u64;
+            assert!(
+                (120 / nodes..=120_u64.div_ceil(nodes)).contains(&led),
+                "node {node} of {nodes} leads {led}"
+            );
+        }
+        assert_eq!(planner(nodes).plan(&map).unwrap().operations(), []);
+    }
+}
+
+#[test]
+fn four_replicas_use_all_three_zones() {
+    let mut map = map_on([[0, 3, 1, 4]; 30]);
+    let planner = Planner::new(4).nodes((0..9).map(|id| Node::new(id).zone((id % 3).to_string())));
+    planner.plan(&map).unwrap().apply(&mut map).unwrap();
+    assert!(
+        map.iter().all(|it| BTreeSet::from_iter(it.replicas().iter().map(|node| node.get() % 3)).len() == 3)
+    );
+}
+
+#[test]
+fn the_weakest_partitions_come_first_and_one_that_fits_nowhere_is_reported() {
+    let map = map_on([[1, 3, 4, 5, 6], [1, 3, 4, 5, 6], [1, 2, 4, 5, 6]]);
+    let nodes = (1..=8).map(|id| match id {
+        1 | 2 => Node::new(id).state(NodeState::Dead),
+        7 | 8 => Node::new(id).capacity(10),
+        _ => Node::new(id),
+    });
+    let usage = [(p(1), Usage::new(100, 0)), (p(2), Usage::new(1, 0)), (p(3), Usage::new(1, 0))];
+    let proposal = Planner::new(5).nodes(nodes).usage(usage).propose(&map).unwrap();
+    assert_eq!(proposal.problems, [PlanError::NoRoom { partition: p(1), bytes: 100 }]);
+    let repairs = proposal.plan.operations().iter().filter(|it| matches!(it, Operation::Replace { .. }));
+    assert_eq!(Vec::from_iter(repairs.map(|it| it.partitions()[0].get())), [3, 2, 3]);
+}
+
+#[test]
+fn node_states_are_respected_and_each_repairable_partition_is_repaired() {
+    use NodeState::{Cordoned, Dead, Down, Draining, Up};
+    for seed in seeds(400) {
+        let rng = &mut Rng::from_seed(seed);
+        let Case { replicas, weights, mut map, .. } = Case::new(rng, 9, 30);
+        let states = Vec::from_iter(
+            weights.iter().map(|_| [Up, Up, Up, Up, Cordoned, Draining, Down, Dead][rng.index(8)]),
+        );
+        let state = |node: &quorate_partition::NodeId| states[node.get() as usize];
+        let nodes = (0..).zip(&states).map(|(id, state)| Node::new(id).state(*state));
+        let planner = Planner::new(replicas).nodes(nodes).balance_leaders(true);
+        let (plan, before) = (planner.propose(&map).unwrap().plan, map.clone());
+        assert!(plan.operations().iter().filter_map(Operation::target).all(|node| state(&node) == Up));
+        plan.apply(&mut map).unwrap();
+        for (old, new) in before.iter().zip(map.iter()) {
+            let live = old.replicas().iter().filter(|node| !matches!(state(node), Down | Dead)).count();
+            let is_whole = new.replicas().len() == replicas
+                && new.replicas().iter().all(|node| !matches!(state(node), Draining | Dead));
+            let has_spare =
+                (0..states.len() as u64).map(n).any(|it| state(&it) == Up && !new.replicas().contains(&it));
+            assert!(
+                if 2 * live > old.replicas().len() { is_whole || !has_spare } else { old == new },
+                "seed {seed}: {new}"
+            );
+        }
+        assert_eq!(planner.propose(&map).unwrap().plan.operations(), [], "seed {seed}");
+    }
 }

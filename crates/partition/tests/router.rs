@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_partition::router::{CallError, Config, MapSource, Route, Router};
-use quorate_partition::{BoxError, ClusterId, Delta, Error, NodeId, PartitionMap, Redirect};
+use quorate_partition::{BoxError, ClusterId, Delta, Error, NodeId, PartitionMap, Redirect, Scheme};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -185,4 +185,73 @@ fn invalid_config_names_its_field() {
     config.backoff_max = Duration::ZERO;
     let error = Router::new(map_on([[1]]), Source(authority), config).unwrap_err();
     assert!(matches!(error, Error::Config { field: "backoff_max", .. }));
+}
+
+/// Five nodes, of which node 0 is dead.
+fn slots() -> (Router<Source>, impl Iterator<Item = [u8; 4]>) {
+    let replicas =
+        (0..16_384_u32).map(|slot| (slot.to_be_bytes(), [0, 1, 2].map(|next| u64::from(slot + next) % 5)));
+    (
+        router(&PartitionMap::new(Scheme::HashSlots(16_384), replicas).unwrap(), 0).0,
+        (0..20_000_u32).map(u32::to_be_bytes),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_is_avoided_for_all_partitions_until_it_answers_again() {
+    for answer in [Err("timed out"), Ok(Err(Redirect::Unavailable))] {
+        let ((router, keys), mut asked) = (slots(), 0);
+        for key in keys {
+            let send = |route: Route| {
+                asked += u32::from(route.node == n(0));
+                std::future::ready(if route.node == n(0) { answer.clone() } else { Ok(Ok(())) })
+            };
+            let _ = router.call(&key, send).await;
+        }
+        assert_eq!(asked, 1);
+        sleep(Config::default().avoid_for).await;
+        for key in slots().1.take(100) {
+            asked += u32::from(call(&router, &key, |_| Ok(())).await.unwrap() == [0]);
+        }
+        assert!(asked > 10, "{asked}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_its_caller_times_out_counts_against_the_node() {
+    let ((router, _), mut served) = (router(&map_on([[0, 1, 2]]), 0), 0);
+    for _ in 0..100 {
+        let send = async |route: Route| {
+            sleep(Duration::from_secs(if route.node == n(0) { 60 } else { 0 })).await;
+            Ok::<_, Infallible>(Ok(()))
+        };
+        served += u32::from(timeout(Duration::from_secs(1), router.call(b"k", send)).await.is_ok());
+    }
+    assert_eq!(served, 99);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_avoided_node_is_asked_if_no_other_can_serve() {
+    for otherwise in [Redirect::NotLeader(Some(n(1))), Redirect::NotLeader(None), Redirect::Stale(vec![])] {
+        let (router, _) = router(&map_on([[1, 2, 3]]), 0);
+        assert!(router.call(b"k", async |_| Err::<Result<(), _>, _>("timed out")).await.is_err());
+        assert!(call(&router, b"k", only(1, otherwise)).await.unwrap().len() <= 5);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redirect_from_another_cluster_is_refused() {
+    let (router, _) = router(&map_on([[1]]).with_cluster(1.into()), 0);
+    let mut theirs = map_on([[1]]).with_cluster(2.into());
+    theirs.set_replicas(p(1), [1, 5]).unwrap();
+    let serve = |route: &Route| {
+        let answer = theirs.check(route.node, b"k", route.partition.epoch());
+        answer.map(drop).map_err(|redirect| Redirect::decode(&redirect.encode()).unwrap())
+    };
+    let error = call(&router, b"k", serve).await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        format!("request not executed: node 1 belongs to cluster {}; check its address", theirs.cluster())
+    );
+    assert_eq!(router.route(b"k").partition.epoch(), 1);
 }

@@ -7,16 +7,17 @@ use std::time::Duration;
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use tokio::time::{sleep, timeout};
 
+use super::run::{Run, Scope};
 use super::session::Session;
 use super::{Cluster, Event, EventKind, Executor, RunError};
-use crate::{Catalog, Plan, Progress, Step};
+use crate::{Catalog, PartitionId, Plan, Progress, Step};
 
 /// An [`Executor`] that runs plans in the background. Dropping it stops it.
 ///
 /// After a step or the catalog has failed [`attempts_max`](super::Config::attempts_max) times, it waits for
-/// [`backoff_max`](super::Config::backoff_max) and resumes the plan. As a [`Handle`], it is unhealthy from then until the
-/// plan advances or ends, before it has first read the catalog, and while it is idle and that many reads have failed. A
-/// shutdown aborts the steps in flight, like a crash. A panic in the [`Cluster`] stops it.
+/// [`backoff_max`](super::Config::backoff_max) and tries again. Other steps and later plans run meanwhile. As a
+/// [`Handle`], it is unhealthy while a step is stuck or the catalog cannot be read. A shutdown aborts the steps in flight,
+/// like a crash. A panic in the [`Cluster`] stops it.
 #[must_use = "the executor stops when this is dropped"]
 pub struct RunningExecutor<C> {
     executor: Executor<C>,
@@ -34,7 +35,11 @@ pub struct ExecutorStatus {
     pub is_idle: bool,
     /// How far the latest plan has got.
     pub progress: Progress,
-    /// The error that holds the plan up or makes the catalog unreadable, if any.
+    /// The partitions whose steps are [set aside](Catalog::stuck).
+    pub stuck: Vec<PartitionId>,
+    /// Whether [another plan can be submitted](Catalog::accepts_plans).
+    pub accepts_plans: bool,
+    /// The error that holds a step up or makes the catalog unreadable, if any.
     pub error: Option<Arc<RunError>>,
 }
 
@@ -48,7 +53,7 @@ pub enum ExecutorEvent {
     Retrying(Step, String),
     /// A step is done and recorded in the map.
     Finished(Step),
-    /// The plan is held up or the catalog cannot be read. The executor tries again.
+    /// A step has used up its attempts, or the catalog cannot be read. The executor tries again.
     Failed(Arc<RunError>),
 }
 
@@ -77,14 +82,16 @@ impl<C: Cluster> Executor<C> {
     async fn serve(&self, reporter: &Reporter) -> RunError {
         loop {
             let mut changed = self.changed.subscribe();
-            match self.resume().await {
+            let run = async {
+                Run::new(self, Session::open(self).await?, Scope::Background).finish(changed.clone()).await
+            };
+            match run.await {
                 Ok(_) => tokio::select! {
                     biased;
                     _ = changed.changed() => {}
                     () = self.probe(reporter) => {}
                 },
-                Err(RunError::Superseded) => {}
-                Err(error @ (RunError::Step { .. } | RunError::Catalog(_))) => {
+                Err(error @ RunError::Catalog(_)) => {
                     reporter.failure(Arc::new(error));
                     let _ = timeout(self.config.backoff_max, changed.changed()).await;
                 }
@@ -171,6 +178,9 @@ impl<C: Cluster> Handle for RunningExecutor<C> {
                 let cause = std::error::Error::source(&*error).map(|cause| format!(" ({cause})"));
                 Err(Unhealthy::new(format!("{error}{}", cause.unwrap_or_default())))
             }
+            ExecutorStatus { stuck, .. } if !stuck.is_empty() => {
+                Err(Unhealthy::new(format!("a step of {} is stuck", stuck[0])))
+            }
             ExecutorStatus { revision: None, .. } => Err(Unhealthy::new("the catalog has not been read yet")),
             _ => Ok(()),
         }
@@ -209,7 +219,12 @@ impl Reporter {
         self.0.update_status(|status| {
             let changed = status.revision != revision || (is_idle && status.error.is_some());
             if changed {
-                *status = ExecutorStatus { revision, is_idle, progress: catalog.progress(), error: None };
+                let (stuck, accepts_plans) = (Vec::from_iter(catalog.stuck()), catalog.accepts_plans());
+                let is_current = |error: &Arc<RunError>| {
+                    matches!(&**error, RunError::Step { step, .. } if catalog.steps().any(|(_, other)| *other == **step))
+                };
+                let error = status.error.take().filter(is_current);
+                *status = ExecutorStatus { revision, is_idle, progress: catalog.progress(), stuck, accepts_plans, error };
             }
             changed
         });
@@ -220,10 +235,12 @@ impl Reporter {
             EventKind::Started => ExecutorEvent::Started(step.clone()),
             EventKind::Retrying(error) => ExecutorEvent::Retrying(step.clone(), error.to_string()),
             EventKind::Finished => ExecutorEvent::Finished(step.clone()),
+            // `failure` reports it.
+            EventKind::Stuck(_) => return,
         });
     }
 
-    fn failure(&self, error: Arc<RunError>) {
+    pub(super) fn failure(&self, error: Arc<RunError>) {
         self.0.update_status(|status| {
             status.error = Some(error.clone());
             true

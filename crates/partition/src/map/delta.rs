@@ -49,7 +49,7 @@ impl Delta {
         let next_id = PartitionId::read(reader)?;
         let mut ids = BTreeSet::new();
         let entries: Vec<Entry> = reader.list(|reader| {
-            let (changed, partition) = (reader.u64()?, Partition::read(reader)?);
+            let (changed, partition) = (reader.u64()?, Partition::read(reader)?.with_cluster(cluster));
             codec::check(since < changed && changed <= version, "changed")?;
             codec::check(partition.scheme == scheme, "scheme")?;
             codec::check(partition.id < next_id && ids.insert(partition.id), "partition")?;

@@ -11,7 +11,8 @@ pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
     let mut cursors = vec![0; layout.hosts.len()];
     loop {
         let before = layout.log.len();
-        let holders = (0..layout.hosts.len()).filter(|host| layout.hosts[*host].cost > 0);
+        let holders = (0..layout.hosts.len())
+            .filter(|host| layout.hosts[*host].cost > 0 && layout.hosts[*host].weight > 0);
         let mut sources = BinaryHeap::from_iter(holders.map(|host| (layout.pressure(host), host)));
         while let Some((_, host)) = sources.pop() {
             if let Some(shift) = best_move(layout, host, &mut cursors[host], tolerance) {
@@ -37,7 +38,7 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
         *cursor = (*cursor + 1) % source.shards.len();
         let shard = source.shards[*cursor];
         let entry = &layout.shards[shard];
-        if let Some(to) = layout.target(shard, Some(host)).filter(|_| !entry.pinned) {
+        if let Some(to) = layout.target(shard, Some(host)).filter(|_| entry.movable) {
             let (high, low) = (source.level_without(entry.cost), layout.hosts[to].level_with(entry.cost));
             let gain = (high - low) * entry.cost as f64;
             if high > low * (1.0 + tolerance) && best.is_none_or(|(best, _)| gain > best) {

@@ -1,17 +1,20 @@
 //! The planner's working copy of the placement. Nodes, failure domains and partitions are indices.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::places::{Place, Places};
 use super::ranking::Ranking;
-use super::{FailureDomain, Node, PlanError, Planner};
-use crate::{NodeId, PartitionId, PartitionMap};
+use super::{FailureDomain, Node, NodeState, PlanError, Planner, Usage};
+use crate::{NodeId, Partition, PartitionId, PartitionMap};
 
 pub(super) struct Layout {
     pub(super) hosts: Vec<Host>,
     pub(super) shards: Vec<Shard>,
     pub(super) domains: usize,
-    pub(super) per_domain_max: usize,
+    per_domain_max: usize,
+    /// The most replicas of a partition that share their domain with an earlier one.
+    repeats_max: usize,
+    pub(super) problems: Vec<PlanError>,
     /// Whether all partitions have the same usage. Each then costs 1.
     pub(super) uniform: bool,
     /// The changes so far. None of them takes a node over its capacity.
@@ -28,7 +31,9 @@ pub(super) struct Layout {
 
 pub(super) struct Host {
     pub(super) id: NodeId,
+    /// Zero for a node that is to lose its replicas.
     pub(super) weight: u32,
+    pub(super) state: NodeState,
     pub(super) domain: usize,
     /// The unused capacity, which is negative if the node is too full.
     pub(super) room: i128,
@@ -40,7 +45,12 @@ pub(super) struct Shard {
     pub(super) id: PartitionId,
     pub(super) bytes: u64,
     pub(super) cost: u64,
+    /// Whether the user has pinned it.
     pub(super) pinned: bool,
+    /// Whether it is skipped or has no quorum.
+    pub(super) frozen: bool,
+    /// Whether it may move for the sake of balance or room.
+    pub(super) movable: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -52,17 +62,22 @@ pub(super) struct Shift {
 
 impl Layout {
     pub(super) fn new(planner: &Planner, map: &PartitionMap) -> Result<Self, PlanError> {
-        let (hosts, names) = hosts(planner)?;
-        let per_domain_max = per_domain_max(planner, &hosts, &names)?;
+        let ((hosts, names), mut problems) = (hosts(planner)?, Vec::new());
+        let per_domain_max = per_domain_max(planner, &hosts, &names, &mut problems);
+        let open = BTreeSet::from_iter(hosts.iter().filter(|host| host.accepts()).map(|host| host.domain));
+        let spread = if planner.per_domain_max.is_some() { 0 } else { open.len() };
         let usage = Vec::from_iter(map.iter().map(|p| planner.usage.get(&p.id).copied().unwrap_or_default()));
         let uniform = usage.iter().all(|other| *other == usage[0]);
-        let bytes: u128 = usage.iter().map(|usage| u128::from(usage.bytes)).sum();
-        let load: u128 = usage.iter().map(|usage| u128::from(usage.load)).sum();
-        let needed = bytes * planner.replicas as u128;
+        let total =
+            |measure: fn(&Usage) -> u64| usage.iter().map(|usage| u128::from(measure(usage))).sum::<u128>();
+        let needed = total(|usage| usage.bytes) * planner.replicas as u128;
         let capacity = hosts.iter().filter(|host| host.weight > 0).map(|host| host.room as u128).sum();
-        if needed > capacity {
-            return Err(PlanError::Capacity { needed, capacity });
-        }
+        problems.extend((needed > capacity).then_some(PlanError::Capacity { needed, capacity }));
+        // With this total, a negligible difference is a twentieth of a node's cost, which is the default tolerance.
+        let least =
+            |negligible: u64| 20 * u128::from(negligible) * hosts.len() as u128 / planner.replicas as u128;
+        let bytes = total(|usage| usage.bytes).max(least(planner.negligible.bytes));
+        let load = total(|usage| usage.load).max(least(planner.negligible.load));
         let share = |part: u64, whole: u128| (u128::from(part) * SCALE / whole.max(1)) as u64;
         let replicas_max =
             map.iter().map(|partition| partition.replicas.len()).fold(planner.replicas, Ord::max);
@@ -72,6 +87,8 @@ impl Layout {
             shards: Vec::with_capacity(usage.len()),
             domains: names.len(),
             per_domain_max,
+            repeats_max: planner.replicas.saturating_sub(spread),
+            problems,
             uniform,
             log: Vec::new(),
             touched: vec![false; usage.len()],
@@ -82,21 +99,54 @@ impl Layout {
         };
         let ids = Vec::from_iter(layout.hosts.iter().map(|host| host.id));
         let existence = share(1, 16 * usage.len() as u128).max(1);
-        for (shard, (partition, usage)) in map.iter().zip(&usage).enumerate() {
-            let id = partition.id;
+        for (partition, usage) in map.iter().zip(&usage) {
             let cost =
                 if uniform { 1 } else { share(usage.bytes, bytes) + share(usage.load, load) + existence };
-            layout.shards.push(Shard { id, bytes: usage.bytes, cost, pinned: planner.pinned.contains(&id) });
-            for &node in partition.replicas() {
-                let host =
-                    ids.binary_search(&node).map_err(|_| PlanError::UnknownNode { partition: id, node })?;
-                layout.attach(shard, host);
-            }
+            layout.add(planner, partition, &ids, usage.bytes, cost)?;
         }
         layout.original = layout.places.clone();
         layout.mean_cost = layout.shards.iter().map(|shard| shard.cost).sum::<u64>() / usage.len() as u64;
         (0..ids.len()).for_each(|host| layout.rank(host));
         Ok(layout)
+    }
+
+    fn add(
+        &mut self,
+        planner: &Planner,
+        partition: &Partition,
+        ids: &[NodeId],
+        bytes: u64,
+        cost: u64,
+    ) -> Result<(), PlanError> {
+        let (id, shard, replicas) = (partition.id, self.shards.len(), partition.replicas.len());
+        let (pinned, frozen) = (planner.pinned.contains(&id), planner.skipped.contains(&id));
+        self.shards.push(Shard { id, bytes, cost, pinned, frozen, movable: false });
+        for &node in partition.replicas() {
+            self.attach(
+                shard,
+                ids.binary_search(&node).map_err(|_| PlanError::UnknownNode { partition: id, node })?,
+            );
+        }
+        let live = self.holders(shard).filter(|host| self.hosts[*host].answers()).count();
+        if live <= if planner.needs_majority { replicas / 2 } else { 0 } {
+            self.problems.push(PlanError::NoQuorum { partition: id, live, replicas });
+            self.shards[shard].frozen = true;
+        }
+        self.update_movable(shard);
+        Ok(())
+    }
+
+    pub(super) fn update_movable(&mut self, shard: usize) {
+        let waits = self.holders(shard).any(|host| self.hosts[host].state == NodeState::Down);
+        let entry = &mut self.shards[shard];
+        entry.movable = !(entry.pinned || entry.frozen || waits);
+    }
+
+    /// How many of the shard's original replicas answer and are to stay.
+    pub(super) fn sound(&self, shard: usize) -> usize {
+        self.original(shard)
+            .filter(|host| self.hosts[*host].answers() && self.hosts[*host].weight > 0)
+            .count()
     }
 
     pub(super) fn holders(&self, shard: usize) -> impl ExactSizeIterator<Item = usize> + '_ {
@@ -118,18 +168,30 @@ impl Layout {
 
     /// Whether `domain` may take the replica that leaves `from`.
     pub(super) fn is_open(&self, shard: usize, domain: usize, from: Option<usize>) -> bool {
-        let stays = |place: &&Place| place.domain as usize == domain && Some(place.host as usize) != from;
-        self.places.of(shard).iter().filter(stays).count() < self.per_domain_max
+        let places = self.places.of(shard);
+        let stays = |place: &&Place| place.domain != u32::MAX && Some(place.host as usize) != from;
+        let repeats = || {
+            let is_repeat = |(index, place): &(usize, &Place)| {
+                stays(place)
+                    && places[..*index].iter().filter(stays).any(|other| other.domain == place.domain)
+            };
+            places.iter().enumerate().filter(is_repeat).count()
+        };
+        match places.iter().filter(|place| place.domain as usize == domain).filter(stays).count() {
+            0 => true,
+            others => others < self.per_domain_max && repeats() < self.repeats_max,
+        }
     }
 
     /// Whether `host` could take the smallest replica. Rankings omit other nodes, which each search would have to skip.
     pub(super) fn has_room(&self, host: usize) -> bool {
-        self.hosts[host].weight > 0 && self.hosts[host].room >= i128::from(self.bytes_min)
+        self.hosts[host].accepts() && self.hosts[host].room >= i128::from(self.bytes_min)
     }
 
     /// Whether `host` may take a replica, if its domain is open.
     pub(super) fn accepts(&self, shard: usize, host: usize) -> bool {
-        self.hosts[host].room >= i128::from(self.shards[shard].bytes) && !self.holds(shard, host)
+        let entry = &self.hosts[host];
+        entry.accepts() && entry.room >= i128::from(self.shards[shard].bytes) && !self.holds(shard, host)
     }
 
     /// The least loaded node that may take the replica that leaves `from`.
@@ -187,6 +249,16 @@ impl Layout {
     }
 }
 
+impl Host {
+    pub(super) fn answers(&self) -> bool {
+        !matches!(self.state, NodeState::Down | NodeState::Dead)
+    }
+
+    pub(super) fn accepts(&self) -> bool {
+        self.weight > 0 && self.state == NodeState::Up
+    }
+}
+
 /// The planner minimises the sum of `cost² / weight` over the nodes. A level is the change of that sum per unit of cost
 /// moved. Levels are not negative, so their bits have the same order as their values.
 impl Host {
@@ -207,37 +279,55 @@ fn hosts(planner: &Planner) -> Result<(Vec<Host>, Vec<String>), PlanError> {
         return Err(PlanError::DuplicateNode(pair[0].id));
     }
     let located = nodes.iter().any(|node| node.location.is_some());
-    if let Some(node) = nodes.iter().find(|node| located && node.weight > 0 && node.location.is_none()) {
+    let weight = |node: &Node| {
+        if matches!(node.state, NodeState::Draining | NodeState::Dead) { 0 } else { node.weight }
+    };
+    if let Some(node) = nodes.iter().find(|node| located && weight(node) > 0 && node.location.is_none()) {
         return Err(PlanError::NoLocation(node.id));
     }
     let (mut numbers, mut names) = (BTreeMap::new(), Vec::new());
-    let hosts = nodes.into_iter().map(|Node { id, weight, capacity, location }| {
+    let hosts = nodes.into_iter().map(|node @ Node { id, state, capacity, location, .. }| {
         let (zone, rack) = location.as_ref().map_or(("", ""), |location| (&location.zone, &location.rack));
         let rack = (planner.domain == FailureDomain::Rack).then_some(rack);
         let domain = *numbers.entry((zone, rack)).or_insert_with(|| {
             names.push(rack.map_or_else(|| zone.to_owned(), |rack| format!("{zone}/{rack}")));
             names.len() - 1
         });
-        Host { id: *id, weight: *weight, domain, room: i128::from(*capacity), cost: 0, shards: Vec::new() }
+        Host {
+            id: *id,
+            weight: weight(node),
+            state: *state,
+            domain,
+            room: i128::from(*capacity),
+            cost: 0,
+            shards: Vec::new(),
+        }
     });
     Ok((hosts.collect(), names))
 }
 
-fn per_domain_max(planner: &Planner, hosts: &[Host], names: &[String]) -> Result<usize, PlanError> {
+fn per_domain_max(
+    planner: &Planner,
+    hosts: &[Host],
+    names: &[String],
+    problems: &mut Vec<PlanError>,
+) -> usize {
     let replicas = planner.replicas;
     let mut sizes = vec![0; names.len()];
     hosts.iter().filter(|host| host.weight > 0).for_each(|host| sizes[host.domain] += 1);
     let places = |limit: usize| sizes.iter().map(|size| limit.min(*size)).sum::<usize>();
     let lowest = (1..=replicas).find(|limit| places(*limit) >= replicas);
-    let lowest = lowest.ok_or(PlanError::TooFewNodes { replicas, nodes: places(replicas) })?;
-    match planner.per_domain_max.unwrap_or(lowest) {
-        limit if limit < lowest => {
+    let limit = planner.per_domain_max.or(lowest).unwrap_or(replicas);
+    match lowest {
+        None => problems.push(PlanError::TooFewNodes { replicas, nodes: places(replicas) }),
+        Some(lowest) if limit < lowest => {
             let domains =
                 names.iter().zip(&sizes).filter(|(_, size)| **size > 0).map(|(name, _)| name.clone());
-            Err(PlanError::TooFewDomains { replicas, limit, domains: domains.collect() })
+            problems.push(PlanError::TooFewDomains { replicas, limit, domains: domains.collect() });
         }
-        limit => Ok(limit),
+        Some(_) => {}
     }
+    limit
 }
 
 /// The cost of all bytes, and of all load. Sums of costs stay exact in an `f64`.

@@ -1,21 +1,32 @@
 //! Turns the difference between the original and the final placement into an ordered list.
 
+use super::NodeState;
 use super::layout::{Layout, Shift};
 use crate::Operation;
 
-pub(super) fn operations(layout: &Layout) -> Vec<Operation> {
+pub(super) fn shifts(layout: &Layout) -> Vec<Shift> {
     // Full nodes can wait for each other in the net changes. The search's own order takes detours but always fits.
-    let net = within_capacity(layout, net_changes(layout));
-    let operations = net.as_ref().unwrap_or(&layout.log).iter().filter_map(|shift| {
+    within_capacity(layout, by_urgency(layout, net_changes(layout))).unwrap_or_else(|| layout.log.clone())
+}
+
+pub(super) fn operations(layout: &Layout, shifts: &[Shift]) -> Vec<Operation> {
+    let operations = shifts.iter().filter_map(|shift| {
         let shard = &layout.shards[shift.shard];
         let [from, to] = [shift.from, shift.to].map(|host| host.map(|host| layout.hosts[host].id));
-        Operation::transfer(shard.id, from, to, shard.bytes)
+        Some(match Operation::transfer(shard.id, from, to, shard.bytes)? {
+            Operation::Move { partition, from, to, bytes } if live_source(layout, shift).is_none() => {
+                Operation::Replace { partition, from, to, bytes }
+            }
+            operation => operation,
+        })
     });
     operations.collect()
 }
 
-/// Missing replicas come first, then moves off drained nodes, other moves and removals. In each class the nodes take
-/// turns, so that neighbouring operations can run at once.
+fn live_source(layout: &Layout, shift: &Shift) -> Option<usize> {
+    shift.from.filter(|host| layout.hosts[*host].state != NodeState::Dead)
+}
+
 fn net_changes(layout: &Layout) -> Vec<Shift> {
     let mut shifts = Vec::new();
     for shard in (0..layout.shards.len()).filter(|shard| layout.touched[*shard]) {
@@ -39,20 +50,37 @@ fn net_changes(layout: &Layout) -> Vec<Shift> {
             to: targets.get(index).copied(),
         }));
     }
-    let mut turns = vec![[0_usize; 2]; layout.hosts.len()];
-    let mut keyed = Vec::from_iter(shifts.into_iter().map(|shift| {
-        let class = match (shift.from, shift.to) {
-            (None, _) => 0,
-            (Some(from), Some(_)) => 1 + u8::from(layout.hosts[from].weight > 0),
-            (Some(_), None) => 3,
-        };
-        let sides = [shift.from, shift.to].into_iter().enumerate();
-        let turn = sides.filter_map(|(side, host)| {
-            turns[host?][side] += 1;
-            Some(turns[host?][side])
-        });
-        ((class, turn.max()), shift)
-    }));
+    shifts
+}
+
+/// Missing and dead replicas come first, then moves off draining nodes, other moves and removals. In the first two
+/// classes, the partitions with the fewest sound replicas come first. Among equals the nodes take turns, so that
+/// neighbouring operations can run at once.
+fn by_urgency(layout: &Layout, mut shifts: Vec<Shift>) -> Vec<Shift> {
+    let class = |shift: &Shift| match (live_source(layout, shift), shift.to) {
+        (None, _) => 0,
+        (Some(from), Some(_)) => 1 + u8::from(layout.hosts[from].weight > 0),
+        (Some(_), None) => 3,
+    };
+    let mut keyed = Vec::with_capacity(shifts.len());
+    for changes in shifts.chunk_by_mut(|a, b| a.shard == b.shard) {
+        changes.sort_by_key(class);
+        for (shift, sound) in changes.iter().zip(layout.sound(changes[0].shard)..) {
+            keyed.push(((class(shift), if class(shift) < 2 { sound as u8 } else { 0 }, 0), *shift));
+        }
+    }
+    keyed.sort_by_key(|(key, _)| *key);
+    let mut turns = vec![[0_u32; 2]; layout.hosts.len()];
+    for equals in keyed.chunk_by_mut(|a, b| a.0 == b.0) {
+        turns.fill([0; 2]);
+        for ((_, _, turn), shift) in equals {
+            for (side, host) in [live_source(layout, shift), shift.to].into_iter().enumerate() {
+                let Some(host) = host else { continue };
+                turns[host][side] += 1;
+                *turn = turns[host][side].max(*turn);
+            }
+        }
+    }
     keyed.sort_by_key(|(key, _)| *key);
     keyed.into_iter().map(|(_, shift)| shift).collect()
 }

@@ -55,7 +55,7 @@ impl<'a> Search<'a> {
                 // An untouched shard has no node to return to, so moving it takes one more move.
                 let useless = |(worst, _)| worst >= (label.0, label.1 - 1);
                 if (!layout.touched[shard] && self.ranking.first().is_none_or(useless))
-                    || layout.shards[shard].pinned
+                    || !layout.shards[shard].movable
                 {
                     continue;
                 }
