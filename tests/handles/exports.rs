@@ -24,5 +24,6 @@ check_exports! {
     partition: quorate_partition,
     quorum: quorate_quorum,
     raft: quorate_raft,
+    sharded: quorate_sharded,
     single_leader: quorate_replication::single_leader,
 }

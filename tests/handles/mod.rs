@@ -17,4 +17,5 @@ mod quorum;
 mod raft;
 mod recorder;
 mod runtime;
+mod sharded;
 mod stalls;

@@ -72,6 +72,10 @@ pub use quorate_resilience as resilience;
 #[cfg_attr(docsrs, doc(cfg(feature = "ring")))]
 #[doc(alias("consistent hashing", "virtual node"))]
 pub use quorate_ring as ring;
+#[cfg(feature = "sharded")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
+#[doc(alias("multi-raft"))]
+pub use quorate_sharded as sharded;
 #[cfg(feature = "sim")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sim")))]
 #[doc(alias("deterministic simulation", "linearizability"))]

@@ -20,6 +20,9 @@ pub use plan::{SlotMove, SlotPlan};
 /// Use it for stateful data. Each node's share is exact to one slot, and a plan changes the fewest owners possible.
 /// With [`with_copies`](Self::with_copies), replicas are stored in the table and move only through plans.
 ///
+/// For a service that also moves and repairs its data, use `quorate-sharded`. For plans that weigh size, load and dead nodes,
+/// pass the table to `PartitionMap::from_slots` in `quorate-partition`.
+///
 /// ```
 /// use quorate_ring::{NodeId, Slots};
 /// # fn main() -> Result<(), quorate_ring::Error> {

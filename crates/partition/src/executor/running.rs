@@ -149,6 +149,11 @@ impl<C: Cluster> RunningExecutor<C> {
         self.executor.cancel().await
     }
 
+    /// Makes the task read the catalog again. Call it when another executor has changed the catalog.
+    pub fn refresh(&self) {
+        self.executor.changed.send_replace(());
+    }
+
     /// The application's cluster.
     pub fn cluster(&self) -> &C {
         self.executor.cluster()

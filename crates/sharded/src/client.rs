@@ -1,0 +1,422 @@
+//! A client that routes each key to its range.
+
+mod nodes;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+#[cfg(feature = "serde")]
+use quorate_core::config::duration;
+use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome, Rng};
+use quorate_partition::router::{self, CallError, Route, Router};
+use quorate_partition::{Partition, Redirect};
+use quorate_raft::client::Servers;
+use quorate_raft::config::Draws;
+use quorate_transport::Transport;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{OnceCell, Semaphore};
+use tokio::time::{sleep, timeout};
+
+use self::nodes::Nodes;
+use crate::metadata::{Metadata, Rejection};
+use crate::protocol::{Peers, Report, Request, Served, Target, Whole, decode, encode};
+use crate::range::Ticket;
+use crate::{Error, NodeState, Shard, Status};
+
+/// Sends commands and queries to the range of their key. Clones share the cached map.
+///
+/// Each call is linearizable, and retries through elections, splits, merges and moves until its
+/// [timeout](ClientConfig::timeout). It can then fail with [`Error::Unavailable`] or [`Error::Indeterminate`].
+#[doc(alias = "router")]
+pub struct Client<S>(Arc<Shared>, PhantomData<fn() -> S>);
+
+/// The limits of a [`Client`].
+#[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
+#[non_exhaustive]
+pub struct ClientConfig {
+    /// How long a call may take with its retries, above zero. Default 15 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub timeout: Duration,
+    /// How long one server may take before the next is tried, at least 1 ms. Default 3 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub attempt_timeout: Duration,
+    /// The most commands in flight, 1 to 4,096. More wait for their turn, within `timeout`. Default 256.
+    pub commands_max: usize,
+    /// For simulations: the seed of all random values. Two clients with one seed lose commands. Default `None`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub simulation_seed: Option<u64>,
+}
+
+impl Default for ClientConfig {
+    fn default() -> Self {
+        let (timeout, attempt_timeout) = (Duration::from_secs(15), Duration::from_secs(3));
+        Self { timeout, attempt_timeout, commands_max: 256, simulation_seed: None }
+    }
+}
+
+impl Checkable for ClientConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        let Self { timeout, attempt_timeout, commands_max, .. } = self;
+        InvalidConfig::require(!timeout.is_zero(), "timeout", timeout, "above zero")?;
+        InvalidConfig::require(
+            attempt_timeout.as_millis() > 0,
+            "attempt_timeout",
+            attempt_timeout,
+            "at least 1ms",
+        )?;
+        InvalidConfig::require((1..=4096).contains(commands_max), "commands_max", commands_max, "1 to 4096")
+    }
+}
+
+struct Shared {
+    nodes: Nodes,
+    router: OnceCell<Router<Nodes>>,
+    timeout: Duration,
+    turns: Semaphore,
+    /// The latest ticket of each idle session, and the source of new sessions' IDs.
+    sessions: Mutex<(Vec<Ticket>, Rng)>,
+    /// The highest logical clock that a range has reported.
+    clock: AtomicU64,
+}
+
+/// What a call's attempts have shown so far.
+#[derive(Default)]
+struct Attempts {
+    sent: u32,
+    /// How many of them were certainly not executed.
+    refused: u32,
+    cause: Option<String>,
+}
+
+impl<S: Shard> Client<S> {
+    /// Creates a client of the servers behind `seed`: a DNS name, or addresses separated by commas. It connects on first
+    /// use, and then learns of all servers.
+    ///
+    /// # Errors
+    ///
+    /// If the seed is empty, or the transport cannot dial it.
+    pub fn connect(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, InvalidConfig> {
+        Self::connect_with(transport, seed, &ClientConfig::default())
+    }
+
+    /// Like [`connect`](Self::connect), with other limits.
+    ///
+    /// # Errors
+    ///
+    /// As for `connect`, or if a limit is out of range.
+    pub fn connect_with(
+        transport: Arc<dyn Transport>,
+        seed: impl AsRef<str>,
+        config: &ClientConfig,
+    ) -> Result<Self, InvalidConfig> {
+        config.check()?;
+        let seeds = Servers::from_seed(transport.clone(), seed)?;
+        let random =
+            || Draws::random().map_err(|error| InvalidConfig::new("simulation_seed", None::<u64>, error));
+        let rng =
+            Rng::from_seed(config.simulation_seed.map_or_else(|| random().map(|draws| draws.seed), Ok)?);
+        Ok(Self::new(
+            Peers { transport, local: None, timeout: config.attempt_timeout },
+            Some(seeds),
+            config,
+            rng,
+        ))
+    }
+
+    pub(crate) fn new(peers: Peers, seeds: Option<Servers>, config: &ClientConfig, rng: Rng) -> Self {
+        let shared = Shared {
+            nodes: Nodes::new(peers, seeds),
+            router: OnceCell::new(),
+            timeout: config.timeout,
+            turns: Semaphore::new(config.commands_max),
+            sessions: Mutex::new((Vec::new(), rng)),
+            clock: AtomicU64::new(0),
+        };
+        Self(Arc::new(shared), PhantomData)
+    }
+
+    /// Applies a command in the range of `key`, exactly once, and returns its response. It is then durable on a majority
+    /// of the range's replicas.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. A key has at most 64 KiB, and a command with its key must fit `raft.command_bytes_max`.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the command may still be applied, once.
+    #[doc(alias("write", "execute"))]
+    pub async fn propose(&self, key: impl AsRef<[u8]>, command: S::Command) -> Result<S::Response, Error> {
+        let (key, body) = self.0.prepare(key.as_ref(), command)?;
+        let attempts = Mutex::default();
+        let response = self.0.within_timeout(&attempts, self.0.propose(key, body, &attempts)).await?;
+        response.and_then(|bytes| decode(&bytes)).map_err(Error::ResponseLost)
+    }
+
+    /// Runs a query in the range of `key`. It sees each command that was acknowledged before the call.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. A retry is safe.
+    #[doc(alias = "read")]
+    pub async fn query(&self, key: impl AsRef<[u8]>, query: S::Query) -> Result<S::Answer, Error> {
+        let (key, body) = self.0.prepare(key.as_ref(), query)?;
+        let attempts = Mutex::default();
+        match self.0.within_timeout(&attempts, self.0.send(&key, None, &body, &attempts)).await {
+            Ok(Served::Done { result, .. }) => {
+                result.and_then(|bytes| decode(&bytes)).map_err(Error::Rejected)
+            }
+            Ok(Served::Rejected(cause)) => Err(Error::Rejected(cause)),
+            Ok(_) => Err(Error::Rejected("the server took the query for a command".into())),
+            Err(Error::Indeterminate(cause)) => Err(Error::Unavailable(cause)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first call.
+    pub fn range_of(&self, key: impl AsRef<[u8]>) -> Option<Partition> {
+        self.0.router.get().map(|router| router.route(key.as_ref()).partition)
+    }
+
+    /// Reads the cluster's current state, and asks the ranges' leaders for their sizes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] or [`Error::Refused`].
+    pub async fn status(&self) -> Result<Status, Error> {
+        let metadata: Metadata = self.0.ask(&Request::Metadata).await?;
+        let (mut status, peers) = (Status::of(&metadata), &self.0.nodes.peers);
+        self.0.nodes.learn(&metadata.directory());
+        let report = async |node: NodeId| {
+            (node, peers.call::<Vec<Report>>(node, &Request::Report).await.unwrap_or_default())
+        };
+        let answers = join_all(
+            status.nodes.iter().map(|node| node.id).filter(|node| metadata.answers(*node)).map(report),
+        )
+        .await;
+        let reports = answers.iter().flat_map(|(node, reports)| {
+            reports.iter().map(|it| ((it.partition, it.epoch), (*node, it.bytes)))
+        });
+        let reports = std::collections::BTreeMap::from_iter(reports);
+        for range in &mut status.ranges {
+            (range.leader, range.bytes) =
+                reports.get(&(range.partition.id(), range.partition.epoch())).copied().unzip();
+        }
+        Ok(status)
+    }
+
+    /// Moves all replicas off a node, which may be dead, and removes it for good. It returns when the node can be stopped,
+    /// however long the moves take. Repeating it is safe. A remote client needs [`remote_admin`](crate::Config::remote_admin).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] for an unknown node or if too few would remain, and [`Error::DrainBlocked`] if only ranges without a
+    /// majority are left.
+    ///
+    /// # Cancel safety
+    ///
+    /// The drain goes on if the future is dropped.
+    #[doc(alias = "decommission")]
+    pub async fn drain(&self, node: impl Into<NodeId>) -> Result<(), Error> {
+        let node = node.into();
+        let in_doubt =
+            |error| if let Error::Unavailable(cause) = error { Error::Indeterminate(cause) } else { error };
+        let answer: Result<(), Rejection> =
+            self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
+        answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
+        loop {
+            let status = Status::of(&self.0.ask(&Request::Metadata).await.map_err(in_doubt)?);
+            if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
+                return Ok(());
+            }
+            let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
+            if let Some(first) = left.clone().next().filter(|_| left.all(|range| !range.has_majority)) {
+                return Err(Error::DrainBlocked { node, range: first.partition.id() });
+            }
+            sleep(self.0.pause()).await;
+        }
+    }
+}
+
+impl Shared {
+    fn prepare(&self, key: &[u8], body: impl Serialize) -> Result<(Bytes, Bytes), Error> {
+        let body = encode(&body).map_err(Error::Rejected)?;
+        let call_bytes_max = self.nodes.peers.payload_bytes_max();
+        for (what, bytes, max) in
+            [("key", key.len(), KEY_BYTES_MAX), ("call", key.len() + body.len(), call_bytes_max)]
+        {
+            if bytes > max {
+                return Err(Error::Rejected(format!(
+                    "the {what} has {bytes} bytes, over the limit of {max}"
+                )));
+            }
+        }
+        Ok((Bytes::copy_from_slice(key), body))
+    }
+
+    async fn within_timeout<T>(
+        &self,
+        attempts: &Mutex<Attempts>,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        timeout(self.timeout, call).await.unwrap_or_else(|_| {
+            let attempts = lock(attempts);
+            let cause = attempts.cause.as_deref().unwrap_or("no server answered");
+            Err(attempts.error(Error::Unavailable, format!("gave up after {:?}: {cause}", self.timeout)))
+        })
+    }
+
+    async fn propose(
+        &self,
+        key: Bytes,
+        body: Bytes,
+        attempts: &Mutex<Attempts>,
+    ) -> Result<Result<Bytes, String>, Error> {
+        let _turn = self.turns.acquire().await;
+        let mut session = Session::take(self);
+        loop {
+            session.0.sequence += 1;
+            session.0.stamp = self.clock.load(Ordering::Relaxed);
+            let served = self.send(&key, Some(session.0), &body, attempts).await?;
+            if let Served::Done { clock, .. } | Served::Expired { clock } = served {
+                self.clock.fetch_max(clock, Ordering::Relaxed);
+            }
+            let attempts = lock(attempts);
+            match served {
+                Served::Done { result, .. } => return Ok(result),
+                Served::Rejected(cause) => return Err(attempts.error(Error::Rejected, cause)),
+                _ if attempts.sent == attempts.refused => {}
+                _ => return Err(Error::Indeterminate("the range has evicted this client's session".into())),
+            }
+        }
+    }
+
+    /// Retries until a server gives an answer that is no redirect. The ticket makes that safe for a command.
+    async fn send(
+        &self,
+        key: &Bytes,
+        ticket: Option<Ticket>,
+        body: &Bytes,
+        attempts: &Mutex<Attempts>,
+    ) -> Result<Served, Error> {
+        let router = self.router.get_or_try_init(|| self.route(attempts)).await?;
+        let attempt = |Route { partition, node, .. }| async move {
+            let forward = {
+                let mut attempts = lock(attempts);
+                attempts.sent += 1;
+                attempts.sent > 2
+            };
+            let target = Target { partition: partition.id(), epoch: partition.epoch(), forward };
+            let request = Request::Call { target, key: key.clone(), ticket, body: body.clone() };
+            let answer = self.nodes.peers.call(node, &request).await;
+            let mut attempts = lock(attempts);
+            let (outcome, cause, answer) = match answer {
+                Ok(Served::Redirect(redirect)) => {
+                    (Outcome::NotDone, format!("node {node}: {redirect}"), Err(redirect))
+                }
+                Ok(served) => (Outcome::NotDone, String::new(), Ok(served)),
+                Err(error) => (error.outcome, error.to_string(), Err(Redirect::Unavailable)),
+            };
+            attempts.refused += u32::from(outcome == Outcome::NotDone);
+            if answer.is_err() {
+                attempts.cause =
+                    Some(format!("range {partition} did not serve it; the last to fail was {cause}"));
+            }
+            Ok::<_, std::convert::Infallible>(answer)
+        };
+        loop {
+            match router.call(key, attempt).await {
+                Ok(served) => return Ok(served),
+                Err(CallError::Redirects { .. }) => {}
+                Err(error) => return Err(lock(attempts).error(Error::Unavailable, error.to_string())),
+            }
+        }
+    }
+
+    async fn route(&self, attempts: &Mutex<Attempts>) -> Result<Router<Nodes>, Error> {
+        let Whole { map, nodes } = self.ask_until_answered(&Request::Map, attempts).await?;
+        self.nodes.learn(&nodes);
+        let (mut config, limit) = (router::Config::default(), self.nodes.peers.timeout);
+        (config.seed, config.refresh_timeout, config.avoid_for) =
+            (lock(&self.sessions).1.next_u64(), limit / 3, limit);
+        config.backoff_max = self.pause();
+        config.backoff_min = config.backoff_min.min(config.backoff_max);
+        Router::new(map, self.nodes.clone(), config).map_err(|error| Error::Rejected(error.to_string()))
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+        let attempts = Mutex::default();
+        self.within_timeout(&attempts, self.ask_until_answered(request, &attempts)).await
+    }
+
+    async fn ask_until_answered<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+        attempts: &Mutex<Attempts>,
+    ) -> Result<T, Error> {
+        loop {
+            match self.nodes.call_any(request).await {
+                Err(Error::Unavailable(cause)) => lock(attempts).cause = Some(cause),
+                result => return result,
+            }
+            sleep(self.pause()).await;
+        }
+    }
+
+    fn pause(&self) -> Duration {
+        (self.nodes.peers.timeout / 10).min(Duration::from_millis(300))
+    }
+}
+
+impl Attempts {
+    /// `not_done`, unless an attempt may have been executed.
+    fn error(&self, not_done: fn(String) -> Error, cause: String) -> Error {
+        if self.sent == self.refused { not_done(cause) } else { Error::Indeterminate(cause) }
+    }
+}
+
+/// A session that is in use, with its latest ticket.
+struct Session<'a>(Ticket, &'a Shared);
+
+impl<'a> Session<'a> {
+    fn take(shared: &'a Shared) -> Self {
+        let (idle, rng) = &mut *lock(&shared.sessions);
+        Self(idle.pop().unwrap_or_else(|| Ticket { session: rng.next_u64(), sequence: 0, stamp: 0 }), shared)
+    }
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        lock(&self.1.sessions).0.push(self.0);
+    }
+}
+
+impl<S> Clone for Client<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), PhantomData)
+    }
+}
+
+impl<S> fmt::Debug for Client<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("timeout", &self.0.timeout).finish_non_exhaustive()
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Keys become the bounds of ranges, which the metadata holds.
+const KEY_BYTES_MAX: usize = 64 << 10;

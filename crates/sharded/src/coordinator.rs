@@ -1,0 +1,112 @@
+//! Decides on repairs, moves, splits and merges. It runs on the leader of the metadata group, and a successor needs none of
+//! its state.
+//!
+//! A deposed leader may run on for a while. That is safe, because each step is fenced.
+
+mod monitor;
+mod plans;
+mod steps;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use quorate_partition::executor::{EventKind, Executor, RunningExecutor};
+use quorate_partition::{BoxError, Handle, Step};
+use quorate_raft::members::Change;
+use quorate_raft::status::RoleKind;
+use tokio::time::sleep;
+
+use self::monitor::Monitor;
+use self::steps::Steps;
+use crate::Shard;
+use crate::metadata::{Command, State};
+use crate::server::Shared;
+
+pub(crate) async fn run<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
+    loop {
+        server.metadata.wait(|status| status.role == RoleKind::Leader).await?;
+        tokio::select! {
+            biased;
+            status = server.metadata.wait(|status| status.role != RoleKind::Leader) => drop(status?),
+            result = coordinate(server) => return result,
+        }
+    }
+}
+
+async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
+    server.view.subscribe().wait_for(|metadata| metadata.catalog.is_some()).await?;
+    let executor = Executor::new(Steps(server.clone()), server.config.executor.clone())?.on_event(|event| {
+        match event.kind {
+            EventKind::Retrying(error) | EventKind::Stuck(error) => {
+                tracing::debug!(step = %event.step, %error, "a step failed")
+            }
+            kind => tracing::info!(step = %event.step, "{kind:?}"),
+        }
+    });
+    let (executor, monitor) = (executor.start(), Monitor::default());
+    tokio::select! {
+        biased;
+        stop = executor.stopped() => Err(format!("the executor stopped: {stop}").into()),
+        result = monitor.run(server) => result,
+        never = repeat(server, || remove_drained_nodes(server)) => Ok(never),
+        never = repeat(server, || rebalance(server, &executor, &monitor)) => Ok(never),
+    }
+}
+
+async fn repeat<S: Shard, F: Future<Output = Result<(), BoxError>>>(
+    server: &Shared<S>,
+    round: impl Fn() -> F,
+) -> Infallible {
+    loop {
+        if let Err(error) = round().await {
+            tracing::info!(%error, "the coordinator will try again");
+        }
+        sleep(server.config.interval).await;
+    }
+}
+
+/// A drained node that answers leaves the metadata group by itself, so that the autopilot does not add it again.
+async fn remove_drained_nodes<S: Shard>(server: &Shared<S>) -> Result<(), BoxError> {
+    let view = server.view();
+    for (&node, _) in
+        view.nodes.iter().filter(|(node, it)| it.state == State::Draining && view.is_drained(**node))
+    {
+        if server.metadata.members().await?.get(node).is_none() {
+            server.propose(Command::Remove { node }).await??;
+        } else if !view.answers(node) {
+            server.metadata.change_members(Change::new().remove(node)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Submits the next plan, if the latest has ended or is stuck.
+async fn rebalance<S: Shard>(
+    server: &Shared<S>,
+    executor: &RunningExecutor<Steps<S>>,
+    monitor: &Monitor,
+) -> Result<(), BoxError> {
+    let view = server.view();
+    let Some(catalog) = &view.catalog else { return Ok(()) };
+    let first = catalog.map().lookup(b"").id();
+    if view.groups[&first].bootstrapper.is_some() {
+        return executor.cluster().prepare(first).await.map(drop);
+    }
+    // A former coordinator may have changed the catalog after the executor read it.
+    if executor.status().revision.is_some_and(|seen| seen < catalog.revision()) {
+        executor.refresh();
+    }
+    if !catalog.accepts_plans() {
+        return Ok(());
+    }
+    // Only stuck steps are left, so this rolls back no sound copy.
+    if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if !view.stays(*node))) {
+        return Ok(executor.cancel().await?);
+    }
+    let plan = plans::next(&view, catalog, &monitor.reports(), 4 * server.config.executor.concurrency_max)?;
+    if !plan.is_empty() {
+        tracing::info!("{plan}");
+        executor.submit(&plan).await?;
+    }
+    Ok(())
+}

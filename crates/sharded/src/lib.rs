@@ -1,0 +1,50 @@
+//! [operations]: manual::operations
+//! [design]: manual::design
+//!
+#![doc = include_str!("../README.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+pub mod handle {
+    //! The shared types that report a handle's state, an error's outcome and an invalid config.
+
+    #[doc(no_inline)]
+    pub use quorate_raft::handle::{
+        Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Stop, Unhealthy, Watch,
+    };
+}
+pub mod manual {
+    //! How to run a cluster, and how it works.
+
+    #[doc = include_str!("../docs/design.md")]
+    pub mod design {}
+
+    #[doc = include_str!("../docs/operations.md")]
+    pub mod operations {}
+}
+
+mod client;
+mod config;
+mod coordinator;
+mod error;
+mod machine;
+mod metadata;
+mod protocol;
+mod range;
+mod released;
+mod server;
+mod shard;
+mod status;
+
+pub use client::{Client, ClientConfig};
+pub use config::Config;
+pub use error::{Error, StartError};
+pub use protocol::PROTOCOL;
+pub use quorate_partition as partition;
+pub use quorate_raft as raft;
+#[doc(no_inline)]
+pub use quorate_raft::{Handle, Log, NodeId, Seed, feed::Keys};
+#[doc(hidden)]
+pub use released::Released;
+pub use server::Server;
+pub use shard::{Context, Shard};
+pub use status::{Event, NodeState, NodeStatus, RangeStatus, Status};

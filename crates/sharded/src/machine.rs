@@ -1,0 +1,115 @@
+//! Connects the two state machines to Raft. They write the self-describing encoding, and also read release 0.1.1's.
+
+use std::ops::Deref;
+
+use bytes::Bytes;
+use quorate_raft::state_machine::{Command, CommandError, RestoreError, SnapshotWriter, Typed};
+use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
+use quorate_transport::SelfDescribing;
+
+use crate::protocol::{decode, encode};
+
+pub(crate) trait Stored: SerdeStateMachine {
+    fn released_command(bytes: &[u8]) -> Result<Self::Command, String>;
+
+    fn released_snapshot(bytes: &[u8]) -> Result<Self, String>;
+
+    /// A hash of the parts that all replicas encode alike.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
+}
+
+pub(crate) struct Machine<T> {
+    state: T,
+    /// Sees the state after each change.
+    observer: Box<dyn FnMut(&T) + Send + Sync>,
+}
+
+pub(crate) struct Entry<T: Stored>(pub(crate) Typed<T::Command>);
+
+impl<T: Stored> Entry<T> {
+    pub(crate) fn new(command: T::Command) -> Self {
+        Self(Typed(command))
+    }
+}
+
+impl<T> Machine<T> {
+    pub(crate) fn new(state: T, observer: impl FnMut(&T) + Send + Sync + 'static) -> Self {
+        Self { state, observer: Box::new(observer) }
+    }
+}
+
+impl<T> Deref for Machine<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.state
+    }
+}
+
+impl<T: Stored> StateMachine for Machine<T> {
+    type Command = Entry<T>;
+    type Response = T::Response;
+
+    fn apply(&mut self, batch: Vec<Entry<T>>) -> Vec<T::Response> {
+        let context = vec![ApplyContext::default(); batch.len()];
+        self.apply_with(batch, &context)
+    }
+
+    fn apply_with(&mut self, batch: Vec<Entry<T>>, context: &[ApplyContext]) -> Vec<T::Response> {
+        let responses = self.state.apply_with(batch.into_iter().map(|entry| entry.0).collect(), context);
+        (self.observer)(&self.state);
+        responses
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.snapshot_writer().into_bytes().expect("a node calls `snapshot_writer`")
+    }
+
+    fn snapshot_writer(&self) -> SnapshotWriter {
+        self.state.self_describing_snapshot()
+    }
+
+    fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
+        match &snapshot[..] {
+            [1, released @ ..] => self.state = T::released_snapshot(released).map_err(RestoreError)?,
+            bytes if SelfDescribing::has_prefix(bytes) => self.state.restore(snapshot)?,
+            _ => return Err(RestoreError("it was not written by quorate-sharded".into())),
+        }
+        (self.observer)(&self.state);
+        Ok(())
+    }
+
+    fn uses_time(&self) -> bool {
+        true
+    }
+
+    fn application_version(&self) -> u32 {
+        T::APPLICATION_VERSION
+    }
+
+    fn required_version(Entry(Typed(command)): &Entry<T>) -> u32 {
+        <T as SerdeStateMachine>::required_version(command)
+    }
+
+    fn state_digest(&self) -> Option<u64> {
+        self.state.digest()
+    }
+}
+
+impl<T: Stored> Command for Entry<T> {
+    fn encode(&self) -> Result<Bytes, CommandError> {
+        encode(&self.0).map_err(CommandError)
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+        Self::decode_slice(&bytes)
+    }
+
+    fn decode_slice(bytes: &[u8]) -> Result<Self, CommandError> {
+        let command =
+            if SelfDescribing::has_prefix(bytes) { decode(bytes) } else { T::released_command(bytes) };
+        command.map(Self::new).map_err(CommandError)
+    }
+}

@@ -1,0 +1,301 @@
+//! The state machine of the metadata group: the partition map, the nodes, and the Raft group of each range.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::NodeId;
+use quorate_partition::{Catalog, Partition, PartitionId, PartitionMap, Step};
+use quorate_raft::{ApplyContext, SerdeStateMachine};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Metadata {
+    /// `None` until `replicas` nodes have joined.
+    pub(crate) catalog: Option<Catalog>,
+    /// The first node sets it.
+    pub(crate) replicas: usize,
+    /// Each node that has ever joined, by ID.
+    pub(crate) nodes: BTreeMap<u64, Member>,
+    /// It includes the right halves of unfinished splits.
+    pub(crate) groups: BTreeMap<PartitionId, Group>,
+    pub(crate) last_id: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) address: String,
+    pub(crate) zone: String,
+    /// Its current process incarnation.
+    pub(crate) boot: u64,
+    pub(crate) state: State,
+    pub(crate) health: Health,
+}
+
+/// What the operator wants of a node, in the order in which the node passes through it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) enum State {
+    Active,
+    Draining,
+    /// It has no replicas and has left the metadata group.
+    Removed,
+}
+
+/// What the coordinator has observed of a node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) enum Health {
+    Up,
+    Down,
+    Dead,
+}
+
+/// The Raft group of a range. Group and replica IDs are never reused.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Group {
+    pub(crate) id: u64,
+    /// The one process that may bootstrap it. `None` once the group is ready to hold keys.
+    pub(crate) bootstrapper: Option<Process>,
+    /// The replica ID on each node, which names the replica's storage.
+    pub(crate) replicas: BTreeMap<u64, u64>,
+}
+
+/// One process incarnation of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Process {
+    pub(crate) node: u64,
+    pub(crate) boot: u64,
+}
+
+/// Applying one twice is harmless.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Command {
+    /// Registers a node, or a new process of it.
+    Join {
+        node: u64,
+        address: String,
+        zone: String,
+        boot: u64,
+        replicas: usize,
+    },
+    Observe {
+        node: u64,
+        health: Health,
+    },
+    Drain {
+        node: u64,
+    },
+    /// Records that a drained node has left.
+    Remove {
+        node: u64,
+    },
+    /// Records that a new group has its initial voters.
+    Ready {
+        group: u64,
+    },
+    Catalog(quorate_partition::Command),
+}
+
+/// Why a command had no effect.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+pub(crate) enum Rejection {
+    #[error("node {0} is not in the cluster")]
+    UnknownNode(u64),
+    #[error("node {0} was drained and cannot return; start an empty node with a new ID")]
+    Removed(u64),
+    #[error("draining node {node} would leave fewer than {replicas} nodes; add a node first")]
+    TooFewNodes { node: u64, replicas: usize },
+    #[error("`replicas` is {ours} on this node, but the cluster was formed with {theirs}")]
+    OtherReplicas { ours: usize, theirs: usize },
+    #[error("this server does not let remote clients drain nodes; set `Config::remote_admin`")]
+    Forbidden,
+    #[error("another change came first")]
+    Stale,
+}
+
+impl Member {
+    /// Whether it keeps its replicas.
+    pub(crate) fn stays(&self) -> bool {
+        self.state == State::Active && self.health != Health::Dead
+    }
+}
+
+impl SerdeStateMachine for Metadata {
+    type Command = Command;
+    type Response = Result<(), Rejection>;
+
+    fn apply(&mut self, command: Command, _: &ApplyContext) -> Result<(), Rejection> {
+        match command {
+            Command::Join { node, address, zone, boot, replicas } => {
+                self.join(
+                    node,
+                    Member { address, zone, boot, state: State::Active, health: Health::Up },
+                    replicas,
+                )?;
+            }
+            Command::Observe { node, health } => {
+                let previous = std::mem::replace(&mut self.member(node)?.health, health);
+                // A group without keys may have lost the majority of its initial voters, while its range has one.
+                if (previous == Health::Dead) != (health == Health::Dead) {
+                    self.groups.retain(|_, group| {
+                        group.bootstrapper.is_none() || !group.replicas.contains_key(&node)
+                    });
+                }
+            }
+            Command::Drain { node } => self.drain(node)?,
+            Command::Remove { node } => self.member(node)?.state = State::Removed,
+            Command::Ready { group } => {
+                self.groups
+                    .values_mut()
+                    .find(|other| other.id == group)
+                    .ok_or(Rejection::Stale)?
+                    .bootstrapper = None;
+            }
+            Command::Catalog(command) => {
+                self.catalog
+                    .as_mut()
+                    .ok_or(Rejection::Stale)?
+                    .apply(&command)
+                    .map_err(|_| Rejection::Stale)?;
+            }
+        }
+        self.assign_groups();
+        Ok(())
+    }
+}
+
+impl Metadata {
+    pub(crate) fn map(&self) -> Option<&PartitionMap> {
+        self.catalog.as_ref().map(Catalog::map)
+    }
+
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
+        self.catalog.iter().flat_map(Catalog::steps).map(|(_, step)| step)
+    }
+
+    pub(crate) fn answers(&self, node: impl Into<NodeId>) -> bool {
+        self.nodes
+            .get(&node.into().get())
+            .is_some_and(|it| it.health == Health::Up && it.state != State::Removed)
+    }
+
+    pub(crate) fn stays(&self, node: impl Into<NodeId>) -> bool {
+        self.nodes.get(&node.into().get()).is_some_and(Member::stays)
+    }
+
+    pub(crate) fn has_majority(&self, nodes: &[NodeId]) -> bool {
+        2 * nodes.iter().filter(|node| self.answers(**node)).count() > nodes.len()
+    }
+
+    /// The address of each node that has not been removed, and whether it answers.
+    pub(crate) fn directory(&self) -> BTreeMap<u64, (String, bool)> {
+        let present = self.nodes.iter().filter(|(_, member)| member.state != State::Removed);
+        present.map(|(node, member)| (*node, (member.address.clone(), self.answers(*node)))).collect()
+    }
+
+    pub(crate) fn replicas_on(&self, node: u64) -> usize {
+        self.groups.values().filter(|group| group.replicas.contains_key(&node)).count()
+    }
+
+    pub(crate) fn is_drained(&self, node: u64) -> bool {
+        self.nodes.get(&node).is_some_and(|member| member.state != State::Active)
+            && self.replicas_on(node) == 0
+    }
+
+    /// The nodes that must vote before a new group is ready. Those that count as dead are left out, if the others are a
+    /// majority.
+    pub(crate) fn initial_voters(&self, nodes: impl Iterator<Item = u64> + Clone) -> Vec<u64> {
+        majority(nodes.clone(), |node| self.stays(node) || self.answers(node))
+            .unwrap_or_else(|| nodes.collect())
+    }
+
+    fn member(&mut self, node: u64) -> Result<&mut Member, Rejection> {
+        self.nodes.get_mut(&node).ok_or(Rejection::UnknownNode(node))
+    }
+
+    fn join(&mut self, node: u64, mut member: Member, replicas: usize) -> Result<(), Rejection> {
+        if let Some(old) = self.nodes.get(&node) {
+            (member.state, member.health) = (old.state, old.health);
+        }
+        if member.state == State::Removed {
+            return Err(Rejection::Removed(node));
+        }
+        // A lone node may still correct the number.
+        if replicas != self.replicas
+            && (self.catalog.is_some() || self.nodes.keys().any(|other| *other != node))
+        {
+            return Err(Rejection::OtherReplicas { ours: replicas, theirs: self.replicas });
+        }
+        self.replicas = replicas;
+        self.nodes.insert(node, member);
+        let active =
+            Vec::from_iter(self.nodes.iter().filter(|(_, it)| it.state == State::Active).map(|(id, _)| *id));
+        if self.catalog.is_none() && active.len() == replicas {
+            self.catalog = PartitionMap::ranges(active).ok().map(Catalog::new);
+        }
+        Ok(())
+    }
+
+    fn drain(&mut self, node: u64) -> Result<(), Rejection> {
+        let others = self.nodes.iter().filter(|(id, member)| **id != node && member.stays()).count();
+        let is_needed = others < self.replicas && (self.stays(node) || self.replicas_on(node) > 0);
+        let (replicas, member) = (self.replicas, self.member(node)?);
+        if member.state == State::Active && is_needed {
+            return Err(Rejection::TooFewNodes { node, replicas });
+        }
+        member.state = member.state.max(State::Draining);
+        Ok(())
+    }
+
+    /// Gives each range a group, and each of its nodes a replica. Drops the others.
+    fn assign_groups(&mut self) {
+        let mut previous = std::mem::take(&mut self.groups);
+        for (partition, nodes) in self.placement() {
+            let staying = majority(nodes.iter().copied(), |node| self.stays(node));
+            let voters = staying.unwrap_or_else(|| self.initial_voters(nodes.iter().copied()));
+            let able =
+                Vec::from_iter(voters.iter().map(|&node| Process { node, boot: self.nodes[&node].boot }));
+            // A group whose bootstrapper has restarted or is leaving holds no keys yet, so a new one can replace it.
+            let kept = previous
+                .remove(&partition)
+                .filter(|old| old.bootstrapper.is_none_or(|it| able.contains(&it)));
+            let mut group = kept.unwrap_or_else(|| {
+                let bootstrapper = Some(able[partition.get() as usize % able.len()]);
+                Group { id: self.next_id(), bootstrapper, replicas: BTreeMap::new() }
+            });
+            group.replicas.retain(|node, _| nodes.contains(node));
+            for node in nodes {
+                group.replicas.entry(node).or_insert_with(|| self.next_id());
+            }
+            self.groups.insert(partition, group);
+        }
+    }
+
+    /// The nodes of each range. A replica exists from the start of its addition to the end of its removal.
+    fn placement(&self) -> BTreeMap<PartitionId, BTreeSet<u64>> {
+        let mut placement = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut place = |partition: &Partition, extra: Option<_>| {
+            let nodes = partition.replicas().iter().chain(extra).map(|node| node.get());
+            placement.entry(partition.id()).or_default().extend(nodes);
+        };
+        self.map().into_iter().flat_map(PartitionMap::iter).for_each(|partition| place(partition, None));
+        for step in self.steps() {
+            match step {
+                Step::AddReplica { partition, node } | Step::RemoveReplica { partition, node } => {
+                    place(partition, Some(node))
+                }
+                Step::Split { right, .. } => place(right, None),
+                _ => {}
+            }
+        }
+        placement
+    }
+
+    fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
+    }
+}
+
+/// The nodes for which `holds` is true, if they are a majority.
+fn majority(nodes: impl Iterator<Item = u64> + Clone, holds: impl Fn(u64) -> bool) -> Option<Vec<u64>> {
+    Some(Vec::from_iter(nodes.clone().filter(|node| holds(*node))))
+        .filter(|chosen| 2 * chosen.len() > nodes.count())
+}

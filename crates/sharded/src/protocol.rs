@@ -1,0 +1,173 @@
+//! The calls between clients and nodes, and among nodes.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_core::{NodeId, Outcome};
+use quorate_partition::{BoxError, Delta, PartitionId, PartitionMap, Redirect};
+use quorate_transport::{Codec, CodecError, ProtocolId, Rpc, SelfDescribing, Transport};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::range::{Handover, Page, Ticket};
+
+/// The transport protocol ID of the calls to a [`Server`](crate::Server).
+pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0050);
+
+/// Requests and answers are self-describing, so later versions can add fields and variants.
+pub(crate) const RPC: Rpc<Bytes, Bytes> = Rpc::new(PROTOCOL);
+
+/// Each variant names the type of its answer.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// [`Served`], for a command if there is a ticket and otherwise for a query.
+    Call { target: Target, key: Bytes, ticket: Option<Ticket>, body: Bytes },
+    /// [`Directory`] with a [`PartitionMap`].
+    Map,
+    /// [`Directory`] with the [`Delta`] since a version.
+    Delta(u64),
+    /// `Metadata`, from a linearizable read.
+    Metadata,
+    /// `Result<(), Rejection>`.
+    Drain(u64),
+    /// A [`Report`] for each range that the node leads.
+    Report,
+    /// [`Acted`], from the group with this ID.
+    Act(u64, Action),
+}
+
+/// The range that a call is for.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Target {
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: u64,
+    /// Whether a follower serves the call instead of naming the leader, which the client may not reach.
+    pub(crate) forward: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Served {
+    /// The encoded result, or why it cannot be sent. `clock` is the next stamp for a ticket.
+    Done {
+        clock: u64,
+        result: Result<Bytes, String>,
+    },
+    Redirect(Redirect),
+    Expired {
+        clock: u64,
+    },
+    Rejected(String),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Directory<M> {
+    pub(crate) map: M,
+    /// The address of each node, and whether it answers.
+    pub(crate) nodes: BTreeMap<u64, (String, bool)>,
+}
+
+pub(crate) type Whole = Directory<PartitionMap>;
+pub(crate) type Changes = Directory<Delta>;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Action {
+    HandOver(u64, Handover),
+    Export {
+        epoch: u64,
+        offset: usize,
+    },
+    /// Changes the group's members as the metadata requires now.
+    Reconfigure,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Acted {
+    Done,
+    Exported(Page),
+    /// A new replica is still catching up.
+    Pending,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: u64,
+    pub(crate) bytes: u64,
+    pub(crate) split_at: Option<Bytes>,
+    pub(crate) is_cold: bool,
+}
+
+/// A server in this process. A transport does not call its own node.
+pub(crate) trait Local: Send + Sync {
+    fn answer(self: Arc<Self>, from: NodeId, request: Request)
+    -> BoxFuture<'static, Result<Bytes, BoxError>>;
+}
+
+/// Calls any node.
+#[derive(Clone)]
+pub(crate) struct Peers {
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) local: Option<Weak<dyn Local>>,
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("node {node}: {cause}")]
+pub(crate) struct CallError {
+    node: NodeId,
+    cause: String,
+    pub(crate) outcome: Outcome,
+}
+
+impl Peers {
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: &Request,
+    ) -> Result<T, CallError> {
+        let failed = |outcome, cause: &dyn ToString| CallError { node, cause: cause.to_string(), outcome };
+        let answer = match self.local.as_ref().filter(|_| node == self.transport.local().node) {
+            Some(local) => {
+                let local =
+                    local.upgrade().ok_or_else(|| failed(Outcome::NotDone, &"the server has stopped"))?;
+                let answer = timeout(self.timeout, local.answer(node, request.clone())).await;
+                answer
+                    .unwrap_or_else(|late| Err(late.into()))
+                    .map_err(|error| failed(Outcome::Unknown, &error))?
+            }
+            None => {
+                let request = encode(request).map_err(|error| failed(Outcome::NotDone, &error))?;
+                let answer = RPC.within(self.timeout).call(&*self.transport, node, &request).await;
+                answer.map_err(|error| failed(error.outcome(), &error))?
+            }
+        };
+        decode(&answer).map_err(|error| failed(Outcome::Unknown, &error))
+    }
+
+    /// The largest key with its command, query or result.
+    pub(crate) fn payload_bytes_max(&self) -> usize {
+        self.transport.body_max().min(16 << 20) - ENVELOPE_BYTES
+    }
+}
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
+    SelfDescribing::new().encode(value).map_err(cause)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    SelfDescribing::new().decode(bytes).map_err(cause)
+}
+
+/// An error without the codec's advice.
+fn cause(error: CodecError) -> String {
+    match error {
+        CodecError::Decode(cause) => cause,
+        error => error.to_string(),
+    }
+}
+
+const ENVELOPE_BYTES: usize = 1024;

@@ -1,0 +1,251 @@
+//! The state machine of one range. Its log alone decides which keys the range serves.
+
+mod sessions;
+
+use std::hash::Hasher;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use quorate_core::Fingerprint;
+use quorate_raft::{ApplyContext, SerdeStateMachine};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::sessions::Ticket;
+use self::sessions::{Seen, Sessions};
+use crate::protocol::{decode, encode};
+use crate::{Context, Keys, Shard};
+
+/// The keys from `start` up to, but not including, `end`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub(crate) start: Bytes,
+    pub(crate) end: Option<Bytes>,
+}
+
+impl Span {
+    pub(crate) fn to_keys(&self) -> Keys {
+        self.end.as_ref().map_or_else(|| Keys::starting_at(&self.start), |end| Keys::range(&self.start, end))
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Command<C> {
+    /// Only the logs of release 0.1.1 have commands without a ticket.
+    Apply { key: Bytes, ticket: Option<Ticket>, command: C },
+    /// A part of the split or merge with this epoch.
+    Handover(u64, Handover),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Handover {
+    /// Stops serving the keys from this one on, and keeps their state for export.
+    Freeze(Bytes),
+    /// Stores a page without serving its keys.
+    Import(Page),
+    /// Starts serving the keys, which follow the range's own, with the imported state that has this digest.
+    Adopt { keys: Span, digest: u64 },
+    /// Deletes the frozen state.
+    Release,
+    /// The `Import` of release 0.1.1.
+    ImportEntries(Vec<(Bytes, Bytes)>),
+    /// The `Adopt` of release 0.1.1.
+    AdoptEntries(Span),
+}
+
+/// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their digests match.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(crate) digest: u64,
+    pub(crate) offset: usize,
+    pub(crate) bytes: Bytes,
+    pub(crate) is_last: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Applied {
+    /// The encoded response, or why it has no encoding.
+    Done {
+        clock: u64,
+        response: Result<Bytes, String>,
+    },
+    /// The range does not serve the key.
+    Elsewhere,
+    /// The range has forgotten whether it applied this command, and did not apply it now.
+    Expired {
+        clock: u64,
+    },
+    HandedOver(Result<(), String>),
+}
+
+/// What follows the keys from one range to another.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Contents<S: Shard> {
+    pub(crate) state: S,
+    sessions: Sessions,
+    /// Since the Unix epoch.
+    time: Duration,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Range<S: Shard> {
+    /// A new range serves no keys.
+    pub(crate) keys: Option<Span>,
+    /// The last handover that changed `keys`. It fences repeated and delayed ones.
+    pub(crate) epoch: u64,
+    pub(crate) contents: Contents<S>,
+    application_version: u32,
+    /// The encoded contents that handover `epoch` froze, with their digest, until it releases them.
+    frozen: Option<(u64, Bytes)>,
+    /// The pages of a handover that the range has yet to adopt.
+    imported: Vec<Page>,
+    /// The same from release 0.1.1.
+    pub(crate) imported_entries: Vec<(Bytes, Bytes)>,
+}
+
+impl<S: Shard> SerdeStateMachine for Range<S> {
+    type Command = Command<S::Command>;
+    type Response = Applied;
+
+    const APPLICATION_VERSION: u32 = S::APPLICATION_VERSION;
+
+    fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Applied {
+        let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        (self.contents.time, self.application_version) =
+            (self.contents.time.max(time), context.application_version());
+        match command {
+            Command::Apply { key, ticket, command } => self.execute(&key, ticket, command),
+            Command::Handover(epoch, handover) => Applied::HandedOver(self.hand_over(epoch, handover)),
+        }
+    }
+
+    fn required_version(command: &Self::Command) -> u32 {
+        if let Command::Apply { command, .. } = command { S::required_version(command) } else { 0 }
+    }
+}
+
+impl<S: Shard> Range<S> {
+    /// `None` if the range does not serve the key.
+    pub(crate) fn query(&self, key: &[u8], query: S::Query) -> Option<S::Answer> {
+        let time = SystemTime::UNIX_EPOCH + self.contents.time;
+        let context = Context::of(self.keys.as_ref()?, time, self.application_version);
+        context.contains(key).then(|| self.contents.state.query(key, query, &context))
+    }
+
+    /// A page of what handover `epoch` froze, or `None` if it has released that.
+    pub(crate) fn export(&self, epoch: u64, offset: usize, bytes_max: usize) -> Option<Page> {
+        let (digest, all) = self.frozen.as_ref().filter(|_| epoch == self.epoch)?;
+        let [start, end] = [offset, offset.saturating_add(bytes_max)].map(|at| at.min(all.len()));
+        Some(Page { digest: *digest, offset, bytes: all.slice(start..end), is_last: end == all.len() })
+    }
+
+    fn execute(&mut self, key: &[u8], ticket: Option<Ticket>, command: S::Command) -> Applied {
+        let Contents { state, sessions, time } = &mut self.contents;
+        let time = SystemTime::UNIX_EPOCH + *time;
+        let context = self.keys.as_ref().map(|keys| Context::of(keys, time, self.application_version));
+        let Some(context) = context.filter(|context| context.contains(key)) else {
+            return Applied::Elsewhere;
+        };
+        let response = match ticket.map_or(Seen::Never, |ticket| sessions.look_up(ticket)) {
+            Seen::Unknown => return Applied::Expired { clock: sessions.clock() },
+            Seen::Before(response) => response,
+            Seen::Never => {
+                let response = encode(&state.apply(key, command, &context));
+                ticket.into_iter().for_each(|ticket| sessions.record(ticket, response.clone()));
+                response
+            }
+        };
+        Applied::Done { clock: sessions.clock(), response }
+    }
+
+    fn hand_over(&mut self, epoch: u64, handover: Handover) -> Result<(), String> {
+        match handover {
+            Handover::Release if epoch == self.epoch => self.frozen = None,
+            Handover::Release => {}
+            _ if epoch <= self.epoch => {}
+            Handover::Freeze(start) => self.freeze(epoch, start)?,
+            Handover::Import(page) => {
+                if page.offset == 0 && self.imported.first().is_none_or(|first| first.digest != page.digest) {
+                    self.imported.clear();
+                }
+                let (digest, length) = self
+                    .imported
+                    .last()
+                    .map_or((page.digest, 0), |it| (it.digest, it.offset + it.bytes.len()));
+                if digest != page.digest || page.offset > length {
+                    return Err(INTERRUPTED.into());
+                }
+                // A repeated page is skipped. It can end later if its sender has another page size.
+                let bytes = page.bytes.slice(page.bytes.len().min(length - page.offset)..);
+                self.imported.extend((!bytes.is_empty()).then_some(Page { offset: length, bytes, ..page }));
+            }
+            Handover::Adopt { keys, digest } => {
+                self.imported
+                    .last()
+                    .filter(|last| last.digest == digest && last.is_last)
+                    .ok_or(INTERRUPTED)?;
+                let bytes = Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat();
+                // Another replica may be able to decode them, so this one cannot go on.
+                let contents = decode(&bytes)
+                    .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
+                self.adopt(epoch, keys, contents);
+            }
+            Handover::ImportEntries(entries) => self.imported_entries.extend(entries),
+            Handover::AdoptEntries(keys) => {
+                let released = S::RELEASED.ok_or("this type has no entries")?;
+                let state = (released.state)(std::mem::take(&mut self.imported_entries));
+                self.adopt(epoch, keys, Contents { state, ..Contents::default() });
+            }
+        }
+        Ok(())
+    }
+
+    /// A state that does not survive its encoding stays where it is.
+    fn freeze(&mut self, epoch: u64, start: Bytes) -> Result<(), String> {
+        let kept = self.keys.clone().filter(|keys| keys.start < start);
+        let Contents { state, sessions, time } = &mut self.contents;
+        let leaving = if kept.is_some() { state.split(&start) } else { std::mem::take(state) };
+        let leaving = Contents { state: leaving, sessions: sessions.clone(), time: *time };
+        match encode(&leaving).and_then(|bytes| decode::<Contents<S>>(&bytes).map(|_| bytes)) {
+            Ok(bytes) => self.keep_frozen(bytes),
+            Err(error) => {
+                if kept.is_some() {
+                    state.merge(leaving.state)
+                } else {
+                    *state = leaving.state
+                }
+                return Err(format!("the state does not decode from its own encoding: {error}"));
+            }
+        }
+        (self.epoch, self.keys) = (epoch, kept.map(|keys| Span { end: Some(start), ..keys }));
+        Ok(())
+    }
+
+    fn keep_frozen(&mut self, bytes: Bytes) {
+        let mut digest = Fingerprint::default();
+        digest.write(&bytes);
+        self.frozen = Some((digest.finish(), bytes));
+    }
+
+    /// For the snapshots of release 0.1.1.
+    pub(crate) fn set_frozen(&mut self, state: S) -> Result<(), String> {
+        encode(&Contents { state, ..Contents::default() }).map(|bytes| self.keep_frozen(bytes))
+    }
+
+    fn adopt(&mut self, epoch: u64, keys: Span, adopted: Contents<S>) {
+        let Contents { state, sessions, time } = &mut self.contents;
+        if self.keys.is_some() {
+            state.merge(adopted.state)
+        } else {
+            *state = adopted.state
+        }
+        sessions.merge(adopted.sessions);
+        *time = adopted.time.max(*time);
+        let start = self.keys.take().map_or(keys.start, |own| own.start);
+        (self.epoch, self.keys) = (epoch, Some(Span { start, end: keys.end }));
+        (self.imported, self.imported_entries) = Default::default();
+    }
+}
+
+const INTERRUPTED: &str = "the import was interrupted by one from another replica";

@@ -1,0 +1,299 @@
+//! A node: a replica of the metadata group, and of each range that the metadata assigns to it.
+
+mod handlers;
+mod members;
+mod replicas;
+mod reports;
+mod storage;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_core::{Checkable, InvalidConfig, Rng};
+use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
+use quorate_partition::{BoxError, PartitionId, hot_spots};
+use quorate_raft::config::Draws;
+use quorate_raft::links::TransportGroups;
+use quorate_raft::{Log, Node};
+use quorate_transport::{StatusCode, Transport};
+use quorate_wal::Disk;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use self::replicas::{Launcher, METADATA_REPLICA, Replica};
+use crate::machine::{Entry, Machine};
+use crate::metadata::{Command, Metadata, Rejection};
+use crate::protocol::{Local, Peers, RPC, Report, decode};
+use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coordinator};
+
+/// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
+///
+/// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, and the first
+/// range exists. Its status is its own copy of the metadata, which may be behind. It stops if a replica fails, as with a
+/// failed disk or a panic in [`Shard::apply`]. A shutdown first hands its leaderships to other nodes.
+#[doc(alias("node", "multi-raft"))]
+#[must_use = "the server stops when this is dropped"]
+pub struct Server<S: Shard> {
+    shared: Weak<Shared<S>>,
+    client: Client<S>,
+    observer: Observer<Status, Event>,
+    task: Task,
+}
+
+/// The state that a node's tasks share.
+pub(crate) struct Shared<S: Shard> {
+    pub(crate) id: u64,
+    pub(crate) config: Config,
+    pub(crate) peers: Peers,
+    pub(crate) metadata: Node<Machine<Metadata>>,
+    /// The metadata that this node has acted on. It is empty at first.
+    pub(crate) view: watch::Sender<Arc<Metadata>>,
+    replicas: Mutex<BTreeMap<PartitionId, Replica<S>>>,
+    /// The latest measurements of the ranges that this node leads.
+    reports: Mutex<Vec<Report>>,
+    detector: Arc<Mutex<hot_spots::Detector>>,
+    publisher: Publisher<Status, Event>,
+}
+
+/// Why a server stopped.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Failure(BoxError);
+
+impl<S: Shard> Server<S> {
+    /// Starts a server, which then forms or joins its cluster in the background. See the [example](crate#example).
+    ///
+    /// All its groups share `log` and `transport`. Other crates can use both too, outside [`Config::first_group`].
+    ///
+    /// # Errors
+    ///
+    /// [`StartError`].
+    pub async fn start<D: Disk>(
+        config: Config,
+        log: Log<D>,
+        transport: Arc<dyn Transport>,
+    ) -> Result<Self, StartError>
+    where
+        Log<D>: Sync,
+    {
+        config.check()?;
+        let (id, theirs) = (config.raft.node, transport.local().node);
+        InvalidConfig::require(
+            id == theirs,
+            "raft.node",
+            id.get(),
+            format_args!("the transport's node ID, {theirs}"),
+        )?;
+        let detector = hot_spots::Detector::new(config.hot_spots.clone()).expect("the config was checked");
+        let mut rng =
+            Rng::from_seed(config.simulation_seed.map_or_else(|| Draws::random().map(|it| it.seed), Ok)?);
+        let store = Arc::new(storage::Groups::new(log, &config));
+        let mut launcher =
+            Launcher { groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
+        let machine = Machine::new(Metadata::default(), |_| {});
+        let metadata = launcher.start(config.of_metadata(), METADATA_REPLICA, machine).await?;
+        let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| Shared {
+            id: id.get(),
+            peers: Peers { transport, local: Some(this.clone()), timeout: config.call_timeout },
+            config,
+            metadata,
+            view: watch::Sender::default(),
+            replicas: Mutex::default(),
+            reports: Mutex::default(),
+            detector: Arc::new(Mutex::new(detector)),
+            publisher: Publisher::new(Status::default()),
+        });
+        let this = Arc::downgrade(&shared);
+        let registration = RPC.serve(&*shared.peers.transport, move |from, request| {
+            let this = this.upgrade().ok_or_else(|| "the server has stopped".to_owned());
+            async move {
+                let (this, request) = this
+                    .and_then(|this| Ok((this, decode(&request)?)))
+                    .map_err(status(StatusCode::Rejected))?;
+                this.answer(from.node, request)
+                    .await
+                    .map_err(|error| error.to_string())
+                    .map_err(status(StatusCode::Failed))
+            }
+        })?;
+        let limits =
+            ClientConfig { timeout: shared.config.call_timeout.saturating_mul(5), ..ClientConfig::default() };
+        let (client, observer) =
+            (Client::new(shared.peers.clone(), None, &limits, rng), shared.publisher.observer());
+        let weak = Arc::downgrade(&shared);
+        let task = Task::spawn(|shutdown| async move {
+            let result = tokio::select! {
+                biased;
+                () = shutdown.requested() => Ok(()),
+                Err(error) = shared.run(launcher) => Err(Failure(error)),
+            };
+            let replicas = std::mem::take(&mut *crate::client::lock(&shared.replicas));
+            tokio::join!(
+                join_all(replicas.values().map(|replica| replica.node.shutdown())),
+                shared.metadata.shutdown()
+            );
+            drop(registration);
+            result
+        });
+        Ok(Self { shared: weak, client, observer, task })
+    }
+
+    /// Waits until the server is [healthy](Handle::health), which may take until the other nodes have started. It is cancel
+    /// safe.
+    ///
+    /// # Errors
+    ///
+    /// If the server stops first.
+    pub async fn ready(&self) -> Result<(), Unhealthy> {
+        while self.health().is_err() {
+            if let Ok(stop) = timeout(READY_INTERVAL, self.stopped()).await {
+                return Err(Unhealthy::stopped(stop));
+            }
+        }
+        Ok(())
+    }
+
+    /// A client in this process. It reaches all ranges, and calls those on this node without the network.
+    pub fn client(&self) -> Client<S> {
+        self.client.clone()
+    }
+}
+
+fn status(code: StatusCode) -> impl Fn(String) -> quorate_transport::Status {
+    move |message| quorate_transport::Status::new(code, message)
+}
+
+impl<S: Shard> Shared<S> {
+    async fn run(self: &Arc<Self>, launcher: Launcher) -> Result<Infallible, BoxError> {
+        tokio::select! {
+            biased;
+            stop = Handle::stopped(&self.metadata) => Err(format!("the metadata group stopped: {stop}").into()),
+            result = replicas::follow_metadata(self, launcher) => result,
+            result = self.stay_registered() => result,
+            result = coordinator::run(self) => result,
+            result = reports::measure(self) => result,
+            result = members::maintain(self) => result,
+        }
+    }
+
+    pub(crate) fn view(&self) -> Arc<Metadata> {
+        self.view.borrow().clone()
+    }
+
+    pub(crate) async fn propose(&self, command: Command) -> Result<Result<(), Rejection>, BoxError> {
+        Ok(self.metadata.propose(Entry::new(command)).await?)
+    }
+
+    fn boot(&self) -> u64 {
+        self.peers.transport.local().boot.get()
+    }
+
+    fn is_registered(&self, metadata: &Metadata) -> bool {
+        metadata.nodes.get(&self.id).is_some_and(|member| member.boot == self.boot())
+    }
+
+    /// Records this process in the metadata, and again if a delayed command overwrites it. It leaves the metadata group once
+    /// it is drained.
+    async fn stay_registered(&self) -> Result<Infallible, BoxError> {
+        let mut view = self.view.subscribe();
+        loop {
+            view.wait_for(|metadata| !self.is_registered(metadata) || metadata.is_drained(self.id)).await?;
+            if self.is_registered(&self.view()) {
+                if self.metadata.leave().await.is_ok() {
+                    return std::future::pending().await;
+                }
+            } else {
+                match self.register().await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(rejection)) => {
+                        // The autopilot removes it later if this fails.
+                        if self.view().replicas_on(self.id) == 0 && matches!(rejection, Rejection::Removed(_))
+                        {
+                            let _ = self.metadata.leave().await;
+                        }
+                        return Err(rejection.into());
+                    }
+                    Err(error) => tracing::debug!(%error, "cannot register with the cluster yet"),
+                }
+            }
+            sleep(self.config.interval / 4).await;
+        }
+    }
+
+    async fn register(&self) -> Result<Result<(), Rejection>, BoxError> {
+        self.metadata.wait(|status| status.leader.is_some()).await?;
+        // A transport that listens on all interfaces learns its address from the seed.
+        let recorded = self.metadata.local_members().await?.get(self.id).map(|member| member.address.clone());
+        let address =
+            self.peers.transport.advertised_address().or(recorded).ok_or("this node has no address")?;
+        let zone = self.config.raft.seed.as_ref().and_then(|seed| seed.zone.clone()).unwrap_or_default();
+        self.propose(Command::Join {
+            node: self.id,
+            address,
+            zone,
+            boot: self.boot(),
+            replicas: self.config.replicas,
+        })
+        .await
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        let view = self.view();
+        if view.is_drained(self.id) {
+            return Err(Unhealthy::new("this node is drained and can be stopped"));
+        }
+        self.metadata.health()?;
+        Err(Unhealthy::new(match view.map().map(|map| &view.groups[&map.lookup(b"").id()]) {
+            _ if !self.is_registered(&view) => "this node is still starting".to_owned(),
+            None => format!(
+                "{} of the {} nodes that the first range needs have joined",
+                view.nodes.len(),
+                view.replicas
+            ),
+            Some(first) if first.bootstrapper.is_some() => "the first range is being created".to_owned(),
+            Some(_) => return Ok(()),
+        }))
+    }
+}
+
+impl<S: Shard> Handle for Server<S> {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health()?;
+        self.shared.upgrade().ok_or_else(|| Unhealthy::stopped("the server has stopped"))?.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
+    }
+}
+
+impl<S: Shard> fmt::Debug for Server<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server").field("health", &self.health()).finish_non_exhaustive()
+    }
+}
+
+const READY_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,0 +1,167 @@
+//! Answers the calls of clients and of the coordinator.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use quorate_core::{NodeId, Outcome};
+use quorate_partition::{BoxError, Redirect};
+use quorate_raft::ProposeError;
+
+use super::Shared;
+use super::replicas::RangeNode;
+use crate::Shard;
+use crate::client::lock;
+use crate::machine::Entry;
+use crate::metadata::{self, Metadata, Rejection};
+use crate::protocol::{Acted, Action, Directory, Local, Request, Served, Target, decode, encode};
+use crate::range::{Applied, Command, Ticket};
+
+impl<S: Shard> Local for Shared<S> {
+    /// An error tells the caller that the outcome is unknown.
+    fn answer(
+        self: Arc<Self>,
+        from: NodeId,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Bytes, BoxError>> {
+        Box::pin(async move {
+            let view = self.view();
+            let map = || {
+                view.map().ok_or_else(|| self.health().err().map(|why| why.to_string()).unwrap_or_default())
+            };
+            Ok(match request {
+                Request::Call { target, key, ticket, body } => {
+                    encode(&self.serve(target, key, ticket, &body).await?)
+                }
+                Request::Map => encode(&Directory { map: map()?, nodes: view.directory() }),
+                Request::Delta(since) => {
+                    encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
+                }
+                Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
+                Request::Drain(node) if self.config.remote_admin || view.nodes.contains_key(&from.get()) => {
+                    encode(&self.propose(metadata::Command::Drain { node }).await?)
+                }
+                Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
+                Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
+                Request::Report => return Err("this node is still starting".into()),
+                Request::Act(group, action) if view.nodes.contains_key(&from.get()) => {
+                    encode(&self.act(group, action).await?)
+                }
+                Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
+            }?)
+        })
+    }
+}
+
+impl<S: Shard> Shared<S> {
+    async fn serve(
+        &self,
+        target: Target,
+        key: Bytes,
+        ticket: Option<Ticket>,
+        body: &[u8],
+    ) -> Result<Served, BoxError> {
+        let node = match self.admit(target, &key) {
+            Ok(node) => node,
+            Err(redirect) => return Ok(Served::Redirect(redirect)),
+        };
+        let served = match ticket {
+            Some(_) => match decode(body) {
+                Ok(command) => {
+                    self.apply(&node, &key, Command::Apply { key: key.clone(), ticket, command }).await?
+                }
+                Err(cause) => {
+                    Served::Rejected(format!("the command does not fit the server's type: {cause}"))
+                }
+            },
+            None => match decode(body) {
+                Ok(query) => self.query(&node, key, query).await,
+                Err(cause) => Served::Rejected(format!("the query does not fit the server's type: {cause}")),
+            },
+        };
+        Ok(match (served, self.peers.payload_bytes_max()) {
+            (Served::Done { clock, result: Ok(bytes) }, max) if bytes.len() > max => Served::Done {
+                clock,
+                result: Err(format!("the result has {} bytes, over the limit of {max}", bytes.len())),
+            },
+            (served, _) => served,
+        })
+    }
+
+    async fn apply(
+        &self,
+        node: &RangeNode<S>,
+        key: &[u8],
+        command: Command<S::Command>,
+    ) -> Result<Served, BoxError> {
+        Ok(match node.propose(Entry::new(command)).await {
+            Ok(Applied::Done { clock, response }) => Served::Done { clock, result: response },
+            Ok(Applied::Expired { clock }) => Served::Expired { clock },
+            Ok(_) => Served::Redirect(self.stale(key)),
+            Err(
+                error @ (ProposeError::TooLarge { .. }
+                | ProposeError::Encode(_)
+                | ProposeError::VersionRequired { .. }),
+            ) => Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned()),
+            Err(error) if error.outcome() == Outcome::NotDone => unavailable(error),
+            Err(error) => return Err(error.into()),
+        })
+    }
+
+    async fn query(&self, node: &RangeNode<S>, key: Bytes, query: S::Query) -> Served {
+        let asked = key.clone();
+        match node.read(move |range| range.query(&asked, query)).await {
+            Ok(Some(answer)) => Served::Done { clock: 0, result: encode(&answer) },
+            Ok(None) => Served::Redirect(self.stale(&key)),
+            Err(error) => unavailable(error),
+        }
+    }
+
+    /// Finds the replica for a call. Whether it serves the key is decided later, in the order of its log.
+    fn admit(&self, target: Target, key: &[u8]) -> Result<RangeNode<S>, Redirect> {
+        let metadata = self.view();
+        let owner = metadata.map().ok_or(Redirect::Unavailable)?.lookup(key);
+        let group = metadata.groups.get(&target.partition).filter(|group| group.bootstrapper.is_none());
+        let node = group
+            .filter(|_| owner.epoch() <= target.epoch)
+            .and_then(|group| self.replica(target.partition, group.id));
+        let node = node.ok_or_else(|| self.stale(key))?;
+        let status = node.status();
+        if !status.voter || (!target.forward && status.leader.is_some_and(|leader| leader != status.node)) {
+            return Err(Redirect::NotLeader(status.leader));
+        }
+        lock(&self.detector).record(owner, key);
+        Ok(node)
+    }
+
+    fn stale(&self, key: &[u8]) -> Redirect {
+        Redirect::Stale(self.view().map().map(|map| map.lookup(key).clone()).into_iter().collect())
+    }
+
+    async fn act(&self, group: u64, action: Action) -> Result<Acted, BoxError> {
+        let node = lock(&self.replicas).values().find(|it| it.group == group).map(|it| it.node.clone());
+        let node = node.filter(|node| node.status().voter).ok_or("this node is no voter of the group")?;
+        match action {
+            Action::HandOver(epoch, handover) => {
+                match node.propose(Entry::new(Command::Handover(epoch, handover))).await? {
+                    Applied::HandedOver(Err(cause)) => Err(cause.into()),
+                    _ => Ok(Acted::Done),
+                }
+            }
+            Action::Export { epoch, offset } => {
+                let bytes_max = self.config.page_bytes;
+                Ok(node
+                    .read(move |range| range.export(epoch, offset, bytes_max))
+                    .await?
+                    .map_or(Acted::Done, Acted::Exported))
+            }
+            Action::Reconfigure => self.reconfigure(&node, group).await,
+        }
+    }
+}
+
+fn unavailable(error: impl Display) -> Served {
+    tracing::debug!(%error, "a call was not executed");
+    Served::Redirect(Redirect::Unavailable)
+}

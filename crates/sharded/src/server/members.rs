@@ -1,0 +1,126 @@
+//! Keeps the members and the leader of each range's group in line with the metadata.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use futures_util::StreamExt;
+use futures_util::stream::iter;
+use quorate_core::NodeId;
+use quorate_partition::{BoxError, PartitionId, Step};
+use quorate_raft::error::AdminError;
+use quorate_raft::members::{Change, MemberRole, Members};
+use tokio::time::sleep;
+
+use super::Shared;
+use super::replicas::RangeNode;
+use crate::Shard;
+use crate::metadata::{Group, Metadata};
+use crate::protocol::Acted;
+
+/// Tends the groups that this node leads.
+pub(super) async fn maintain<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+    // The epoch at which each group was last seen with all its voters.
+    let mut complete = BTreeMap::new();
+    loop {
+        sleep(server.config.interval).await;
+        let (view, previous) = (server.view(), std::mem::take(&mut complete));
+        let mut rounds = Vec::new();
+        for (partition, node) in server.led_replicas() {
+            rounds.push(server.tend(&view, partition, node, previous.get(&partition).copied()));
+        }
+        let mut rounds = iter(rounds).buffer_unordered(CONCURRENCY_MAX);
+        while let Some(result) = rounds.next().await {
+            complete.extend(result);
+        }
+    }
+}
+
+impl<S: Shard> Shared<S> {
+    /// Returns the range and its epoch if its group has all its voters.
+    async fn tend(
+        &self,
+        view: &Metadata,
+        id: PartitionId,
+        node: RangeNode<S>,
+        complete_at: Option<u64>,
+    ) -> Option<(PartitionId, u64)> {
+        let group = view
+            .groups
+            .get(&id)
+            .filter(|group| group.bootstrapper.is_none() && replica_step(view, id).is_none())?;
+        let partition = view.map()?.get(id);
+        let mut epoch = partition.map(|partition| partition.epoch());
+        if epoch.is_none() || epoch != complete_at {
+            let members = node.local_members().await.ok()?;
+            if !group.replicas.keys().all(|node| members.voters().any(|voter| voter.get() == *node)) {
+                epoch = None;
+            }
+            if missing(view, group, &members).next().is_some() {
+                self.reconfigure(&node, group.id)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%id, %error, "cannot add a voter"))
+                    .ok()?;
+            }
+        }
+        let preferred = partition?.replicas()[0];
+        if preferred.get() != self.id && view.answers(preferred) && view.stays(preferred) {
+            let _ = node
+                .transfer_leadership(preferred)
+                .await
+                .inspect_err(|error| tracing::debug!(%id, %error, "still leading"));
+        }
+        Some((id, epoch?))
+    }
+
+    /// The version is read first, and each step commits a change before the metadata moves on. So a change that was derived
+    /// from an outdated step fails its version check.
+    pub(super) async fn reconfigure(&self, node: &RangeNode<S>, group: u64) -> Result<Acted, BoxError> {
+        let members = node.members().await?;
+        let version = members.version;
+        let change = self.metadata.read(move |metadata| required_change(metadata, group, &members)).await?;
+        match node.change_members(change.ok_or("the group was deleted")?.if_version(version)).await {
+            Ok(_) => Ok(Acted::Done),
+            Err(AdminError::TimedOut) => Ok(Acted::Pending),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// The change that the metadata asks of a group. It may be empty, and still has to be committed.
+fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option<Change> {
+    let (&id, group) = metadata.groups.iter().find(|(_, other)| other.id == group)?;
+    let add = |change: Change, node: NodeId| match members.get(node) {
+        Some(member) if member.role == MemberRole::Voter && !member.changing => change,
+        _ => change.add_voter(node, ""),
+    };
+    let remove =
+        |change: Change, node: NodeId| if members.get(node).is_some() { change.remove(node) } else { change };
+    if group.bootstrapper.is_some() {
+        let nodes = group.replicas.keys().copied();
+        let voters = metadata.initial_voters(nodes.clone());
+        return Some(nodes.fold(Change::new(), |change, node| {
+            if voters.contains(&node) { add(change, node.into()) } else { remove(change, node.into()) }
+        }));
+    }
+    Some(match replica_step(metadata, id) {
+        Some(Step::AddReplica { node, .. }) => add(Change::new(), *node),
+        Some(Step::RemoveReplica { node, .. }) => remove(Change::new(), *node),
+        _ => missing(metadata, group, members).fold(Change::new(), add),
+    })
+}
+
+fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
+    metadata.steps().find(|step| {
+        matches!(step, Step::AddReplica { partition, .. } | Step::RemoveReplica { partition, .. } if partition.id() == id)
+    })
+}
+
+/// The nodes that were left out of a new group because they were dead, and have returned.
+fn missing(metadata: &Metadata, group: &Group, members: &Members) -> impl Iterator<Item = NodeId> {
+    let present = group.replicas.keys().map(|node| NodeId::new(*node)).filter(|node| metadata.answers(*node));
+    present.filter(|node| {
+        members.get(*node).is_none_or(|member| member.role != MemberRole::Voter && !member.changing)
+    })
+}
+
+const CONCURRENCY_MAX: usize = 16;

@@ -1,0 +1,55 @@
+//! Measures the ranges that this node leads, for the coordinator.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+
+use quorate_partition::hot_spots::Advice;
+use quorate_partition::{BoxError, PartitionId};
+use quorate_raft::storage::Index;
+use tokio::time::{Instant, sleep};
+
+use super::Shared;
+use crate::client::lock;
+use crate::protocol::Report;
+use crate::{Event, Shard};
+
+pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+    // Each range's latest report, with the log index that it describes.
+    let (started, mut latest) = (Instant::now(), BTreeMap::<PartitionId, (Index, Report)>::new());
+    loop {
+        sleep(server.config.interval).await;
+        let (view, mut previous) = (server.view(), std::mem::take(&mut latest));
+        for (id, node) in server.led_replicas() {
+            let Some(partition) = view.map().and_then(|map| map.get(id)).cloned() else { continue };
+            let (epoch, applied, detector) =
+                (partition.epoch(), node.status().applied, server.detector.clone());
+            let old = previous.remove(&id).filter(|(_, report)| report.epoch == epoch);
+            let unchanged =
+                old.as_ref().filter(|(index, _)| *index == applied).map(|(_, report)| report.bytes);
+            let measured = node.local(move |range| {
+                let state = &range.contents.state;
+                let bytes = unchanged.unwrap_or_else(|| state.bytes());
+                let sizes = std::iter::once_with(|| state.sizes()).flatten();
+                (bytes, lock(&detector).evaluate(started.elapsed(), &partition, bytes, sizes))
+            });
+            let Ok((bytes, advice)) = measured.await else { continue };
+            // The detector advises a split once, and the coordinator may be busy.
+            let split_at = old.and_then(|(_, report)| report.split_at);
+            let mut report = Report { partition: id, epoch, bytes, split_at, is_cold: false };
+            match advice {
+                Some(Advice::SplitBySize(key) | Advice::SplitByLoad(key)) => {
+                    report.split_at = Some(key.into())
+                }
+                Some(Advice::Cold) => (report.split_at, report.is_cold) = (None, true),
+                Some(Advice::Unsplittable(key)) => {
+                    tracing::info!(range = %id, key = %key.escape_ascii(), "no split helps this hot or large range");
+                    server.publisher.emit(Event::Unsplittable { range: id, key });
+                }
+                _ => {}
+            }
+            latest.insert(id, (applied, report));
+        }
+        previous.into_keys().for_each(|id| lock(&server.detector).forget(id));
+        *lock(&server.reports) = latest.values().map(|(_, report)| report.clone()).collect();
+    }
+}

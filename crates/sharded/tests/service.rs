@@ -1,0 +1,279 @@
+//! What a user of the crate sees.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_sharded::handle::{Checkable, Outcome, Stop};
+use quorate_sharded::{
+    Client, ClientConfig, Context, Error, Event, Handle, NodeId, NodeState, Shard, Status, raft,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::store::{Command, Store, config, ms};
+
+#[tokio::test(start_paused = true)]
+async fn new_nodes_get_their_share_of_replicas_and_leaders_in_their_zones() {
+    let mut cluster = Cluster::new(3, |config| {
+        config.raft.seed.as_mut().unwrap().zone = Some((config.raft.node.get() % 3).to_string())
+    })
+    .await;
+    cluster.split(12).await;
+    for node in 4..=6 {
+        cluster.start(node).await;
+    }
+    let led = |status: &Status, node| status.ranges.iter().filter(|range| range.leader == Some(node)).count();
+    let status = cluster
+        .until(|status| status.nodes.iter().all(|node| node.replicas == 6 && led(status, node.id) == 2))
+        .await;
+    assert!(
+        status.ranges.iter().all(|it| it
+            .partition
+            .replicas()
+            .iter()
+            .map(|node| 1 << (node.get() % 3))
+            .sum::<u32>()
+            == 7)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_range_is_named_and_repaired_once_one_of_its_nodes_returns() {
+    let mut cluster = Cluster::new(5, |_| {}).await;
+    cluster.split(5).await;
+    let status = cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
+    let [first, second, third] =
+        <[NodeId; 3]>::try_from(status.ranges[0].partition.replicas()).unwrap().map(NodeId::get);
+    let mut events = cluster.servers[&third].events();
+    cluster.kill(first).await;
+    cluster.kill(second).await;
+    let is_whole = |range: &quorate_sharded::RangeStatus| {
+        range.partition.replicas().iter().all(|it| ![first, second].contains(&it.get()))
+    };
+    let status =
+        cluster.until(|status| status.ranges.iter().all(|range| is_whole(range) == range.has_majority)).await;
+    assert!(status.ranges.iter().any(is_whole) && status.node(first).unwrap().state == NodeState::Dead);
+    while !matches!(events.next().await.unwrap().unwrap(), Event::RangeUnavailable(range) if range.start().is_empty())
+    {
+    }
+    let error = cluster.client.query("00", ()).await.unwrap_err();
+    assert!(error.outcome() == Outcome::NotDone && error.to_string().contains("range p1 "), "{error}");
+    let client = cluster.servers[&third].client();
+    assert!(matches!(client.drain(first).await, Err(Error::DrainBlocked { .. })));
+
+    cluster.start(second).await;
+    cluster.until(|status| status.node(first).unwrap().state == NodeState::Removed).await;
+    assert_eq!(cluster.client.query("00", ()).await.unwrap().0["00"].bytes, 400);
+    cluster.start(first).await;
+    assert!(cluster.servers[&first].stopped().await.to_string().contains("was drained and cannot return"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_split_beside_a_dead_node_gives_it_a_vote_when_it_returns() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    cluster.kill(3).await;
+    cluster.split(2).await;
+    cluster.start(3).await;
+    sleep(ms(5000)).await;
+    cluster.kill(1).await;
+    assert_eq!(cluster.client.propose("01", Command::Append(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn load_splits_a_range_and_one_hot_key_is_reported() {
+    let cluster = Cluster::new(1, |config| {
+        (config.replicas, config.hot_spots.split_load, config.hot_spots.merge_load) = (1, 50, 10);
+    })
+    .await;
+    let mut events = cluster.servers[&1].events();
+    let load = async {
+        for key in ["a", "b"].into_iter().cycle() {
+            cluster.client.query(key, ()).await.unwrap();
+            sleep(ms(2)).await;
+        }
+    };
+    let reported = async {
+        while !matches!(events.next().await.unwrap().unwrap(), Event::Unsplittable { key, .. } if key == b"b")
+        {
+        }
+    };
+    tokio::select! { () = load => {}, () = reported => {} }
+    assert_eq!(cluster.servers[&1].status().ranges.len(), 2);
+    cluster.until(|status| status.ranges.len() == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_clients_than_sessions_and_more_commands_than_turns_are_each_applied_once() {
+    let cluster = Cluster::new(1, |config| config.replicas = 1).await;
+    let transport = Arc::new(cluster.network.join(101.into()));
+    let once = async |_| {
+        Client::<Store>::connect(transport.clone(), "memory:1")
+            .unwrap()
+            .propose("a", Command::Append(0))
+            .await
+    };
+    for _ in 0..45 {
+        assert!(futures_util::future::join_all((0..100).map(once)).await.iter().all(Result::is_ok));
+    }
+    let spawned = (0..600)
+        .map(|_| cluster.client.clone())
+        .map(|it| async move { it.propose("a", Command::Append(0)).await });
+    assert_eq!(
+        tokio::task::JoinSet::from_iter(spawned).join_all().await.into_iter().map(Result::unwrap).max(),
+        Some(5100)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn mistakes_get_errors_and_change_nothing() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    let local = cluster.servers[&1].client();
+    let newer = Client::<Newer>::connect(Arc::new(cluster.network.join(101.into())), "memory:2").unwrap();
+    for (result, cause) in [
+        (cluster.client.drain(1).await, "remote_admin"),
+        (local.drain(1).await, "fewer than 3 nodes"),
+        (local.drain(9).await, "node 9 is not in the cluster"),
+        (local.propose([0; 70_000], Command::Resize(1)).await.map(drop), "the key has 70000 bytes"),
+        (newer.propose("a", NewerCommand::Clear(vec![])).await.map(drop), "does not fit the server's type"),
+        (newer.propose("a", NewerCommand::Clear(vec![u64::MAX; 3 << 20])).await.map(drop), "over the limit"),
+    ] {
+        assert!(matches!(&result, Err(Error::Rejected(text)) if text.contains(cause)), "{result:?}");
+    }
+    let (other, _) = cluster.start_as::<Store>(4, |config| config.replicas = 5).await;
+    assert!(other.ready().await.unwrap_err().to_string().contains("the cluster was formed with 3"));
+    assert!(cluster.client.query("", ()).await.unwrap().0.is_empty());
+
+    let mut limits = ClientConfig::default();
+    limits.timeout = ms(500);
+    let nowhere =
+        Client::<Store>::connect_with(Arc::new(cluster.network.join(102.into())), "memory:9", &limits)
+            .unwrap();
+    assert!(
+        matches!(nowhere.propose("a", Command::Resize(1)).await, Err(Error::Unavailable(cause)) if cause.contains("memory:9"))
+    );
+    let mut config = config(1, 3);
+    config.dead_after = Duration::ZERO;
+    assert_eq!(config.check().unwrap_err().field(), "dead_after");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_apply_stops_the_server_with_its_message() {
+    let cluster = Cluster::new(1, |config| config.replicas = 1).await;
+    assert_eq!(cluster.client.propose("a", Command::Panic).await.unwrap_err().outcome(), Outcome::Unknown);
+    let stop = cluster.servers[&1].stopped().await;
+    assert!(matches!(stop, Stop::Failed(_)) && stop.to_string().contains("as requested"), "{stop}");
+}
+
+/// The next version of [`Store`].
+#[derive(Default, Serialize, Deserialize)]
+struct Newer(Store);
+
+#[derive(Serialize, Deserialize)]
+enum NewerCommand {
+    Clear(Vec<u64>),
+    Resize(u64),
+    Append(i64),
+}
+
+impl Shard for Newer {
+    type Command = NewerCommand;
+    type Response = usize;
+    type Query = ();
+    type Answer = <Store as Shard>::Answer;
+
+    const APPLICATION_VERSION: u32 = 1;
+
+    fn required_version(command: &NewerCommand) -> u32 {
+        matches!(command, NewerCommand::Clear(_)).into()
+    }
+
+    fn apply(&mut self, key: &[u8], command: NewerCommand, context: &Context<'_>) -> usize {
+        let command = match command {
+            NewerCommand::Clear(_) => Command::Resize(0),
+            NewerCommand::Resize(bytes) => Command::Resize(bytes),
+            NewerCommand::Append(value) => Command::Append(value),
+        };
+        self.0.apply(key, command, context)
+    }
+
+    fn query(&self, key: &[u8], (): (), context: &Context<'_>) -> Self::Answer {
+        self.0.query(key, (), context)
+    }
+
+    fn split(&mut self, at: &[u8]) -> Self {
+        Self(self.0.split(at))
+    }
+
+    fn merge(&mut self, right: Self) {
+        self.0.merge(right.0);
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+        self.0.sizes()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_command_is_refused_until_a_rolling_upgrade_is_complete() {
+    let (mut cluster, mut upgraded) =
+        (Cluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await, Vec::new());
+    cluster.split(2).await;
+    let newer = Client::<Newer>::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
+    for node in 1..=3 {
+        assert!(matches!(newer.propose("01", NewerCommand::Clear(vec![])).await, Err(Error::Rejected(_))));
+        assert_eq!(newer.propose("01", NewerCommand::Append(0)).await, Ok(node as usize));
+        cluster.servers.remove(&node).unwrap().shutdown().await;
+        cluster.network.crash(node.into());
+        upgraded.push(cluster.start_as::<Newer>(node, |_| {}).await.0);
+        upgraded.last().unwrap().ready().await.unwrap();
+        sleep(ms(2000)).await;
+    }
+    assert_eq!(newer.propose("01", NewerCommand::Clear(vec![])).await, Ok(3));
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl raft::SerdeStateMachine for Counter {
+    type Command = u64;
+    type Response = u64;
+
+    fn apply(&mut self, amount: u64, _: &raft::ApplyContext) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_raft_group_keeps_its_part_of_the_log_and_the_transport() {
+    let mut cluster = Cluster::new(0, |_| {}).await;
+    for start in 1..=2 {
+        let (server, transport) = cluster
+            .start_as::<Store>(1, |config| {
+                (config.replicas, config.raft.seed) = (1, crate::store::config(1, 1).raft.seed);
+            })
+            .await;
+        assert_eq!(server.client().propose("a", Command::Append(0)).await, Ok(start));
+        let config = raft::Config::new(1).group(7).bootstrap([1]);
+        let node =
+            raft::Node::start(config, cluster.log(1).group(7), Counter::default(), transport).await.unwrap();
+        assert_eq!(node.propose(1).await, Ok(start as u64));
+        tokio::join!(server.shutdown(), node.shutdown());
+        cluster.network.crash(1.into());
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn a_config_needs_only_its_node_and_seed_and_has_no_unknown_field() {
+    let load = |rest: &str| {
+        serde_json::from_str::<quorate_sharded::Config>(&format!(
+            r#"{{"raft": {{"node": 1, "seed": {{"addresses": ["db:7000"]}}}}{rest}}}"#
+        ))
+    };
+    let expected = quorate_sharded::Config::new(1, quorate_sharded::Seed::new("db:7000", 3));
+    assert_eq!(format!("{:?}", load("").unwrap()), format!("{expected:?}"));
+    assert_eq!(load(r#", "dead_after": "2m""#).unwrap().dead_after, Duration::from_secs(120));
+    assert!(load(r#", "dead": "2m""#).unwrap_err().to_string().contains("unknown field `dead`"));
+}
