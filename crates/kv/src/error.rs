@@ -12,7 +12,7 @@ pub use quorate_raft::client::ClientError;
 use crate::wire::wire_enum;
 use crate::{LeaseId, Revision};
 
-/// A failed call. All but [`Client`](Self::Client) have changed nothing.
+/// A failed call. All but [`Client`](Self::Client) and `Sharded` have changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -68,6 +68,9 @@ pub enum Error {
         /// The store's revision.
         current: Revision,
     },
+    /// In a sharded store, a transaction or a deletion has keys in two ranges.
+    #[error("not done: the keys of the transaction are in different ranges, and one ends before {0:?}")]
+    CrossRange(Bytes),
     /// The cluster was restored from a backup or replaced, so its revisions have another meaning.
     #[error("the cluster was restored or replaced; scan and watch again")]
     Restored,
@@ -80,17 +83,34 @@ pub enum Error {
     /// No server answered, or the server refused the call. Check its outcome.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The same for a sharded store.
+    #[cfg(feature = "sharded")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
+    #[error(transparent)]
+    Sharded(#[from] quorate_sharded::Error),
 }
 
 impl Error {
     /// Whether the call took effect.
     pub fn outcome(&self) -> Outcome {
-        if let Self::Client(error) = self { error.outcome() } else { Outcome::NotDone }
+        match self {
+            Self::Client(error) => error.outcome(),
+            #[cfg(feature = "sharded")]
+            Self::Sharded(error) => error.outcome(),
+            _ => Outcome::NotDone,
+        }
     }
 
     /// Whether the cause is an outage or overload, which may pass.
     pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Client(error) if error.is_transient())
+        match self {
+            Self::Client(error) => error.is_transient(),
+            #[cfg(feature = "sharded")]
+            Self::Sharded(
+                quorate_sharded::Error::Unavailable(_) | quorate_sharded::Error::Indeterminate(_),
+            ) => true,
+            _ => false,
+        }
     }
 }
 
@@ -180,6 +200,7 @@ pub(crate) enum Refusal {
     },
     /// For a command, it stops the node instead.
     Storage(String),
+    CrossRange(Bytes),
 }
 
 wire_enum!(Refusal {
@@ -192,6 +213,7 @@ wire_enum!(Refusal {
     6 => Compacted { requested, oldest },
     7 => FutureRevision { requested, current },
     8 => Storage(cause),
+    9 => CrossRange(end),
 });
 
 impl From<std::io::Error> for Refusal {
@@ -212,6 +234,7 @@ impl From<Refusal> for Error {
             Refusal::Compacted { requested, oldest } => Self::Compacted { requested, oldest },
             Refusal::FutureRevision { requested, current } => Self::FutureRevision { requested, current },
             Refusal::Storage(cause) => Self::Storage(cause),
+            Refusal::CrossRange(end) => Self::CrossRange(end),
         }
     }
 }

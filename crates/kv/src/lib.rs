@@ -10,6 +10,9 @@
 pub mod error;
 pub mod handle;
 pub mod manual;
+#[cfg(feature = "sharded")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
+pub mod sharded;
 pub mod txn;
 
 mod entry;

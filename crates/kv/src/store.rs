@@ -1,6 +1,8 @@
 //! The replicated state machine.
 
 mod leases;
+#[cfg(feature = "sharded")]
+pub(crate) mod range;
 mod reads;
 #[cfg(feature = "redb")]
 mod redb;

@@ -59,6 +59,16 @@ impl Txn {
         self
     }
 
+    /// The keys of the conditions and of both branches.
+    #[cfg(feature = "sharded")]
+    pub(crate) fn keys(&self) -> impl Iterator<Item = Keys> {
+        let operations = self.then.iter().chain(&self.otherwise).map(|op| match &op.kind {
+            Kind::Get(keys) | Kind::Delete(keys) => keys.clone(),
+            Kind::Put { key, .. } => Keys::one(key),
+        });
+        self.conditions.iter().map(|condition| Keys::one(&condition.key)).chain(operations)
+    }
+
     /// Applies the rules that need no state, to both branches.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
         Size::Operations.check(self.conditions.len().max(self.then.len()).max(self.otherwise.len()) as u64)?;

@@ -9,6 +9,7 @@ mod leases;
 mod model;
 #[cfg(unix)]
 mod processes;
+mod sharded;
 mod simulation;
 mod watches;
 mod workload;

@@ -1,0 +1,117 @@
+//! The store on `quorate-sharded`, for more data or writes than one Raft group can take.
+//!
+//! ```no_run
+//! use std::sync::Arc;
+//! use quorate_kv::sharded::{Config, Server, ShardedKv};
+//! use quorate_kv::{Log, Seed};
+//! use quorate_net::Endpoint;
+//!
+//! async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
+//!     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(&format!("db{id}:7000")).await?);
+//!     let config = Config::new(id, Seed::new("db1:7000,db2:7000,db3:7000", 3));
+//!     let server = Server::start(config, Log::open("data")?, transport).await?;
+//!     let kv = ShardedKv::from(server.client());
+//!     kv.put("users/7", "Ada").await?;
+//!     assert!(kv.get("users/7").await?.is_some());
+//!     Ok(())
+//! }
+//! ```
+//!
+//! # Limits
+//!
+//! - All keys of a transaction or a deletion must be in one range. A range can split between any two keys, so only a call
+//!   on a single key is sure to pass. Others fail with [`Error::CrossRange`] and change nothing.
+//! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be compared.
+//! - A scan is no snapshot. There are no watches and no leases, and the data is in memory.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::InvalidConfig;
+use quorate_sharded::Client;
+#[doc(no_inline)]
+pub use quorate_sharded::Config;
+use quorate_transport::Transport;
+
+use crate::error::Size;
+use crate::kv::{accepted, unexpected};
+use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery};
+pub use crate::store::range::Range;
+use crate::txn::TxnResult;
+use crate::{Entry, Error, Keys, Op, Revision, Txn};
+
+/// One process of a sharded store.
+pub type Server = quorate_sharded::Server<Range>;
+
+/// A client of a sharded store. Its calls act as those of [`Kv`](crate::Kv), and fail with [`Error::Sharded`] if a range does
+/// not answer.
+#[derive(Clone, Debug)]
+pub struct ShardedKv(Client<Range>);
+
+impl ShardedKv {
+    /// Creates a client of the servers behind `seed`. It connects on first use.
+    ///
+    /// # Errors
+    ///
+    /// If the transport cannot dial the seed.
+    pub fn connect(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, InvalidConfig> {
+        Client::connect(transport, seed).map(Self)
+    }
+
+    /// Reads a key.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        Size::Key.check(key.len() as u64)?;
+        match accepted(self.0.query(&key, StoreQuery(Query::Get(key.clone()))).await?)? {
+            Reply::Entry(entry) => Ok(entry),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Puts a value, and returns the new revision of its range.
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+    }
+
+    /// Deletes keys of one range, and returns their number.
+    pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
+    }
+
+    /// Runs a transaction whose keys are all in one range.
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
+        txn.check()?;
+        let lowest = txn.keys().map(|keys| keys.start().to_vec()).min().unwrap_or_default();
+        match accepted(self.0.propose(lowest, StoreCommand(Command::Txn(txn))).await?)? {
+            Reply::Txn(result) => Ok(result),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads the first `limit` entries of a prefix or a range of keys, in order and across ranges.
+    pub async fn scan(&self, keys: impl Into<Keys>, limit: usize) -> Result<Vec<Entry>, Error> {
+        let (mut rest, mut found) = (Some(keys.into()), Vec::new());
+        while let Some(keys) = rest.take().filter(|_| found.len() < limit) {
+            let query =
+                Query::Range { keys: keys.clone(), revision: None, limit: (limit - found.len()) as u64 };
+            let reply = accepted(self.0.query(keys.start(), StoreQuery(query)).await?)?;
+            let Reply::Range { entries, next, .. } = reply else { return Err(unexpected(&reply)) };
+            found.extend(entries);
+            rest = next.map(|next| {
+                keys.end().map_or_else(|| Keys::starting_at(&next), |end| Keys::range(&next, end))
+            });
+        }
+        Ok(found)
+    }
+
+    /// The underlying client, to read the cluster's status or to drain a node.
+    pub fn client(&self) -> &Client<Range> {
+        &self.0
+    }
+}
+
+impl From<Client<Range>> for ShardedKv {
+    fn from(client: Client<Range>) -> Self {
+        Self(client)
+    }
+}

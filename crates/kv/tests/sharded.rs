@@ -1,0 +1,53 @@
+//! The store on ranges that split and merge.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_kv::sharded::{Config, Server, ShardedKv};
+use quorate_kv::{Condition, Error, Handle, Keys, Log, Op, Seed, Txn};
+use quorate_transport::MemoryNetwork;
+use quorate_wal::SimulatedDisk;
+
+async fn until_ranges(server: &Server, holds: fn(usize) -> bool) {
+    let mut statuses = server.watch();
+    let wait =
+        async { while statuses.next().await.is_some_and(|it| !it.is_idle || !holds(it.ranges.len())) {} };
+    tokio::time::timeout(Duration::from_secs(600), wait).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_keep_their_revisions_through_splits_and_merges_and_transactions_stay_in_one_range() {
+    let (network, mut config) = (MemoryNetwork::new(1.into()), Config::new(1, Seed::new("memory:1", 1)));
+    (config.replicas, config.simulation_seed, config.raft.snapshot_after_bytes) = (1, Some(1), 2000);
+    (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (4000, 1000);
+    let log = Log::with_disk(SimulatedDisk::new(1), quorate_wal::Config::default()).unwrap();
+    let server = Server::start(config.clone(), log.group(0), Arc::new(network.join(1.into()))).await.unwrap();
+    let kv = ShardedKv::connect(Arc::new(network.join(9.into())), "memory:1").unwrap();
+    let both = || Txn::new().then(Op::put("00", "first")).then(Op::put("99", "last"));
+    kv.txn(both()).await.unwrap();
+    for key in 1..99 {
+        kv.put(format!("{key:02}"), "value").await.unwrap();
+    }
+    let before = kv.scan(Keys::all(), 1000).await.unwrap();
+    until_ranges(&server, |ranges| ranges >= 4).await;
+    server.shutdown().await;
+    drop(server);
+    config.simulation_seed = Some(2);
+    let server = Server::start(config, log, Arc::new(network.join(1.into()))).await.unwrap();
+
+    assert_eq!((before.len(), &kv.scan(Keys::all(), 1000).await.unwrap()), (100, &before));
+    assert_eq!(kv.scan(Keys::range("10", "90"), 70).await.unwrap(), before[10..80]);
+    assert!(matches!(kv.txn(both()).await, Err(Error::CrossRange(_))));
+    assert!(matches!(kv.delete(Keys::all()).await, Err(Error::CrossRange(_))));
+    let unchanged = || Txn::new().when(Condition::unchanged(&before[99])).then(Op::put("99", "new"));
+    assert!(kv.txn(unchanged()).await.unwrap().succeeded);
+
+    for key in 1..99 {
+        assert_eq!(kv.delete(format!("{key:02}")).await.unwrap(), 1);
+    }
+    until_ranges(&server, |ranges| ranges == 1).await;
+    assert!(!kv.txn(unchanged()).await.unwrap().succeeded);
+    let last = kv.get("99").await.unwrap().unwrap();
+    assert!(kv.txn(both()).await.unwrap().revision > last.mod_revision && last.value == "new");
+    assert_eq!(kv.scan(Keys::all(), 1000).await.unwrap().len(), 2);
+}
