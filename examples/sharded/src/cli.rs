@@ -4,17 +4,12 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, value_parser};
-use quorate_net::{Endpoint, Tcp};
-use quorate_raft::{Draws, Log};
-use tracing::Level;
+use quorate_net::Endpoint;
 
 use crate::demo::{self, picture, progress, records};
-use crate::metadata::State;
-use crate::range::Span;
-use crate::{BoxError, Client, Settings, Start, serve};
+use crate::{BoxError, Client, node};
 
 /// An ordered key-value store that splits, merges and moves its ranges while it serves.
 ///
@@ -47,7 +42,7 @@ pub(crate) struct Tuning {
 #[derive(Subcommand)]
 enum Command {
     /// Run one node.
-    Node(NodeArguments),
+    Node(node::Arguments),
     /// Send a request to a running cluster.
     Client {
         /// The address of any node.
@@ -58,36 +53,6 @@ enum Command {
         #[command(subcommand)]
         request: Request,
     },
-}
-
-#[derive(Args)]
-struct NodeArguments {
-    /// The node's ID, which no other node has ever had.
-    #[arg(long)]
-    id: u32,
-    /// The address to listen on, such as 127.0.0.1:7001.
-    #[arg(long)]
-    listen: String,
-    /// The data directory.
-    #[arg(long)]
-    data: PathBuf,
-    /// Form a new cluster. Pass it to one node, at its first start.
-    #[arg(long, conflicts_with = "join")]
-    bootstrap: bool,
-    /// Join the cluster of the node at this address.
-    #[arg(long, value_name = "ADDRESS")]
-    join: Option<String>,
-    /// The cluster's ID. Nodes and clients with another one are refused.
-    #[arg(long, default_value_t = DEFAULT_CLUSTER)]
-    cluster: u64,
-    #[command(flatten)]
-    tuning: Tuning,
-    /// The least severe messages to log.
-    #[arg(long, default_value = "warn")]
-    log: Level,
-    /// Exit when the parent process closes the standard input.
-    #[arg(long, hide = true)]
-    exit_with_stdin: bool,
 }
 
 #[derive(Subcommand)]
@@ -124,7 +89,7 @@ pub fn main() -> ExitCode {
 
 async fn run(arguments: Arguments) -> Result<(), BoxError> {
     match arguments.command {
-        Some(Command::Node(arguments)) => run_node(arguments).await,
+        Some(Command::Node(arguments)) => node::run(arguments).await,
         Some(Command::Client { address, cluster, request }) => {
             send(&connect(cluster, &address).await?, request).await
         }
@@ -136,31 +101,8 @@ async fn run(arguments: Arguments) -> Result<(), BoxError> {
     }
 }
 
-async fn run_node(arguments: NodeArguments) -> Result<(), BoxError> {
-    let NodeArguments { id, listen, data, bootstrap, join, cluster, tuning, log, exit_with_stdin } =
-        arguments;
-    // Reporting a closed stderr on stderr would panic.
-    tracing_subscriber::fmt().with_max_level(log).with_writer(io::stderr).log_internal_errors(false).init();
-    if exit_with_stdin {
-        std::thread::spawn(|| {
-            let _ = io::copy(&mut io::stdin(), &mut io::sink());
-            std::process::exit(0)
-        });
-    }
-    let log = Log::open(&data).map_err(|error| format!("{}: {error}", data.display()))?;
-    let endpoint = Endpoint::builder(cluster.into(), u64::from(id).into()).bind(&listen).await?;
-    println!("listening on {}", endpoint.local_addr());
-    let start = join.map_or(if bootstrap { Start::Bootstrap } else { Start::Restart }, Start::Join);
-    let mut settings = Settings::new(id.into(), start, tuning.range_bytes, Draws::random()?.seed);
-    settings.executor.bytes_per_second = Some(tuning.move_bytes_per_second);
-    match serve(settings, Arc::new(endpoint), Arc::new(log)).await? {}
-}
-
 pub(crate) async fn connect(cluster: u64, address: &str) -> Result<Client, BoxError> {
-    // Clients need unique IDs too. Those of nodes have 32 bits.
-    let id = Draws::random()?.seed | 1 << 63;
-    let endpoint = Endpoint::builder(cluster.into(), id.into()).start_client(Tcp)?;
-    Client::connect(Arc::new(endpoint), address, Duration::from_secs(3)).await
+    Client::connect(Arc::new(Endpoint::client(cluster.into())?), address).await
 }
 
 async fn send(client: &Client, request: Request) -> Result<(), BoxError> {
@@ -170,13 +112,12 @@ async fn send(client: &Client, request: Request) -> Result<(), BoxError> {
         Request::Put { key, value } => client.put(key, Some(value.into())).await?,
         Request::Delete { key } => client.put(key, None).await?,
         Request::Scan { start, end } => {
-            let keys = Span { start: start.unwrap_or_default().into(), end: end.map(Into::into) };
-            client.scan(keys).await?.iter().try_for_each(|(key, value)| print(&[key, value]))?;
+            let entries = client.scan(start.unwrap_or_default().into(), end.map(Into::into)).await?;
+            entries.iter().try_for_each(|(key, value)| print(&[key, value]))?;
         }
         Request::Load { file } => progress::load(client, &records::read(&file)?).await?,
         Request::Drain { node } => {
-            client.drain(node).await?;
-            progress::follow(client, |metadata, _| metadata.nodes[&node].state == State::Removed).await?;
+            progress::drain(client, node).await?;
             println!("node {node} is drained and can be stopped");
         }
         Request::Status => println!("{}", picture::draw(client).await?),

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_sharded::RangeStatus;
 use tokio::time::sleep;
 
 pub use self::workload::Workload;
 use crate::cli::Tuning;
-use crate::metadata::{Metadata, State};
-use crate::range::{self, Entry, Span};
+use crate::store::Entry;
 use crate::{BoxError, Client, Processes};
 
 pub(crate) async fn run(file: Option<PathBuf>, keys: u32, tuning: Tuning) -> Result<(), BoxError> {
@@ -43,11 +43,10 @@ pub(crate) async fn run(file: Option<PathBuf>, keys: u32, tuning: Tuning) -> Res
 
     println!("\n== Delete 15 of each 16 keys; small neighbours merge");
     println!("deleted {} keys", workload.thin_out(16).await?);
-    progress::follow(&client, |metadata, sizes| {
-        let is_small = |id| sizes.get(&id).is_none_or(|bytes| *bytes <= range_bytes / 4);
-        !partitions(metadata).windows(2).any(|pair| is_small(pair[0]) && is_small(pair[1]))
-    })
-    .await?;
+    let kept = workload.verify().await?;
+    let is_small = |range: &RangeStatus| bytes_in(range, &kept) <= range_bytes / 4;
+    progress::follow(&client, |status| !status.ranges.windows(2).any(|pair| pair.iter().all(is_small)))
+        .await?;
     println!("\n{}", picture::draw(&client).await?);
     println!("\nverified {} keys: no acknowledged write was lost", workload.verify().await?.len());
     Ok(())
@@ -61,11 +60,11 @@ async fn load(client: &Client, entries: &[Entry], range_bytes: u64) -> Result<()
         loaded += part.len();
         // A range with a single large key cannot split.
         let largest =
-            entries.iter().map(|(key, value)| range::size((key, value))).fold(range_bytes, u64::max);
-        let metadata = progress::follow(client, |metadata, sizes| {
-            partitions(metadata).iter().all(|id| sizes.get(id).is_some_and(|bytes| *bytes <= largest))
-        });
-        println!("{loaded} lines loaded; ranges: {}", partitions(&metadata.await?).len());
+            entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).fold(range_bytes, u64::max);
+        let stored = Vec::from_iter(BTreeMap::from_iter(entries[..loaded].iter().cloned()));
+        let is_split = |range: &RangeStatus| range.bytes.is_some() && bytes_in(range, &stored) <= largest;
+        let status = progress::follow(client, |status| status.ranges.iter().all(is_split)).await?;
+        println!("{loaded} lines loaded; ranges: {}", status.ranges.len());
     }
     Ok(())
 }
@@ -84,17 +83,15 @@ async fn rebalance(
 
     println!("\n== Add node 4, at {} requests a second", Workload::RATE);
     println!("node 4 listens on {}", processes.start(4).await?);
-    let balanced = progress::follow(client, |metadata, _| {
-        let counts = Vec::from_iter(metadata.active().map(|node| metadata.replicas_on(node)));
+    let balanced = progress::follow(client, |status| {
+        let counts = Vec::from_iter(status.nodes.iter().map(|node| node.replicas));
         counts.len() == 4 && counts.iter().all(|count| counts.iter().all(|other| *count <= other + 1))
     });
     let mut moving = workload.during(balanced).await?;
     println!("\n{}", picture::draw(client).await?);
 
     println!("\n== Drain node 2");
-    client.drain(2).await?;
-    let drained = progress::follow(client, |metadata, _| metadata.nodes[&2].state == State::Removed);
-    moving.extend(workload.during(drained).await?);
+    moving.extend(workload.during(progress::drain(client, 2)).await?);
     processes.kill(2).await?;
     println!("\n{}", picture::draw(client).await?);
 
@@ -122,25 +119,24 @@ fn print_latency(label: &str, mut samples: Vec<Duration>) -> Duration {
 /// Scans the middle half of the keys.
 async fn scan(client: &Client, all: &[Entry]) -> Result<(), BoxError> {
     let (start, end) = (all[all.len() / 4].0.clone(), all[all.len() * 3 / 4].0.clone());
-    let entries = client.scan(Span { start: start.clone(), end: Some(end.clone()) }).await?;
+    let entries = client.scan(start.clone(), Some(end.clone())).await?;
     if entries != all[all.len() / 4..all.len() * 3 / 4] {
         return Err("the scan differs from what was written".into());
     }
-    let ranges = client
-        .metadata()
-        .await?
-        .catalog()
-        .map_or(0, |catalog| catalog.map().scan(start.clone()..end.clone()).count());
+    let starts = client.0.status().await?.ranges.into_iter().map(|range| range.partition.start().to_vec());
+    let ranges = 1 + starts.filter(|first| start < *first && end > *first).count();
     let (start, end) = (start.escape_ascii(), end.escape_ascii());
     println!("\"{start}\" to \"{end}\": {} keys in order, from {ranges} ranges", entries.len());
     Ok(())
 }
 
-/// The partition IDs in key order.
-fn partitions(metadata: &Metadata) -> Vec<u64> {
-    metadata.catalog().iter().flat_map(|catalog| catalog.map().iter()).map(|it| it.id().get()).collect()
+/// The size of a range's part of the sorted entries. The status has only the latest measurement.
+fn bytes_in(RangeStatus { partition, .. }: &RangeStatus, entries: &[Entry]) -> u64 {
+    let from = &entries[entries.partition_point(|(key, _)| *key < partition.start())..];
+    from.iter()
+        .take_while(|(key, _)| partition.contains(key))
+        .map(|(key, value)| (key.len() + value.len()) as u64)
+        .sum()
 }
-
-type Sizes = BTreeMap<u64, u64>;
 
 const STEADY_TIME: Duration = Duration::from_secs(2);

@@ -1,20 +1,16 @@
-//! An ordered key-value store with one Raft group for each range, and the map in a group of its own. `README.md`
-//! describes the protocols.
+//! An ordered key-value store on `quorate-sharded`. `README.md` describes its commands.
 
 mod cli;
 mod client;
-mod coordinator;
 mod demo;
-pub mod metadata;
+mod node;
 mod processes;
-mod protocol;
-pub mod range;
-mod server;
+mod store;
 
 pub use cli::main;
-pub use client::{Client, ClientError};
+pub use client::Client;
 pub use demo::Workload;
+pub use node::config;
 pub use processes::Processes;
-pub use protocol::Encoded;
-pub use quorate_partition::BoxError;
-pub use server::{Host, Settings, Start, serve};
+pub use quorate_sharded::partition::BoxError;
+pub use store::Store;

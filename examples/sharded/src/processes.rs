@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::cli::{DEFAULT_CLUSTER, connect};
 use crate::{BoxError, Client};
@@ -54,13 +54,11 @@ impl Processes {
     /// Connects to the cluster, and waits until it has formed.
     pub async fn client(&self) -> Result<Client, BoxError> {
         let (_, address) = self.running.values().next().ok_or("no node is running")?;
-        let deadline = Instant::now() + START_TIMEOUT;
-        loop {
-            match connect(DEFAULT_CLUSTER, address).await {
-                Err(_) if Instant::now() < deadline => sleep(Duration::from_millis(100)).await,
-                result => return result,
-            }
-        }
+        let client = connect(DEFAULT_CLUSTER, address).await?;
+        client
+            .wait(START_TIMEOUT, |status| status.ranges.first().is_some_and(|it| it.leader.is_some()))
+            .await?;
+        Ok(client)
     }
 
     /// Kills a node without warning (SIGKILL), and waits until it has exited.

@@ -3,4 +3,3 @@
 
 mod processes;
 mod released;
-mod simulation;

@@ -1,59 +1,115 @@
 //! The store on real processes, sockets and disks.
 
 use std::collections::BTreeMap;
-use std::process::{Command, Output};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_example_sharded::metadata::{Metadata, State};
-use quorate_example_sharded::{BoxError, Client, ClientError, Processes, Workload};
-use quorate_partition::Step;
+use quorate_example_sharded::{BoxError, Client, Processes, Workload};
+use quorate_sharded::partition::Step;
+use quorate_sharded::{Error, NodeId, NodeState, RangeStatus, Status};
 use tokio::time::timeout;
 
 #[tokio::test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn nothing_is_lost_when_nodes_are_killed_in_the_middle_of_moves() -> Result<(), BoxError> {
-    let (mut processes, client, _) = cluster().await?;
-    let entries =
-        Vec::from_iter((0..1000).map(|key| (format!("{key:04}").into(), Bytes::from(vec![b'x'; 100]))));
-    client
-        .put_all(BTreeMap::from_iter(entries.iter().cloned().map(|(key, value)| (key, Some(value)))), |_| {})
-        .await?;
-    client.wait(PATIENCE, |metadata, _| metadata.groups.len() >= 8).await?;
-    let mut workload = Workload::new(client.clone(), entries);
+    let (mut processes, client, _) = cluster(3, "300").await?;
+    let mut workload = Workload::new(client.clone(), fill(&client).await?);
     let moves = async {
         // The target of a move dies and returns.
         processes.start(4).await?;
         kill_during_a_move(&mut processes, &client, 4).await?;
         processes.start(4).await?;
-        client.wait(PATIENCE, |metadata, _| metadata.replicas_on(4) >= 6).await?;
+        client.wait(PATIENCE, |status| status.nodes[3].replicas >= 6).await?;
         // The source is not restarted. It is node 1, which has been the coordinator since it bootstrapped the cluster.
-        client.drain(1).await?;
-        kill_during_a_move(&mut processes, &client, 1).await?;
-        client.wait(PATIENCE, |metadata, _| metadata.nodes[&1].state == State::Removed).await
+        let drain = async { Ok(client.0.drain(1).await?) };
+        timeout(PATIENCE, async { tokio::try_join!(drain, kill_during_a_move(&mut processes, &client, 1)) })
+            .await?
     };
     workload.during(moves).await?;
     assert!(workload.verify().await?.len() > 1000, "writes went on");
     Ok(())
 }
 
-/// Kills `node` while the catalog lists a step of a move from or to it.
-async fn kill_during_a_move(processes: &mut Processes, client: &Client, node: u64) -> Result<(), BoxError> {
-    let is_moving = |metadata: Metadata| {
-        let catalog = metadata.catalog().unwrap();
-        catalog.steps().any(|(index, step)| {
-            let operation = &catalog.plan().operations()[index];
-            matches!(step, Step::AddReplica { .. })
-                && [operation.source(), operation.target()].contains(&Some(node.into()))
-        })
+#[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn after_two_of_five_nodes_die_the_surviving_ranges_are_repaired_and_the_others_named()
+-> Result<(), BoxError> {
+    let (mut processes, client, _) = cluster(5, "3").await?;
+    let entries = fill(&client).await?;
+    let is_balanced =
+        |status: &Status| status.nodes.iter().all(|node| node.replicas >= 3 * status.ranges.len() / 5);
+    let before = client.wait(PATIENCE, |status| status.nodes.len() == 5 && is_balanced(status)).await?;
+    let held = |nodes: &[NodeId], pair: &[NodeId]| pair.iter().filter(|node| nodes.contains(node)).count();
+    // Two nodes of one range, of which some other range has only one.
+    let pairs = before.ranges.iter().flat_map(|range| range.partition.replicas().windows(2));
+    let mut pairs =
+        pairs.filter(|pair| before.ranges.iter().any(|it| held(it.partition.replicas(), pair) == 1));
+    let victims = pairs.next().unwrap();
+    for node in victims {
+        processes.kill(node.get()).await?;
+    }
+
+    let (lost, kept): (Vec<_>, Vec<_>) =
+        before.ranges.iter().partition(|it| held(it.partition.replicas(), victims) == 2);
+    let is_repaired = |status: &Status| {
+        let damaged = status.ranges.iter().filter(|range| held(range.partition.replicas(), victims) > 0);
+        damaged.map(|range| range.partition.id()).eq(lost.iter().map(|range| range.partition.id()))
     };
-    timeout(PATIENCE, async { while !client.metadata().await.is_ok_and(is_moving) {} }).await?;
+    let after = client.wait(PATIENCE, is_repaired).await?;
+    assert!(after.ranges.iter().all(|range| range.partition.replicas().len() == 3));
+    for (key, value) in entries.iter().filter(|(key, _)| kept.iter().any(|it| it.partition.contains(key))) {
+        assert_eq!(client.get(key.clone()).await?.as_ref(), Some(value));
+    }
+    let address = &after.nodes.iter().find(|node| node.state == NodeState::Up).unwrap().address;
+    let picture = printed(run(&["client", address, "status"]));
+    let named =
+        picture.lines().filter_map(|line| line.strip_prefix("no majority, so restart one of its nodes: "));
+    assert!(
+        named
+            .map(|line| line.split(' ').next().unwrap())
+            .eq(lost.iter().map(|it| it.partition.id().to_string())),
+        "{picture}"
+    );
+    assert!(victims.iter().all(|node| picture.contains(&format!("on node {node} (dead)"))), "{picture}");
+    assert_refused(run(&["client", address, "drain", &victims[0].to_string()]), "has no majority");
+
+    // One of them returns after all.
+    processes.start(victims[1].get()).await?;
+    timeout(PATIENCE, async { while client.0.drain(victims[0]).await.is_err() {} }).await?;
+    assert_eq!(client.scan(Bytes::new(), None).await?, entries);
+    Ok(())
+}
+
+/// Writes enough for eight ranges.
+async fn fill(client: &Client) -> Result<Vec<(Bytes, Bytes)>, BoxError> {
+    let entries =
+        Vec::from_iter((0..1000).map(|key| (format!("{key:04}").into(), Bytes::from(vec![b'x'; 100]))));
+    client
+        .put_all(BTreeMap::from_iter(entries.iter().cloned().map(|(key, value)| (key, Some(value)))), |_| {})
+        .await?;
+    let is_split = |range: &RangeStatus| {
+        104 * entries.iter().filter(|(key, _)| range.partition.contains(key)).count() <= 16384
+    };
+    client.wait(PATIENCE, |status| status.ranges.iter().all(is_split)).await?;
+    Ok(entries)
+}
+
+/// Kills `node` while the status lists a step of a move from or to it.
+async fn kill_during_a_move(processes: &mut Processes, client: &Client, node: u64) -> Result<(), BoxError> {
+    let is_moving = |Status { plan, steps, .. }| {
+        let operations = plan.iter().flat_map(|plan| plan.operations());
+        let mut own = operations.filter(|it| [it.source(), it.target()].contains(&Some(node.into())));
+        own.any(|it| steps.iter().any(|step| matches!(step, Step::AddReplica { partition, .. } if partition.id() == it.partitions()[0])))
+    };
+    timeout(PATIENCE, async { while !client.0.status().await.is_ok_and(is_moving) {} }).await?;
     processes.kill(node).await
 }
 
 #[tokio::test]
 async fn the_commands_serve_requests_and_refuse_mistakes() -> Result<(), BoxError> {
-    let (mut processes, client, address) = cluster().await?;
+    let (mut processes, client, address) = cluster(3, "300").await?;
     let send = |request: &[&str]| run(&[&["client", &address], request].concat());
     let file = processes.data(0);
     std::fs::write(&file, "\u{feff}pear\tgreen\r\n\nfig\n\tempty key\napple\tred\tround\npear\tyellow")?;
@@ -72,12 +128,37 @@ async fn the_commands_serve_requests_and_refuse_mistakes() -> Result<(), BoxErro
     assert_refused(send(&["--cluster", "2", "status"]), "cluster");
     assert!(matches!(
         client.put("key", Some(vec![0; 1 << 16].into())).await,
-        Err(ClientError::TooLarge(65_539))
+        Err(Error::Rejected(cause)) if cause.contains("65539 bytes")
     ));
     std::fs::write(&file, format!("a\tb\nc\t{}", "x".repeat(1 << 16)))?;
     assert_refused(send(&["load", file.to_str().unwrap()]), ":2: 65537 bytes");
+    let utf16 = |unit: fn(u16) -> [u8; 2], text: &str| Vec::from_iter(text.encode_utf16().flat_map(unit));
+    let texts = [
+        utf16(u16::to_le_bytes, "\u{feff}z1\tü\r\n"),
+        utf16(u16::to_be_bytes, "z2\t2\n"),
+        b"z3\t3\rz4\t4\r".into(),
+    ];
+    for text in texts {
+        std::fs::write(&file, text)?;
+        printed(send(&["load", file.to_str().unwrap()]));
+    }
+    assert_eq!(printed(send(&["scan", "z"])), "z1\tü\nz2\t2\nz3\t3\nz4\t4\n");
+    std::fs::write(&file, "key,value\na,b\n")?;
+    assert_refused(send(&["load", file.to_str().unwrap()]), "commas but no tab");
 
+    let data = processes.data(7);
+    let join = ["node", "--id", "7", "--listen", "127.0.0.1:0", "--data", data.to_str().unwrap(), "--join"];
+    assert_refused(run(&[&join[..], &[&address, "--cluster", "2"]].concat()), "check --join, --cluster");
+    let dead = client.0.status().await?.nodes[2].address.clone();
     processes.kill(3).await?;
+    let mut waiting =
+        Command::new(PROGRAM).args(join).arg(dead).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let said = BufReader::new(waiting.stderr.take().unwrap())
+        .lines()
+        .take(5)
+        .any(|it| it.unwrap().contains("waiting for the node of --join"));
+    waiting.kill().and_then(|()| waiting.wait())?;
+    assert!(said);
     let start = |id, data| {
         run(&[
             "node",
@@ -111,12 +192,16 @@ fn the_demonstration_splits_moves_scans_and_merges() {
     }
 }
 
-/// Three nodes, a client, and the address of node 1.
-async fn cluster() -> Result<(Processes, Client, String), BoxError> {
-    let mut processes = Processes::new(PROGRAM, &["--range-bytes", "16384", "--log", "error"])?;
+/// The nodes, a client, and the address of node 1.
+async fn cluster(nodes: u64, dead_after: &str) -> Result<(Processes, Client, String), BoxError> {
+    let mut processes = Processes::new(
+        PROGRAM,
+        &["--range-bytes", "16384", "--log", "error", "--dead-after-seconds", dead_after],
+    )?;
     let address = processes.start(1).await?;
-    processes.start(2).await?;
-    processes.start(3).await?;
+    for node in 2..=nodes {
+        processes.start(node).await?;
+    }
     let client = processes.client().await?;
     Ok((processes, client, address))
 }

@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_example_sharded::metadata::Metadata;
-use quorate_example_sharded::range::Span;
-use quorate_example_sharded::{BoxError, Client, Settings, Start, serve};
-use quorate_raft::{Log, Storage};
+use quorate_example_sharded::{BoxError, Client, Store, config};
+use quorate_sharded::handle::Stop;
+use quorate_sharded::raft::Storage;
+use quorate_sharded::{Handle, Log, Seed, Server};
 use quorate_transport::{
-    AddressError, Bincode, CallError, Codec, Handler, MemoryNetwork, MemoryTransport, Message, NodeId,
-    NodeIdentity, ProtocolId, RegisterError, Registration, SendError, Transport,
+    AddressError, CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeId, NodeIdentity,
+    ProtocolId, RegisterError, Registration, SendError, Transport,
 };
-use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn released_directories_keep_their_ranges_and_keys() -> Result<(), BoxError> {
@@ -28,55 +27,37 @@ async fn released_directories_keep_their_ranges_and_keys() -> Result<(), BoxErro
 }
 
 async fn check(data: &Path) -> Result<(), BoxError> {
-    let (network, mut nodes) = (MemoryNetwork::new(1.into()), JoinSet::new());
-    for node in 1..=3 {
-        let log = Log::open(data.join(format!("node-{node}")))?;
-        let has_snapshot = |group: &u64| log.group(*group).recover().unwrap().snapshot.is_some();
-        assert!(log.groups().iter().any(has_snapshot), "a range has a snapshot");
-        let settings = Settings::new(node, Start::Restart, 1 << 16, node);
-        nodes.spawn(serve(settings, Arc::new(ById(network.join(node.into()))), Arc::new(log)));
+    // The second start reads what the first one added to the old logs.
+    for _ in 0..2 {
+        let (network, mut servers) = (MemoryNetwork::new(1.into()), Vec::new());
+        for node in 1..=3 {
+            let log = Log::open(data.join(format!("node-{node}")))?;
+            let has_snapshot = |group: &u64| log.group(*group).recover().unwrap().snapshot.is_some();
+            assert!(log.groups().iter().any(has_snapshot), "a range has a snapshot");
+            let config = config(node, Seed::new(format!("memory:{node}"), 1), 1 << 16, PATIENCE);
+            servers
+                .push(Server::<Store>::start(config, log, Arc::new(ById(network.join(node.into())))).await?);
+        }
+        check_keys(&network).await?;
+        for server in servers {
+            assert!(matches!(server.shutdown().await, Stop::Shutdown));
+        }
     }
-    tokio::select! {
-        Some(stopped) = nodes.join_next() => match stopped?? {},
-        result = check_keys(&network) => result,
-    }
+    Ok(())
 }
 
 async fn check_keys(network: &MemoryNetwork) -> Result<(), BoxError> {
-    let transport = Arc::new(ById(network.join(9.into())));
-    let client = loop {
-        if let Ok(client) = Client::connect(transport.clone(), "memory:1", PATIENCE).await {
-            break client;
-        }
-        tokio::task::yield_now().await;
-    };
-    let has_moved =
-        |metadata: &Metadata| metadata.nodes.values().all(|node| node.address.starts_with("memory:"));
-    client.wait(PATIENCE, |metadata, _| has_moved(metadata)).await?;
-    assert_eq!(client.metadata().await?.groups.len(), 2);
+    let client = Client::connect(Arc::new(ById(network.join(9.into()))), "memory:1").await?;
+    let status =
+        client.wait(PATIENCE, |it| it.nodes.iter().all(|node| node.address.starts_with("memory:"))).await?;
+    assert_eq!(status.ranges.len(), 2);
 
     client.put("new", Some("value".into())).await?;
     let entry = |key: &str, value: &str| (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
     let mut expected = vec![entry("early", "in the snapshot")];
     expected.extend((0..8).map(|n| entry(&format!("key-{n}"), &n.to_string().repeat(9_000))));
     expected.extend([entry("late", "in the log"), entry("new", "value")]);
-    assert!(client.scan(Span::default()).await? == expected, "the keys or values differ");
-    Ok(())
-}
-
-/// The metadata group takes a snapshot too rarely for the directories to have one.
-#[test]
-fn the_layout_of_the_metadata_is_frozen() -> Result<(), BoxError> {
-    let numbers =
-        |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<_>>();
-    let nodes = [&numbers(&[1, 2, 1])[..], b"a", &numbers(&[3]), &[1, 0, 0, 0]].concat();
-    let groups = [&numbers(&[1, 4, 5])[..], &[1], &numbers(&[6, 7, 1, 8, 9])].concat();
-    let bytes = [&[0][..], &nodes, &groups, &numbers(&[10])].concat();
-    assert_eq!(
-        format!("{:?}", Bincode::default().decode::<Metadata>(&bytes)?),
-        "Metadata { catalog: None, nodes: {2: Member { address: \"a\", boot: 3, state: Draining }}, groups: {4: Group { \
-         id: 5, seed: Some(Seed { node: 6, boot: 7 }), replicas: {8: 9} }}, last_id: 10 }"
-    );
+    assert!(client.scan(Bytes::new(), None).await? == expected, "the keys or values differ");
     Ok(())
 }
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::Rng;
+use quorate_sharded::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 
-use crate::range::{Entry, Span};
-use crate::{BoxError, Client, ClientError};
+use crate::store::Entry;
+use crate::{BoxError, Client};
 
 /// Reads loaded keys and writes new ones beside them, in equal parts.
 pub struct Workload {
@@ -25,7 +26,7 @@ pub struct Workload {
 }
 
 /// A finished request: its key, the value that it wrote, its result and its latency.
-type Finished = (Bytes, Option<Bytes>, Result<Option<Bytes>, ClientError>, Duration);
+type Finished = (Bytes, Option<Bytes>, Result<Option<Bytes>, Error>, Duration);
 
 impl Workload {
     /// Requests a second. A slow request does not delay the next one, so stalls show in the latency.
@@ -65,7 +66,7 @@ impl Workload {
 
     /// Scans the store, compares it with the acknowledged writes, and returns its entries.
     pub async fn verify(&self) -> Result<Vec<Entry>, BoxError> {
-        let entries = self.client.scan(Span::default()).await?;
+        let entries = self.client.scan(Bytes::new(), None).await?;
         let certain = Vec::from_iter(entries.iter().filter(|(key, _)| !self.uncertain.contains(key)));
         if !certain.iter().map(|(key, value)| (key, value)).eq(&self.expected) {
             let (found, expected) = (certain.len(), self.expected.len());
@@ -108,7 +109,7 @@ impl Workload {
         self.failures += u64::from(result.is_err());
         match (written, result) {
             (Some(value), Ok(_)) => drop(self.expected.insert(key, value)),
-            (Some(_), Err(ClientError::Unknown(_))) => drop(self.uncertain.insert(key)),
+            (Some(_), Err(Error::Indeterminate(_))) => drop(self.uncertain.insert(key)),
             (None, Ok(read)) if read.as_ref() != self.expected.get(&key) => {
                 return Err(format!("a read of {key:?} returned {read:?}, which was not written").into());
             }
