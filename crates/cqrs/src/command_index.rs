@@ -55,7 +55,7 @@ impl CommandIndex<'_> {
 
     /// The last indexed commit. A marker that is unreadable or from another history counts as none.
     async fn marker(&self) -> Result<Option<Commit>, Error> {
-        match self.store.get(&self.marker_key()).await {
+        match self.store.get(&marker_key(self.stream)).await {
             Ok(Some(StoredCheckpoint(marker))) => self.store.find(self.stream, marker).await,
             Ok(None) | Err(Error::Corrupt { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -67,18 +67,18 @@ impl CommandIndex<'_> {
             commits.iter().filter_map(|commit| Some((self.id_key(commit.command_id()?), commit.position())));
         let entries = Vec::from_iter(entries);
         try_join_all(entries.iter().map(|(key, position)| self.store.put(key, position))).await?;
-        self.store.put(&self.marker_key(), &StoredCheckpoint(last.checkpoint())).await
-    }
-
-    /// The lengths make the key unambiguous. The `1` is the format version.
-    fn marker_key(&self) -> String {
-        let (aggregate, id) = (self.stream.aggregate(), self.stream.id());
-        format!("commands1/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
+        self.store.put(&marker_key(self.stream), &StoredCheckpoint(last.checkpoint())).await
     }
 
     fn id_key(&self, id: &str) -> String {
-        format!("{}/{id}", self.marker_key())
+        format!("{}/{id}", marker_key(self.stream))
     }
+}
+
+/// The lengths make the key unambiguous. The `1` is the format version.
+pub(crate) fn marker_key(stream: &StreamId) -> String {
+    let (aggregate, id) = (stream.aggregate(), stream.id());
+    format!("commands1/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
 }
 
 /// The events that may follow the marker before the index is extended, and the commits that one step adds.

@@ -71,6 +71,12 @@ struct Body {
     /// Microseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     time_us: Option<u64>,
+    /// Format 2: the number of events that were erased from this commit. An erasure counts as one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    erased: Option<u64>,
+    /// Format 2.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_erasure: bool,
 }
 
 /// The stored layout of a [`StreamId`]. It is frozen, so a new field there fails to compile here.
@@ -101,7 +107,7 @@ impl Commit {
         let (events, decoded) = events.iter().map(encode).collect::<Result<_, _>>().map_err(Error::encode)?;
         let body = Body {
             format: FORMAT,
-            id: getrandom::u64().map_err(|error| Error::storage(Outcome::NotDone, error))?,
+            id: random_id()?,
             stream: stream.clone(),
             expected_version,
             event_version: E::VERSION,
@@ -109,8 +115,53 @@ impl Commit {
             metadata,
             events,
             time_us: None,
+            erased: None,
+            is_erasure: false,
         };
         Ok((Self { position: 0, body: Arc::new(body) }, decoded))
+    }
+
+    /// Encodes events as [`EventStore::append`](crate::EventStore::append) does, for a backend that also appends in other
+    /// ways, such as inside a database transaction. The position is 0.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] without events, [`Error::Encode`] or [`Error::TooLarge`].
+    pub fn prepare<E: Event>(stream: &StreamId, expected_version: u64, events: &[E]) -> Result<Self, Error> {
+        Self::new(stream, expected_version, events, None, BTreeMap::new())?.0.checked_and_timed()
+    }
+
+    pub(crate) fn checked_and_timed(self) -> Result<Self, Error> {
+        // The time does not count towards the limit, so that what release 0.1.1 accepted still fits.
+        crate::store::check_size(&self.to_bytes())?;
+        #[expect(clippy::disallowed_methods, reason = "the time is only recorded; nothing is decided by it")]
+        Ok(self.or_time(SystemTime::now()))
+    }
+
+    /// The commit that tells projections of an erasure.
+    pub(crate) fn erasure(stream: &StreamId, expected_version: u64) -> Result<Self, Error> {
+        let body = Body { is_erasure: true, ..Body::erased(random_id()?, stream, expected_version, 1) };
+        Self { position: 0, body: Arc::new(body) }.checked_and_timed()
+    }
+
+    /// This commit without its events, command ID, metadata and time. Its checkpoint and versions stay.
+    pub(crate) fn erased(&self) -> Self {
+        let count = self.version() - self.expected_version();
+        let body = Body::erased(self.body.id, self.stream(), self.expected_version(), count);
+        Self { position: self.position, body: Arc::new(Body { is_erasure: self.is_erasure(), ..body }) }
+    }
+
+    /// Whether this commit says that its stream's earlier events were [erased](crate::EventStore::erase). A projection must
+    /// then delete what it took from them. The commit has no events, and adds one to the version.
+    pub fn is_erasure(&self) -> bool {
+        self.body.is_erasure
+    }
+
+    pub(crate) fn is_erasure_of<A: Aggregate>(&self) -> bool {
+        self.is_erasure() && self.stream().aggregate() == A::NAME
+    }
+
+    pub(crate) fn is_erased(&self) -> bool {
+        self.body.erased.is_some()
     }
 
     /// The commit's place among all commits of the store. Positions count from 1, without gaps.
@@ -130,7 +181,7 @@ impl Commit {
 
     /// The number of events in the stream after this commit.
     pub fn version(&self) -> u64 {
-        self.expected_version().saturating_add(self.body.events.len() as u64)
+        self.expected_version().saturating_add(self.body.erased.unwrap_or(self.body.events.len() as u64))
     }
 
     /// The [ID of the command](crate::CommandOptions::with_id) that caused the events.
@@ -200,7 +251,9 @@ impl Commit {
     /// [`Error::Corrupt`] for other bytes or an unknown format version.
     pub fn from_bytes(position: u64, bytes: &[u8]) -> Result<Self, Error> {
         let reason = match serde_json::from_slice::<Body>(bytes) {
-            Ok(body) if body.format == FORMAT => return Ok(Self { position, body: Arc::new(body) }),
+            Ok(body) if body.format == if body.erased.is_some() { FORMAT_ERASED } else { FORMAT } => {
+                return Ok(Self { position, body: Arc::new(body) });
+            }
             Ok(body) => format!("has format version {}, but this build reads {FORMAT}", body.format),
             Err(error) => format!("is not a commit of format version {FORMAT}: {error}"),
         };
@@ -286,4 +339,27 @@ struct CheckpointV1 {
     commit_id: u64,
 }
 
+impl Body {
+    fn erased(id: u64, stream: &StreamId, expected_version: u64, count: u64) -> Self {
+        Self {
+            format: FORMAT_ERASED,
+            id,
+            stream: stream.clone(),
+            expected_version,
+            event_version: 0,
+            command_id: None,
+            metadata: BTreeMap::new(),
+            events: Vec::new(),
+            time_us: None,
+            erased: Some(count),
+            is_erasure: false,
+        }
+    }
+}
+
+fn random_id() -> Result<u64, Error> {
+    getrandom::u64().map_err(|error| Error::storage(Outcome::NotDone, error))
+}
+
 const FORMAT: u32 = 1;
+const FORMAT_ERASED: u32 = 2;

@@ -142,6 +142,21 @@ impl Error {
         Self::Storage { outcome, source: source.into().into() }
     }
 
+    /// Wraps the error of an application's handler as [`Error::Handler`], for a projection of your own.
+    pub fn handler(source: impl Into<BoxError>) -> Self {
+        Self::Handler { source: source.into().into() }
+    }
+
+    /// An [`Error::Timeout`], for a projection of your own that has `reached` less than `position`.
+    pub fn timeout(position: u64, reached: u64) -> Self {
+        Self::Timeout { position, reached, source: None }
+    }
+
+    /// An [`Error::Full`], for a backend of your own.
+    pub fn full(outcome: Outcome) -> Self {
+        Self::Full { outcome }
+    }
+
     /// Whether the failed write took effect. After [`Outcome::Unknown`], a command is safe to repeat if it has an
     /// [ID](crate::CommandOptions::with_id).
     pub fn outcome(&self) -> Outcome {

@@ -210,7 +210,8 @@ impl<A: Aggregate> Repository<A> {
         let Snapshot { schema_version, last: StoredCheckpoint(last), command_ids, state } = snapshot;
         // Even a snapshot of another schema version shows that its commit existed.
         let commit = self.store.find(stream, last).await?;
-        let Some(commit) = commit.filter(|_| schema_version == snapshots.schema_version) else {
+        let Some(commit) = commit.filter(|it| schema_version == snapshots.schema_version && !it.is_erased())
+        else {
             return Ok(None);
         };
         let state = (snapshots.decode)(state.get()).map_err(Error::encode).inspect_err(ignore).ok();
@@ -230,7 +231,14 @@ impl<A: Aggregate> Repository<A> {
             command_ids: replay.command_ids.clone(),
             state: (snapshots.encode)(&replay.state).map_err(Error::encode)?,
         };
-        self.store.put(&snapshot_key(stream), &snapshot).await
+        self.store.put(&snapshot_key(stream), &snapshot).await?;
+        // An erasure that came after the load has deleted only the previous snapshot.
+        if self.store.can_erase()
+            && self.store.find(stream, replay.last).await?.is_some_and(|last| last.is_erased())
+        {
+            self.store.put(&snapshot_key(stream), &()).await?;
+        }
+        Ok(())
     }
 }
 
@@ -275,6 +283,10 @@ struct Replay<A> {
 
 impl<A: Aggregate> Replay<A> {
     fn advance(&mut self, commit: &Commit, events: &[A::Event]) {
+        if commit.is_erasure() {
+            // The erased events may have been read just before.
+            *self = Self::default();
+        }
         events.iter().for_each(|event| self.state.apply(event));
         (self.version, self.last) = (commit.version(), commit.checkpoint());
         self.command_ids.extend(commit.command_id().map(str::to_owned));
@@ -289,7 +301,7 @@ impl<A: Aggregate> Replay<A> {
 }
 
 /// The length makes the key unambiguous. The `1` is the format version.
-fn snapshot_key(stream: &StreamId) -> String {
+pub(crate) fn snapshot_key(stream: &StreamId) -> String {
     format!("snapshot1/{}/{}/{}", stream.aggregate().len(), stream.aggregate(), stream.id())
 }
 

@@ -5,6 +5,7 @@ mod account;
 mod command_ids;
 #[cfg(feature = "wal")]
 mod crash;
+mod erasure;
 mod events;
 mod faulty;
 mod gaps;

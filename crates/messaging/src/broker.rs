@@ -210,6 +210,13 @@ impl Lease {
     pub fn new(message: Message, timeout: Duration, receipt: Bytes) -> Self {
         Self { message, timeout, receipt, sent: None, fenced: false }
     }
+
+    /// For a broker that rejects a late settlement itself. The lease began no earlier than `requested`, however long after
+    /// that the fetch is polled.
+    #[must_use]
+    pub fn fenced_since(self, requested: tokio::time::Instant) -> Self {
+        Self { sent: Some(requested), fenced: true, ..self }
+    }
 }
 
 /// What a consumer does with a lease.

@@ -141,6 +141,11 @@ impl<T> Delivery<T> {
         self.held.settle(Settlement::DeadLetter(reason.into())).await
     }
 
+    /// The broker's lease, for a broker that can settle it in other ways, such as inside a database transaction.
+    pub fn lease(&self) -> &Lease {
+        &self.held.lease
+    }
+
     async fn retry(mut self, delay: Option<Duration>) -> Result<()> {
         let reason = "the last allowed delivery was nacked".to_owned();
         self.held.settle(Settlement::Nack { delay, reason }).await

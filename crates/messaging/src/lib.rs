@@ -17,6 +17,8 @@ pub mod broker;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 pub mod handle;
+#[doc(hidden)]
+pub mod internal;
 pub mod manual;
 #[cfg(feature = "jetstream")]
 pub mod nats;

@@ -56,6 +56,10 @@ pub use quorate_net as net;
 #[cfg_attr(docsrs, doc(cfg(feature = "partition")))]
 #[doc(alias("sharding", "rebalancing"))]
 pub use quorate_partition as partition;
+#[cfg(feature = "postgres")]
+#[cfg_attr(docsrs, doc(cfg(feature = "postgres")))]
+#[doc(alias("PostgreSQL", "sqlx"))]
+pub use quorate_postgres as postgres;
 #[cfg(feature = "raft")]
 #[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
 #[doc(alias("consensus", "leader election"))]

@@ -14,7 +14,7 @@ use crate::payments::Charge;
 
 #[derive(clap::Args)]
 pub(crate) struct Storage {
-    /// Keep the data in this directory. Default: a temporary one, with temporary JetStream streams.
+    /// Keep the data in this directory. Default: a temporary one, with temporary streams or tables on the server.
     #[arg(long, global = true, value_name = "DIRECTORY")]
     pub(crate) data: Option<PathBuf>,
 
@@ -22,7 +22,11 @@ pub(crate) struct Storage {
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) nats: Option<String>,
 
-    /// The prefix of the JetStream streams.
+    /// Keep events and messages in PostgreSQL, with a process for each role. It needs the feature `postgres`.
+    #[arg(long, global = true, value_name = "URL", conflicts_with = "nats")]
+    pub(crate) postgres: Option<String>,
+
+    /// The prefix of the JetStream streams, or the PostgreSQL schema.
     #[arg(long, global = true, default_value = "orders")]
     pub(crate) name: String,
 }
@@ -30,12 +34,13 @@ pub(crate) struct Storage {
 impl Storage {
     pub(crate) async fn open(&self) -> Result<(EventStore, Queue<Charge>)> {
         let data = self.directory()?;
-        let (store, broker): (_, Arc<dyn Broker>) = match &self.nats {
-            None => (
+        let (store, broker): (_, Arc<dyn Broker>) = match (&self.nats, &self.postgres) {
+            (None, None) => (
                 EventStore::open(data.join("events")).await?,
                 Arc::new(Embedded::open(data.join("queue")).await?),
             ),
-            Some(urls) => crate::nats::open(urls, &self.name).await?,
+            (Some(urls), _) => crate::nats::open(urls, &self.name).await?,
+            (_, Some(url)) => crate::postgres::open(url, &self.name).await?,
         };
         // A killed worker's messages come back quickly, and no number of kills sends one to the dead-letter queue.
         let mut delivery = GroupConfig::default();
@@ -48,12 +53,18 @@ impl Storage {
         Ok(Database::open(self.directory()?.join(format!("{name}.db"))).await?)
     }
 
+    /// The kind of server, unless the stores are embedded.
+    pub(crate) fn server(&self) -> Option<&'static str> {
+        self.nats.as_ref().map(|_| "NATS JetStream").or(self.postgres.as_ref().map(|_| "PostgreSQL"))
+    }
+
     /// The flags that give another process the same storage.
     pub(crate) fn arguments(&self) -> Result<Vec<OsString>> {
         let mut data = OsString::from("--data=");
         data.push(self.directory()?);
         let nats = self.nats.iter().map(|urls| format!("--nats={urls}"));
-        Ok(nats.chain([format!("--name={}", self.name)]).map(OsString::from).chain([data]).collect())
+        let servers = nats.chain(self.postgres.iter().map(|url| format!("--postgres={url}")));
+        Ok(servers.chain([format!("--name={}", self.name)]).map(OsString::from).chain([data]).collect())
     }
 
     pub(crate) fn directory(&self) -> Result<&Path> {

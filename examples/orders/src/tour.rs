@@ -33,16 +33,17 @@ pub(crate) async fn run(mut storage: Storage, orders: u32, kills: u32) -> Result
         _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
         result = demonstrate(&storage, orders, kills) => result,
     };
-    if let (Some(urls), Some(_)) = (&storage.nats, &temporary) {
-        return result.and(crate::nats::delete_streams(urls, &storage.name).await);
+    match (&temporary, &storage.nats, &storage.postgres) {
+        (Some(_), Some(urls), _) => result.and(crate::nats::delete_streams(urls, &storage.name).await),
+        (Some(_), _, Some(url)) => result.and(crate::postgres::drop_schema(url, &storage.name).await),
+        _ => result,
     }
-    result
 }
 
 async fn demonstrate(storage: &Storage, orders: u32, kills: u32) -> Result {
     // Only one process can open the embedded stores.
-    let roles_each = if storage.nats.is_some() { 1 } else { Role::ALL.len() };
-    if storage.nats.is_some() && storage.open().await?.0.head().await? > 0 {
+    let roles_each = if storage.server().is_some() { 1 } else { Role::ALL.len() };
+    if storage.server().is_some() && storage.open().await?.0.head().await? > 0 {
         return Err(
             format!("the server already has orders under `--name {}`; choose another", storage.name).into()
         );
@@ -50,7 +51,7 @@ async fn demonstrate(storage: &Storage, orders: u32, kills: u32) -> Result {
     let processes =
         Role::ALL.chunks(roles_each).map(|roles| Process::start(storage, roles)).collect::<Result<_>>()?;
     let mut load = Load { storage, processes, unanswered: BTreeMap::new(), repeated: 0, duplicates: 0 };
-    let place = if storage.nats.is_some() { "NATS JetStream" } else { "embedded write-ahead logs" };
+    let place = storage.server().unwrap_or("embedded write-ahead logs");
     println!("Placing {orders} orders from {CLIENTS} clients, on {place}.");
     load.run(orders, kills).await?;
 

@@ -8,6 +8,8 @@ use quorate_cqrs::sqlite::rusqlite::Connection;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+#[cfg(feature = "postgres")]
+mod postgres;
 mod released;
 mod servers;
 

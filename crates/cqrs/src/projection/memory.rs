@@ -40,6 +40,20 @@ impl<S: Default + Send + Sync + 'static> MemoryView<S> {
         self
     }
 
+    /// Adds a handler that forgets an [erased](crate::EventStore::erase) aggregate of one kind.
+    #[must_use]
+    pub fn on_erasure<A: Aggregate>(
+        mut self,
+        handler: impl Fn(&mut S, &Commit) + Send + Sync + 'static,
+    ) -> Self {
+        let handler = Arc::new(handler);
+        self.handlers.push(Arc::new(move |commit| {
+            let handler = commit.is_erasure_of::<A>().then(|| handler.clone());
+            Ok(Box::new(move |state| handler.into_iter().for_each(|handler| handler(state, commit))))
+        }));
+        self
+    }
+
     /// Runs a query. It sees whole commits only, and holds up the projector while it runs.
     pub fn read<T>(&self, query: impl FnOnce(&S) -> T) -> T {
         query(&self.view.read().unwrap_or_else(PoisonError::into_inner).0)

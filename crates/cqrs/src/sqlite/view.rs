@@ -88,6 +88,22 @@ impl View {
         self
     }
 
+    /// Adds a handler that deletes the rows of an [erased](crate::EventStore::erase) aggregate of one kind.
+    #[must_use]
+    pub fn on_erasure<A: Aggregate>(
+        mut self,
+        handler: impl Fn(&Transaction<'_>, &Commit) -> Result<(), BoxError> + Send + Sync + 'static,
+    ) -> Self {
+        self.handlers.push(Arc::new(move |transaction, commit| {
+            if commit.is_erasure_of::<A>() {
+                handler(transaction, commit).map_err(handler_failed)
+            } else {
+                Ok(())
+            }
+        }));
+        self
+    }
+
     /// Waits until the view includes the commit at `position`, then runs a query. Position 0 accepts any state.
     ///
     /// It polls the stored checkpoint, so the projector may be in another process. The check and the query share a

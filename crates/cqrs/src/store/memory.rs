@@ -6,8 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use tokio::sync::watch;
 
-use super::Backend;
 use super::index::Index;
+use super::{Backend, Erasure};
 use crate::{Commit, Error, StreamId};
 
 /// A backend that keeps everything in memory, for tests and for state that may be lost.
@@ -68,6 +68,31 @@ impl Backend for Memory {
     async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error> {
         self.state().values.insert(key.to_owned(), value);
         Ok(())
+    }
+
+    fn can_erase(&self) -> bool {
+        true
+    }
+
+    async fn erase(&self, erasure: &Erasure) -> Result<Option<u64>, Error> {
+        let State { commits, index, values } = &mut *self.state();
+        let positions = Vec::from_iter(index.positions(erasure.stream(), 1));
+        let Some(last) = positions.last().map(|position| commits[*position as usize - 1].clone()) else {
+            return Ok(None);
+        };
+        let marker = erasure.marker(last.version())?;
+        let (keys, prefix) = (erasure.keys(), erasure.key_prefix());
+        values.retain(|key, _| !keys.contains(key) && !key.starts_with(&prefix));
+        if last.is_erasure() {
+            return Ok(Some(last.position()));
+        }
+        for position in positions {
+            commits[position as usize - 1] = erasure.remains(&commits[position as usize - 1]);
+        }
+        let position = index.push(&marker);
+        commits.push(marker.at(position));
+        self.changes.send_replace(());
+        Ok(Some(position))
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {

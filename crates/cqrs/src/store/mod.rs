@@ -5,11 +5,11 @@
 //! | [`Memory`] | lost when the last handle is dropped | one |
 //! | `Wal` | synced to disk | one |
 //! | `JetStream` | stored by a majority of the replicas, but by default not yet synced | any number |
+//! | in `quorate-postgres` | committed by PostgreSQL | any number |
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use async_trait::async_trait;
 use futures_util::stream;
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use crate::{Checkpoint, Commit, Error, Event, StreamId};
 
+mod erasure;
 mod index;
 #[cfg(feature = "jetstream")]
 mod jetstream;
@@ -28,6 +29,7 @@ mod turns;
 #[cfg(feature = "wal")]
 mod wal;
 
+pub use erasure::Erasure;
 #[cfg(feature = "jetstream")]
 pub use jetstream::{JetStream, JetStreamConfig};
 pub use memory::Memory;
@@ -96,6 +98,19 @@ impl EventStore {
         self.append_commit(Commit::new(stream, expected_version, events, None, BTreeMap::new())?.0).await
     }
 
+    /// Deletes a stream's events, metadata, command IDs and snapshot for good, and appends a commit that
+    /// [tells projections](Commit::is_erasure). Returns that commit's position, or `None` for a stream without events.
+    ///
+    /// The stream's name and version stay, so put no personal data in an ID. The aggregate loads as its default, and can
+    /// take new commands. Messages that a relay has published are not recalled. Repeating the call is safe.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] unless the backend can erase, as [`Memory`] and PostgreSQL can, or an error of the backend.
+    #[doc(alias("delete", "forget", "GDPR"))]
+    pub async fn erase(&self, stream: &StreamId) -> Result<Option<u64>, Error> {
+        self.backend()?.erase(&Erasure(stream.clone())).await
+    }
+
     /// Returns the first `limit` commits of a stream whose position is `from` or later.
     ///
     /// # Errors
@@ -162,10 +177,7 @@ impl EventStore {
     }
 
     pub(crate) async fn append_commit(&self, commit: Commit) -> Result<Commit, Error> {
-        // The time does not count towards the limit, so that what release 0.1.1 accepted still fits.
-        check_size(&commit.to_bytes())?;
-        #[expect(clippy::disallowed_methods, reason = "the time is only recorded; nothing is decided by it")]
-        let commit = commit.or_time(SystemTime::now());
+        let commit = commit.checked_and_timed()?;
         let position = self.backend()?.append(&commit).await?;
         Ok(commit.at(position))
     }
@@ -211,6 +223,10 @@ impl EventStore {
 
     pub(crate) async fn check_usable(&self) -> Result<(), Error> {
         self.backend()?.check_usable().await
+    }
+
+    pub(crate) fn can_erase(&self) -> bool {
+        self.backend.can_erase()
     }
 
     pub(crate) fn availability(&self) -> Availability {
@@ -272,6 +288,17 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the value of a key.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
 
+    /// Whether [`erase`](Self::erase) is implemented. Each snapshot then costs one more read. By default, it is not.
+    fn can_erase(&self) -> bool {
+        false
+    }
+
+    /// Carries out an [`Erasure`] atomically, and returns the position of its marker. By default, it fails.
+    async fn erase(&self, erasure: &Erasure) -> Result<Option<u64>, Error> {
+        let reason = format!("this backend cannot erase {}", erasure.stream());
+        Err(Error::Invalid { field: "backend", reason })
+    }
+
     /// Fails if the backend cannot work again until it is reopened. By default, it succeeds.
     ///
     /// Each projector calls it about once a second, and reports a failure through its health.
@@ -301,7 +328,7 @@ fn missing(position: u64) -> Error {
     Error::Corrupt { reason: format!("the commit at position {position} is missing") }
 }
 
-fn check_size(bytes: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_size(bytes: &[u8]) -> Result<(), Error> {
     if bytes.len() <= BYTES_MAX {
         Ok(())
     } else {

@@ -1,0 +1,59 @@
+//! The rules that `quorate-postgres` shares with the brokers here. Any release may change them.
+
+use crate::error::Result;
+use crate::stored::{StoredGroup, StoredTopic};
+use crate::{DeadLetter, Error, GroupConfig, TopicConfig, error, subject};
+
+pub fn check_name(field: &'static str, name: &str) -> Result<()> {
+    subject::check_name(field, name)
+}
+
+pub fn check_topic_update(new: &TopicConfig, old: &TopicConfig, topic: &str) -> Result<()> {
+    new.check_update(old, topic)
+}
+
+pub fn check_group_update(new: &GroupConfig, old: &GroupConfig, topic: &str, group: &str) -> Result<()> {
+    new.check_update(old, topic, group)
+}
+
+pub fn check_group(topic: &TopicConfig, group: &GroupConfig, others: usize) -> Result<()> {
+    topic.check_group(group, others)
+}
+
+pub fn topic_label(topic: &str) -> String {
+    error::topic_label(topic)
+}
+
+pub fn group_label(topic: &str, group: &str) -> String {
+    error::group_label(topic, group)
+}
+
+pub fn shorten(reason: &str) -> &str {
+    DeadLetter::shorten(reason)
+}
+
+pub fn missing_dead_letter(topic: &str, group: &str, id: u64) -> Error {
+    DeadLetter::missing(topic, group, id)
+}
+
+pub fn full_dead_letters(topic: &str, group: &str) -> Error {
+    DeadLetter::full(topic, group)
+}
+
+pub fn encode_topic(config: &TopicConfig) -> String {
+    serde_json::to_string(&StoredTopic(config.clone())).expect("settings are plain data")
+}
+
+pub fn decode_topic(json: &str) -> Result<TopicConfig> {
+    serde_json::from_str(json).map(|StoredTopic(config)| config).map_err(Error::storage)
+}
+
+pub fn encode_group(config: &GroupConfig) -> String {
+    serde_json::to_string(&StoredGroup(config.clone())).expect("settings are plain data")
+}
+
+pub fn decode_group(json: &str) -> Result<GroupConfig> {
+    serde_json::from_str(json).map(|StoredGroup(config)| config).map_err(Error::storage)
+}
+
+pub const EXHAUSTED: &str = DeadLetter::EXHAUSTED;

@@ -1,0 +1,134 @@
+//! Lets concurrent calls share one transaction, and so one sync.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use quorate_core::Outcome;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::Error;
+use crate::database::{Database, Retry, lock};
+
+/// A kind of call that can be batched.
+pub(crate) trait Batched: Sized + Send + Sync + 'static {
+    /// Only calls with equal keys share a batch.
+    type Key: Ord + Clone + Send + Sync + 'static;
+    type Output: Send + 'static;
+
+    fn bytes(&self) -> usize;
+
+    /// Returns one output for each call.
+    fn run(
+        database: &Database,
+        key: &Self::Key,
+        calls: &[Self],
+        retry: Retry,
+    ) -> impl Future<Output = Result<Vec<Self::Output>, Error>> + Send;
+}
+
+pub(crate) struct Batcher<C: Batched> {
+    database: Arc<Database>,
+    room: Arc<Semaphore>,
+    /// Numbers the calls.
+    count: AtomicU64,
+    /// A key is present while a task runs its batches.
+    queues: Arc<Queues<C>>,
+}
+
+type Queues<C> = Mutex<BTreeMap<<C as Batched>::Key, VecDeque<(C, Reply<C>, u64)>>>;
+type Reply<C> = (oneshot::Sender<Result<<C as Batched>::Output, Error>>, OwnedSemaphorePermit);
+
+impl<C: Batched> Batcher<C> {
+    pub(crate) fn new(database: &Arc<Database>) -> Self {
+        Self {
+            database: database.clone(),
+            room: Arc::new(Semaphore::new(WAITING_MAX)),
+            count: 0.into(),
+            queues: Arc::default(),
+        }
+    }
+
+    pub(crate) async fn call(&self, key: C::Key, call: C) -> Result<C::Output, Error> {
+        let (deadline, (reply, mut answer)) =
+            (Instant::now() + self.database.config.timeout, oneshot::channel());
+        let not_sent = || Error::timed_out(Outcome::NotDone, "behind other calls");
+        let permit = timeout_at(deadline, self.room.clone().acquire_owned())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(not_sent)?;
+        let number = self.count.fetch_add(1, Ordering::Relaxed);
+        {
+            let mut queues = lock(&self.queues);
+            if !queues.contains_key(&key) {
+                tokio::spawn(drain(self.database.clone(), self.queues.clone(), key.clone()));
+            }
+            queues.entry(key.clone()).or_default().push_back((call, (reply, permit), number));
+        }
+        let stopped = |_| Error::timed_out(Outcome::Unknown, "because the runtime is shutting down");
+        if let Ok(answered) = timeout_at(deadline, &mut answer).await {
+            return answered.map_err(stopped)?;
+        }
+        // A call that has been taken ends within the timeout of its transaction, with a more exact result.
+        let is_withdrawn = lock(&self.queues).get_mut(&key).is_some_and(|queue| {
+            queue
+                .iter()
+                .position(|(_, _, other)| *other == number)
+                .and_then(|index| queue.remove(index))
+                .is_some()
+        });
+        if is_withdrawn { Err(not_sent()) } else { answer.await.map_err(stopped)? }
+    }
+}
+
+async fn drain<C: Batched>(database: Arc<Database>, queues: Arc<Queues<C>>, key: C::Key) {
+    while let Some((calls, replies)) = take(&queues, &key) {
+        match C::run(&database, &key, &calls, Retry::UnlessLocked).await {
+            Ok(outputs) => {
+                replies.into_iter().zip(outputs).for_each(|((reply, _), output)| drop(reply.send(Ok(output))))
+            }
+            // Alone, each call waits only for the transaction that concerns it.
+            Err(error) if error.is_lock_conflict() => {
+                for (call, (reply, permit)) in calls.into_iter().zip(replies) {
+                    let (database, key) = (database.clone(), key.clone());
+                    tokio::spawn(async move {
+                        let output = C::run(&database, &key, &[call], Retry::IfNotDone)
+                            .await
+                            .map(|mut outputs| outputs.remove(0));
+                        drop((reply.send(output), permit));
+                    });
+                }
+            }
+            Err(error) => replies.into_iter().for_each(|(reply, _)| drop(reply.send(Err(error.clone())))),
+        }
+        // The callers that were just answered can then join the next batch.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The next batch, without cancelled calls.
+fn take<C: Batched>(queues: &Queues<C>, key: &C::Key) -> Option<(Vec<C>, Vec<Reply<C>>)> {
+    let mut queues = lock(queues);
+    let queue = queues.get_mut(key)?;
+    queue.retain(|(_, (reply, _), _)| !reply.is_closed());
+    let mut bytes = 0;
+    let count = queue
+        .iter()
+        .take(CALLS_MAX)
+        .take_while(|(call, ..)| {
+            bytes += call.bytes();
+            bytes - call.bytes() < BYTES_MAX
+        })
+        .count();
+    if count == 0 {
+        queues.remove(key);
+        return None;
+    }
+    Some(queue.drain(..count).map(|(call, reply, _)| (call, reply)).unzip())
+}
+
+const WAITING_MAX: usize = 16_384;
+const CALLS_MAX: usize = 512;
+const BYTES_MAX: usize = 4 << 20;

@@ -1,0 +1,180 @@
+//! The broker. The SQL functions in `migrations/` hold its logic.
+
+mod backlog;
+mod catalog;
+mod publish;
+mod session;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use async_trait::async_trait;
+use quorate_messaging::broker::{
+    Availability, Broker, DeadLetter, Due, Published, Resolution, Session, Stats,
+};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Error, Message, internal};
+use sqlx::Row;
+use sqlx::postgres::PgRow;
+
+pub(crate) use self::publish::publish_in;
+pub(crate) use self::session::ack_in;
+use crate::Postgres;
+use crate::batch::Batcher;
+use crate::database::{Database, lock};
+
+type Result<T> = std::result::Result<T, Error>;
+type Work<T> = std::result::Result<T, crate::database::Abort<Error>>;
+
+pub(crate) struct PgBroker(pub(crate) Postgres);
+
+/// What the brokers of one [`Postgres`] share.
+pub(crate) struct State {
+    publishes: Batcher<publish::Publish>,
+    acks: Batcher<session::Receipt>,
+    /// The publishes that found each topic full.
+    rejected: Mutex<BTreeMap<String, u64>>,
+}
+
+impl State {
+    pub(crate) fn new(database: &Arc<Database>) -> Self {
+        Self { publishes: Batcher::new(database), acks: Batcher::new(database), rejected: Mutex::default() }
+    }
+
+    fn count_rejection(&self, topic: &str, result: &Result<Published>) {
+        if let Err(Error::Full { .. }) = result {
+            *lock(&self.rejected).entry(topic.to_owned()).or_default() += 1;
+        }
+    }
+}
+
+impl PgBroker {
+    fn database(&self) -> &Database {
+        self.0.database()
+    }
+
+    async fn store(&self, topic: &str, message: Message, due: Option<Due>) -> Result<Published> {
+        internal::check_name("topic", topic)?;
+        let state = self.0.broker_state();
+        let result = state.publishes.call(topic.to_owned(), publish::Publish { message, due }).await?;
+        state.count_rejection(topic, &result);
+        result
+    }
+}
+
+#[async_trait]
+impl Broker for PgBroker {
+    async fn create_topic(&self, topic: &str, config: &TopicConfig) -> Result<()> {
+        catalog::save_topic(self.database(), topic, config, true).await.map(drop)
+    }
+
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
+        catalog::save_topic(self.database(), topic, config, false).await
+    }
+
+    async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+        catalog::topic_config(self.database(), topic).await
+    }
+
+    async fn delete_topic(&self, topic: &str) -> Result<()> {
+        catalog::delete(self.database(), topic, None)
+            .await
+            .inspect(|()| _ = lock(&self.0.broker_state().rejected).remove(topic))
+    }
+
+    async fn create_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<()> {
+        catalog::save_group(self.database(), topic, group, config, true).await.map(drop)
+    }
+
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
+        catalog::save_group(self.database(), topic, group, config, false).await
+    }
+
+    async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
+        Ok(catalog::group(self.database(), topic, group).await?.config)
+    }
+
+    async fn delete_group(&self, topic: &str, group: &str) -> Result<()> {
+        catalog::delete(self.database(), topic, Some(group)).await
+    }
+
+    async fn publish(&self, topic: &str, message: Message) -> Result<Published> {
+        self.store(topic, message, None).await
+    }
+
+    async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
+        self.store(topic, message, Some(due)).await
+    }
+
+    async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
+        let found = catalog::group(self.database(), topic, group).await?;
+        Ok(Arc::new(session::PgSession::new(&self.0, topic, group, &found)))
+    }
+
+    async fn dead_letters(
+        &self,
+        topic: &str,
+        group: &str,
+        after: u64,
+        max: usize,
+    ) -> Result<Vec<DeadLetter>> {
+        backlog::dead_letters(self.database(), topic, group, after, max).await
+    }
+
+    async fn resolve(&self, topic: &str, group: &str, id: u64, resolution: Resolution) -> Result<()> {
+        backlog::resolve(self.database(), topic, group, id, resolution).await
+    }
+
+    async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
+        let mut stats = backlog::stats(self.database(), topic, group).await?;
+        stats.rejected = lock(&self.0.broker_state().rejected).get(topic).copied().unwrap_or(0);
+        Ok(stats)
+    }
+
+    async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>> {
+        backlog::list(self.database(), topic, group, after, max).await
+    }
+
+    async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>> {
+        backlog::oldest_age(self.database(), topic, group).await
+    }
+
+    async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
+        backlog::purge(self.database(), topic, group).await
+    }
+
+    fn availability(&self, _: &str) -> Availability {
+        self.0.availability()
+    }
+}
+
+/// Reads the columns of `messages`, and `attempt`.
+fn message(row: &PgRow) -> Work<Message> {
+    let mut message = Message::new(row.try_get::<Vec<u8>, _>("body")?.into())
+        .with_subject(row.try_get::<String, _>("subject")?);
+    (message.id, message.key) = (text(row, "id")?, text(row, "key")?);
+    if let Some(json) = row.try_get::<Option<&[u8]>, _>("headers")? {
+        message.headers = serde_json::from_slice(json).map_err(|error| sqlx::Error::Decode(error.into()))?;
+    }
+    message.sequence = row.try_get::<i64, _>("seq")?.unsigned_abs();
+    message.attempt = row.try_get::<i64, _>("attempt")?.try_into().unwrap_or(u32::MAX);
+    message.published_at = Some(time(row.try_get("published_at")?));
+    message.due_at = row.try_get::<Option<i64>, _>("due_at")?.map(time);
+    Ok(message)
+}
+
+fn text(row: &PgRow, column: &str) -> sqlx::Result<Option<String>> {
+    row.try_get::<Option<Vec<u8>>, _>(column)?
+        .map(String::from_utf8)
+        .transpose()
+        .map_err(|error| sqlx::Error::Decode(error.into()))
+}
+
+fn duration(micros: i64) -> Duration {
+    Duration::from_micros(micros.try_into().unwrap_or(0))
+}
+
+fn time(micros: i64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + duration(micros)
+}

@@ -1,0 +1,220 @@
+//! Creates, changes and deletes topics and groups.
+
+use quorate_messaging::settings::{GroupConfig, Start, TopicConfig};
+use quorate_messaging::{Error, internal};
+use sqlx::{PgConnection, Row};
+
+use super::{Result, Work};
+use crate::database::{Database, Retry, signed};
+
+pub(super) struct Group {
+    pub(super) id: i32,
+    pub(super) topic: i32,
+    /// Tells this schema from others.
+    pub(super) schema: i32,
+    pub(super) config: GroupConfig,
+}
+
+pub(super) fn missing_topic(topic: &str) -> Error {
+    Error::NotFound { what: internal::topic_label(topic) }
+}
+
+pub(super) fn missing_group(topic: &str, group: &str) -> Error {
+    Error::NotFound { what: internal::group_label(topic, group) }
+}
+
+async fn find_topic(
+    database: &Database,
+    sql: &mut PgConnection,
+    topic: &str,
+) -> Work<Option<(i32, TopicConfig)>> {
+    internal::check_name("topic", topic)?;
+    let query = database.query("SELECT id, settings::text FROM @.topics WHERE name = $1").bind(topic);
+    let Some(row) = query.fetch_optional(sql).await? else { return Ok(None) };
+    Ok(Some((row.try_get(0)?, internal::decode_topic(row.try_get(1)?)?)))
+}
+
+async fn find_group(
+    database: &Database,
+    sql: &mut PgConnection,
+    topic: &str,
+    group: &str,
+) -> Work<Option<Group>> {
+    internal::check_name("topic", topic).and(internal::check_name("group", group))?;
+    let query = "SELECT g.id, t.id, @.topic_locks(), g.settings::text FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE t.name = $1 AND g.name = $2";
+    let Some(row) = database.query(query).bind(topic).bind(group).fetch_optional(sql).await? else {
+        return Ok(None);
+    };
+    let config = internal::decode_group(row.try_get(3)?)?;
+    Ok(Some(Group { id: row.try_get(0)?, topic: row.try_get(1)?, schema: row.try_get(2)?, config }))
+}
+
+pub(super) async fn require_group(
+    database: &Database,
+    sql: &mut PgConnection,
+    topic: &str,
+    group: &str,
+) -> Work<Group> {
+    Ok(find_group(database, sql, topic, group).await?.ok_or_else(|| missing_group(topic, group))?)
+}
+
+pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Result<Group> {
+    database
+        .transact(Retry::Always, |scope| Box::pin(require_group(database, scope.sql(), topic, group)))
+        .await
+}
+
+pub(super) async fn topic_config(database: &Database, topic: &str) -> Result<TopicConfig> {
+    let found =
+        database.transact(Retry::Always, |scope| Box::pin(find_topic(database, scope.sql(), topic))).await?;
+    Ok(found.ok_or_else(|| missing_topic(topic))?.1)
+}
+
+/// Creates a topic, or with `update` changes an existing one. Returns its settings.
+pub(super) async fn save_topic(
+    database: &Database,
+    topic: &str,
+    config: &TopicConfig,
+    update: bool,
+) -> Result<TopicConfig> {
+    config.validate()?;
+    let saved = database.transact(Retry::Politely, |scope| {
+        Box::pin(async move {
+            let settings = internal::encode_topic(config);
+            let (id, stored) = loop {
+                if let Some(found) = find_topic(database, scope.sql(), topic).await? {
+                    break found;
+                }
+                let insert = "INSERT INTO @.topics (name, settings) VALUES ($1, $2::jsonb) ON CONFLICT DO NOTHING RETURNING id";
+                if let Some(row) = database.query(insert).bind(topic).bind(&settings).fetch_optional(scope.sql()).await? {
+                    let id: i32 = row.try_get(0)?;
+                    for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START 0", i64::MAX)] {
+                        database.query(&format!("CREATE SEQUENCE @.{sequence}")).execute(scope.sql()).await?;
+                    }
+                }
+            };
+            if !update || stored == *config {
+                return Ok(stored);
+            }
+            internal::check_topic_update(config, &stored, topic)?;
+            // A publisher must not set the credit from the old limits.
+            lock_topic(database, scope.sql(), id).await?;
+            let change = format!("UPDATE @.topics SET settings = $2::jsonb WHERE id = $1 RETURNING setval('@.credit_{id}', 0)");
+            database.query(&change).bind(id).bind(&settings).execute(scope.sql()).await?;
+            Ok(config.clone())
+        })
+    });
+    saved.await
+}
+
+/// Waits for the topic's publishers and keeps new ones out. The update fails those whose snapshot is older.
+async fn lock_topic(database: &Database, sql: &mut PgConnection, id: i32) -> Work<()> {
+    database.query("SELECT pg_advisory_xact_lock(@.topic_locks(), $1)").bind(id).execute(&mut *sql).await?;
+    database.query("UPDATE @.topics SET settings = settings WHERE id = $1").bind(id).execute(sql).await?;
+    Ok(())
+}
+
+/// Like `save_topic`.
+pub(super) async fn save_group(
+    database: &Database,
+    topic: &str,
+    group: &str,
+    config: &GroupConfig,
+    update: bool,
+) -> Result<GroupConfig> {
+    config.validate()?;
+    let saved = database.transact(Retry::Politely, |scope| {
+        Box::pin(async move {
+            let found = match find_group(database, scope.sql(), topic, group).await? {
+                Some(found) => found,
+                None => create_group(database, scope.sql(), topic, group, config).await?,
+            };
+            let mut new = config.clone();
+            new.start = found.config.start;
+            if !update || new == found.config {
+                return Ok(found.config);
+            }
+            internal::check_group_update(config, &found.config, topic, group)?;
+            let change = database.query("UPDATE @.groups SET settings = $2::jsonb WHERE id = $1");
+            change.bind(found.id).bind(internal::encode_group(&new)).execute(scope.sql()).await?;
+            Ok(new)
+        })
+    });
+    saved.await
+}
+
+/// Returns the group, which another process may have created first.
+async fn create_group(
+    database: &Database,
+    sql: &mut PgConnection,
+    topic: &str,
+    group: &str,
+    config: &GroupConfig,
+) -> Work<Group> {
+    let (id, storage) = find_topic(database, sql, topic).await?.ok_or_else(|| missing_topic(topic))?;
+    lock_topic(database, sql, id).await?;
+    let others =
+        database.query("SELECT count(*) FROM @.groups WHERE topic = $1 AND name <> $2").bind(id).bind(group);
+    let others: i64 = others.fetch_one(&mut *sql).await?.try_get(0)?;
+    internal::check_group(&storage, config, others as usize)?;
+    let first = match config.start {
+        Start::Earliest => 0,
+        Start::Sequence(sequence) => signed(sequence),
+        _ => i64::MAX,
+    };
+    let create = "
+        WITH g AS (
+          INSERT INTO @.groups (topic, name, settings) SELECT id, $2, $3::jsonb FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING RETURNING *)
+        INSERT INTO @.deliveries (group_id, seq, visible_at, key)
+        SELECT g.id, m.seq, coalesce(m.due_at, m.published_at), CASE WHEN g.is_ordered THEN m.key END
+        FROM g JOIN @.topics t ON t.id = g.topic JOIN @.messages m ON m.topic = $1
+        WHERE m.seq >= $4 AND (m.only_group IS NULL OR t.is_queue) AND (g.filter = '>' OR @.matches(g.filter, m.subject))";
+    database
+        .query(create)
+        .bind(id)
+        .bind(group)
+        .bind(internal::encode_group(config))
+        .bind(first)
+        .execute(&mut *sql)
+        .await?;
+    require_group(database, sql, topic, group).await
+}
+
+/// Deletes one group, or a topic with all its groups.
+pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>) -> Result<()> {
+    let deleted = database.transact(Retry::Politely, |scope| {
+        Box::pin(async move {
+            let (id, _) =
+                find_topic(database, scope.sql(), topic).await?.ok_or_else(|| missing_topic(topic))?;
+            lock_topic(database, scope.sql(), id).await?;
+            if let Some(group) = group {
+                require_group(database, scope.sql(), topic, group).await?;
+            }
+            let chosen = "(SELECT id FROM @.groups WHERE topic = $1 AND name = coalesce($2, name))";
+            for (table, column) in [
+                ("deliveries", "group_id"),
+                ("dead_letters", "group_id"),
+                ("drops", "group_id"),
+                ("groups", "id"),
+            ] {
+                let query = database.query(&format!("DELETE FROM @.{table} WHERE {column} IN {chosen}"));
+                query.bind(id).bind(group).execute(scope.sql()).await?;
+            }
+            if group.is_none() {
+                for (table, column) in [("messages", "topic"), ("message_ids", "topic"), ("topics", "id")] {
+                    database
+                        .query(&format!("DELETE FROM @.{table} WHERE {column} = $1"))
+                        .bind(id)
+                        .execute(scope.sql())
+                        .await?;
+                }
+                database
+                    .query(&format!("DROP SEQUENCE IF EXISTS @.numbers_{id}, @.credit_{id}"))
+                    .execute(scope.sql())
+                    .await?;
+            }
+            Ok(id)
+        })
+    });
+    deleted.await.map(|id| database.wake(Some(id)))
+}

@@ -1,0 +1,93 @@
+//! Migrations, privileges and the handle.
+
+use futures_util::future::try_join_all;
+use quorate_postgres::handle::Stop;
+use quorate_postgres::messaging::{self, Queue};
+use quorate_postgres::{Error, Handle, Postgres};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
+
+use crate::{config, count, execute, soon, start};
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn many_processes_migrate_and_create_a_queue_at_once() {
+    let (server, pool, _) = start().await;
+    let open = async |_| {
+        let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await?;
+        let postgres = Postgres::open_with(&pool, config(|it| it.schema = "raced".into())).await?;
+        Ok::<_, messaging::BoxError>(Queue::open(postgres.broker(), "jobs").await?.send(1).await?)
+    };
+    try_join_all((0..16).map(open)).await.unwrap();
+    assert_eq!(count(&pool, "SELECT count(*) FROM raced.deliveries").await, 16);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_foreign_newer_or_badly_named_schema_is_refused() {
+    let (_server, pool, _) = start().await;
+    execute(&pool, "CREATE SCHEMA taken; CREATE TABLE taken.messages (); INSERT INTO quorate.quorate_migrations VALUES (99)").await;
+    for (schema, cause) in [
+        ("taken", "holds \"messages\""),
+        ("quorate", "version 99"),
+        ("a\"; --", "`schema`"),
+        ("public", "`schema`"),
+    ] {
+        let error = Postgres::open_with(&pool, config(|it| it.schema = schema.into())).await.unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
+    let (server, owner, postgres) = start().await;
+    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    execute(&owner, "CREATE ROLE app LOGIN").await;
+    let pool = PgPool::connect(&server.url().replace("postgres@", "app@")).await.unwrap();
+    let error = Postgres::open_with(&pool, config(|it| it.schema = "new".into())).await.unwrap_err();
+    assert!(
+        matches!(&error, Error::Permission { missing, .. } if missing == "CREATE ON DATABASE postgres"),
+        "{error}"
+    );
+
+    let work = async |name| {
+        let queue = Queue::attach(Postgres::open(&pool).await?.broker(), name).await?;
+        queue.send(1).await?;
+        queue.consumer().receive().await?.dead_letter("test").await?;
+        Ok::<_, messaging::BoxError>(queue.group().replay_all().await?)
+    };
+    let grants = include_str!("../docs/operations.md").lines().filter(|line| line.starts_with("GRANT"));
+    let named = [
+        "USAGE ON SCHEMA quorate",
+        "SELECT, INSERT, UPDATE, DELETE ON TABLE quorate.quorate_migrations",
+        "UPDATE ON SEQUENCE quorate.credit_1",
+    ];
+    for (grant, missing) in grants.zip(named) {
+        let error = work("jobs").await.unwrap_err().to_string();
+        assert!(error.contains(&format!("the role lacks {missing} (")), "{error}");
+        execute(&owner, grant).await;
+    }
+    assert_eq!(work("jobs").await.unwrap(), 1);
+    assert!(work("other").await.unwrap_err().to_string().contains("lacks CREATE ON SCHEMA quorate"));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_shutdown_or_a_closed_pool_ends_calls_and_consumers() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, other) =
+        (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), Postgres::open(&pool).await.unwrap());
+    let mut consumer = queue.consumer();
+    assert!(
+        tokio::time::timeout(crate::MOMENT, consumer.receive()).await.is_err() && postgres.health().is_ok()
+    );
+    assert!(
+        matches!(postgres.shutdown().await, Stop::Shutdown)
+            && postgres.health().is_err_and(|why| why.is_stopped())
+    );
+    assert!(matches!(soon(consumer.receive()).await, Err(messaging::Error::Closed)));
+    assert!(matches!(queue.send(1).await, Err(messaging::Error::Closed)));
+    pool.close().await;
+    assert!(matches!(soon(other.stopped()).await, Stop::Failed(_)));
+}

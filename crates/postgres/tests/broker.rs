@@ -1,0 +1,198 @@
+//! The broker, and its calls in the user's transactions.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use quorate_postgres::messaging::conformance::Suite;
+use quorate_postgres::messaging::settings::{GroupConfig, Order, Overflow, TopicConfig};
+use quorate_postgres::messaging::{Consumer, Error, Message, Queue, Topic};
+use quorate_postgres::{Handle, Postgres};
+use sqlx::PgPool;
+use tokio::time::timeout;
+
+use crate::server::Server;
+use crate::{MOMENT, config, count, execute, soon, start};
+
+async fn conforms(postgres: &Postgres) {
+    let failures = Suite::prepare_revision(postgres.broker(), 2).await.unwrap().run().await;
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+async fn take(consumer: &mut Consumer<u32>) -> u32 {
+    let delivery = soon(consumer.receive()).await.unwrap();
+    let body = delivery.body;
+    delivery.ack().await.map(|()| body).unwrap()
+}
+
+async fn ordered(postgres: &Postgres) -> Queue<u32> {
+    let mut delivery = GroupConfig::default();
+    delivery.order = Order::PerKey;
+    Queue::open_with(postgres.broker(), "jobs", TopicConfig::default(), delivery).await.unwrap()
+}
+
+fn code(error: &Error) -> Option<String> {
+    let Error::Unavailable { source, .. } = error else { return None };
+    source.downcast_ref::<quorate_postgres::Error>()?.code()
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn it_conforms() {
+    let (_server, _, postgres) = start().await;
+    conforms(&postgres).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn it_conforms_behind_a_transaction_pooler_with_serializable_as_the_default() {
+    let mut server = Server::with_options("-c fsync=off -c default_transaction_isolation=serializable");
+    let pool = PgPool::connect(&server.pooler()).await.unwrap();
+    conforms(&Postgres::open_with(&pool, config(|it| it.schema = "Pooled-1".into())).await.unwrap()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_rollback_leaves_no_trace_and_a_late_commit_is_delivered() {
+    let (_server, pool, postgres) = start().await;
+    let queue = ordered(&postgres).await;
+    let (mut consumer, message) = (queue.consumer(), |body| Message::new(body).with_id("one"));
+    let mut rolled_back = pool.begin().await.unwrap();
+    postgres.publish(&mut rolled_back, queue.topic(), message(0)).await.unwrap();
+    rolled_back.rollback().await.unwrap();
+    assert_eq!(count(&pool, "SELECT count(*) FROM (SELECT seq FROM quorate.messages UNION SELECT seq FROM quorate.message_ids) s").await, 0);
+
+    let mut late = pool.begin().await.unwrap();
+    assert!(!postgres.publish(&mut late, queue.topic(), message(1)).await.unwrap().duplicate);
+    // The repeat waits for the open transaction, and holds up no other message.
+    let others = async {
+        try_join_all((2..5).map(|body| queue.send(body))).await.unwrap();
+        for _ in 2..5 {
+            assert!(take(&mut consumer).await > 1);
+        }
+        postgres.commit(late).await.unwrap();
+    };
+    assert!(tokio::join!(queue.publish(message(9)), others).0.unwrap().duplicate);
+    assert_eq!(take(&mut consumer).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_acknowledgement_commits_with_its_transaction_even_after_the_lease() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, mut delivery) = (ordered(&postgres).await, GroupConfig::default());
+    for body in 1..=2 {
+        queue.publish(Message::new(body).with_key("k")).await.unwrap();
+    }
+    let first = queue.consumer().receive().await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    postgres.ack(&mut transaction, &first).await.unwrap();
+    transaction.rollback().await.unwrap();
+    assert_eq!(queue.group().stats().await.unwrap().lag, 2);
+
+    // The lease ends while its acknowledgement is uncommitted.
+    execute(&pool, "UPDATE quorate.deliveries SET visible_at = 0 WHERE attempt > 0").await;
+    (delivery.order, delivery.visibility_timeout) = (Order::PerKey, 6 * MOMENT);
+    Queue::<u32>::open_with(postgres.broker(), "jobs", TopicConfig::default(), delivery).await.unwrap();
+    let (second, mut rival) = (queue.consumer().receive().await.unwrap(), queue.consumer());
+    let mut transaction = pool.begin().await.unwrap();
+    assert!(matches!(postgres.ack(&mut transaction, &first).await, Err(Error::LeaseLost { sequence: 1 })));
+    postgres.ack(&mut transaction, &second).await.unwrap();
+    assert!(timeout(8 * MOMENT, rival.receive()).await.is_err());
+    postgres.commit(transaction).await.unwrap();
+    assert_eq!(take(&mut rival).await, 2);
+
+    let other = Postgres::open_with(&pool, config(|it| it.schema = "other".into())).await.unwrap();
+    assert!(matches!(
+        other.ack(&mut pool.begin().await.unwrap(), &second).await,
+        Err(Error::Invalid { field: "delivery", .. })
+    ));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_old_snapshot_fails_instead_of_missing_a_group_or_a_waiting_key() {
+    let (_server, pool, postgres) = start().await;
+    let snapshot = async || {
+        pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM quorate.topics").await.unwrap()
+    };
+    let topic = Topic::<u32>::attach(postgres.broker(), "events").await.unwrap();
+    let mut transaction = snapshot().await;
+    topic.attach_group("new").await.unwrap();
+    let error = postgres.publish(&mut transaction, &topic, Message::new(1)).await.unwrap_err();
+    assert_eq!(code(&error).as_deref(), Some("40001"));
+    assert!(postgres.commit(transaction).await.is_err());
+
+    let queue = ordered(&postgres).await;
+    queue.publish(Message::new(1).with_key("k")).await.unwrap();
+    let (mut consumer, held) = (queue.consumer(), queue.consumer().receive().await.unwrap());
+    let mut transaction = snapshot().await;
+    queue.publish(Message::new(2).with_key("k")).await.unwrap();
+    queue.send(3).await.unwrap();
+    assert_eq!(take(&mut consumer).await, 3);
+    assert_eq!(code(&postgres.ack(&mut transaction, &held).await.unwrap_err()).as_deref(), Some("40001"));
+    drop(transaction);
+    held.ack().await.unwrap();
+    assert_eq!(take(&mut consumer).await, 2);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_new_group_waits_for_an_open_publish_and_gets_its_message() {
+    let (_server, pool, postgres) = start().await;
+    let topic = Topic::<u32>::attach(postgres.broker(), "events").await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    postgres.publish(&mut transaction, &topic, Message::new(1)).await.unwrap();
+    let meanwhile = async {
+        for body in 2..20 {
+            topic.publish(Message::new(body)).await.unwrap();
+        }
+        postgres.commit(transaction).await.unwrap();
+    };
+    let group = tokio::join!(topic.attach_group("new"), meanwhile).0.unwrap();
+    assert_eq!((group.stats().await.unwrap().lag, take(&mut group.consumer()).await), (19, 1));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_late_message_waits_for_the_one_with_its_key_that_is_in_flight() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, mut late) = (ordered(&postgres).await, pool.begin().await.unwrap());
+    postgres.publish(&mut late, queue.topic(), Message::new(1).with_key("k")).await.unwrap();
+    queue.publish(Message::new(2).with_key("k")).await.unwrap();
+    let (held, mut consumer) = (queue.consumer().receive().await.unwrap(), queue.consumer());
+    postgres.commit(late).await.unwrap();
+    assert!(timeout(MOMENT, consumer.receive()).await.is_err());
+    held.ack().await.unwrap();
+    assert_eq!(take(&mut consumer).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_notification_wakes_a_consumer_in_another_process() {
+    let (_server, pool, postgres) = start().await;
+    let other =
+        Postgres::open_with(&pool, config(|it| it.poll_interval = Duration::from_secs(60))).await.unwrap();
+    let mut statuses = other.watch();
+    while !statuses.next().await.unwrap().is_listening {}
+    let mut consumer = Queue::<u32>::attach(other.broker(), "jobs").await.unwrap().consumer();
+    assert!(timeout(MOMENT, consumer.receive()).await.is_err());
+    Queue::attach(postgres.broker(), "jobs").await.unwrap().send(7).await.unwrap();
+    assert_eq!(timeout(Duration::from_secs(30), take(&mut consumer)).await, Ok(7));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn one_batch_is_held_to_the_limits_message_by_message() {
+    let (_server, _, postgres) = start().await;
+    for (overflow, stored, dropped) in [(Overflow::Reject, 3, 0), (Overflow::DropOldest, 10, 7)] {
+        let mut storage = TopicConfig::default();
+        (storage.messages_max, storage.overflow) = (3, overflow);
+        let queue =
+            Queue::open_with(postgres.broker(), &format!("{overflow:?}"), storage, GroupConfig::default())
+                .await
+                .unwrap();
+        let results = futures_util::future::join_all((0..10).map(|body| queue.send(body))).await;
+        let stats = queue.group().stats().await.unwrap();
+        assert_eq!((results.iter().flatten().count(), stats.lag, stats.dropped), (stored, 3, dropped));
+    }
+}

@@ -1,0 +1,44 @@
+//! Tests on real servers: `cargo test -p quorate-postgres -- --include-ignored`
+
+#![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
+
+mod access;
+mod broker;
+mod events;
+mod outages;
+mod server;
+
+use std::time::Duration;
+
+use quorate_postgres::{Config, Postgres};
+use sqlx::PgPool;
+
+use self::server::Server;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const MOMENT: Duration = Duration::from_millis(500);
+
+async fn start() -> (Server, PgPool, Postgres) {
+    let server = Server::start();
+    let pool = PgPool::connect(&server.url()).await.unwrap();
+    let postgres = Postgres::open(&pool).await.unwrap();
+    (server, pool, postgres)
+}
+
+fn config(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = Config::default();
+    change(&mut config);
+    config
+}
+
+async fn execute(pool: &PgPool, sql: &'static str) {
+    sqlx::raw_sql(sql).execute(pool).await.unwrap();
+}
+
+async fn count(pool: &PgPool, sql: &'static str) -> i64 {
+    sqlx::query_scalar(sql).fetch_one(pool).await.unwrap()
+}
+
+async fn soon<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(PATIENCE, future).await.unwrap()
+}
