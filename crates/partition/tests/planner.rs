@@ -293,7 +293,7 @@ fn balanced(partitions: u32, planner: &Planner) -> PartitionMap {
 }
 
 #[test]
-fn a_trickle_of_requests_or_bytes_moves_nothing() {
+fn a_trickle_of_usage_or_one_busy_partition_moves_nothing() {
     for nodes in [4, 7, 10, 50] {
         let planner = Planner::new(3).nodes(0..nodes);
         let map = balanced(300, &planner);
@@ -301,9 +301,11 @@ fn a_trickle_of_requests_or_bytes_moves_nothing() {
             let usage = (1..=300).map(|id| (p(id), Usage::new(bytes, 0))).chain([(p(1), first)]);
             planner.clone().usage(usage).plan(&map).unwrap().operations().len()
         };
-        assert_eq!([1, 20].map(|load| moves(512 << 20, Usage::new(512 << 20, load))), [0, 0]);
+        assert_eq!([1, 20, 10_000].map(|load| moves(512 << 20, Usage::new(512 << 20, load))), [0; 3]);
         assert_eq!([moves(0, Usage::new(0, 1)), moves(0, Usage::new(20, 0))], [0, 0]);
-        assert!(moves(512 << 20, Usage::new(512 << 20, 10_000)) > 0);
+        let load = |it: &quorate_partition::Partition| if it.replicas().contains(&n(0)) { 1000 } else { 0 };
+        let busy_node = map.iter().map(|it| (it.id(), Usage::new(512 << 20, load(it))));
+        assert!(!planner.clone().usage(busy_node).plan(&map).unwrap().is_empty());
     }
 }
 

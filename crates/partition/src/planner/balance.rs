@@ -4,7 +4,7 @@
 
 use std::collections::BinaryHeap;
 
-use super::layout::{Layout, Shift};
+use super::layout::{Host, Layout, Shard, Shift};
 
 pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
     // Searches continue where the previous one stopped, so replicas that cannot move are not tried for each move.
@@ -41,7 +41,10 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
         if let Some(to) = layout.target(shard, Some(host)).filter(|_| entry.movable) {
             let (high, low) = (source.level_without(entry.cost), layout.hosts[to].level_with(entry.cost));
             let gain = (high - low) * entry.cost as f64;
-            if high > low * (1.0 + tolerance) && best.is_none_or(|(best, _)| gain > best) {
+            if high > low * (1.0 + tolerance)
+                && best.is_none_or(|(best, _)| gain > best)
+                && relieves(source, &layout.hosts[to], entry)
+            {
                 best = Some((gain, Shift { shard, from: Some(host), to: Some(to) }));
                 if layout.uniform && low == lowest {
                     break;
@@ -54,6 +57,14 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
         }
     }
     best.map(|(_, shift)| shift)
+}
+
+/// Moving an idle replica takes no load off its node, so it has to even out the bytes.
+fn relieves(source: &Host, target: &Host, shard: &Shard) -> bool {
+    let half = (shard.cost - shard.load) as f64 / 2.0;
+    let stored =
+        |host: &Host, change: f64| ((host.cost - host.load) as f64 + change) / f64::from(host.weight);
+    shard.load >= shard.cost / 16 || stored(source, -half) > stored(target, half)
 }
 
 const CANDIDATES: usize = 8;

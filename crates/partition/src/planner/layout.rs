@@ -38,6 +38,8 @@ pub(super) struct Host {
     /// The unused capacity, which is negative if the node is too full.
     pub(super) room: i128,
     pub(super) cost: u64,
+    /// The part of `cost` that is due to load.
+    pub(super) load: u64,
     pub(super) shards: Vec<usize>,
 }
 
@@ -45,6 +47,8 @@ pub(super) struct Shard {
     pub(super) id: PartitionId,
     pub(super) bytes: u64,
     pub(super) cost: u64,
+    /// The part of `cost` that is due to load.
+    pub(super) load: u64,
     /// Whether the user has pinned it.
     pub(super) pinned: bool,
     /// Whether it is skipped or has no quorum.
@@ -100,9 +104,9 @@ impl Layout {
         let ids = Vec::from_iter(layout.hosts.iter().map(|host| host.id));
         let existence = share(1, 16 * usage.len() as u128).max(1);
         for (partition, usage) in map.iter().zip(&usage) {
-            let cost =
-                if uniform { 1 } else { share(usage.bytes, bytes) + share(usage.load, load) + existence };
-            layout.add(planner, partition, &ids, usage.bytes, cost)?;
+            let load = if uniform { 0 } else { share(usage.load, load) };
+            let cost = if uniform { 1 } else { share(usage.bytes, bytes) + load + existence };
+            layout.add(planner, partition, &ids, usage.bytes, (cost, load))?;
         }
         layout.original = layout.places.clone();
         layout.mean_cost = layout.shards.iter().map(|shard| shard.cost).sum::<u64>() / usage.len() as u64;
@@ -116,11 +120,11 @@ impl Layout {
         partition: &Partition,
         ids: &[NodeId],
         bytes: u64,
-        cost: u64,
+        (cost, load): (u64, u64),
     ) -> Result<(), PlanError> {
         let (id, shard, replicas) = (partition.id, self.shards.len(), partition.replicas.len());
         let (pinned, frozen) = (planner.pinned.contains(&id), planner.skipped.contains(&id));
-        self.shards.push(Shard { id, bytes, cost, pinned, frozen, movable: false });
+        self.shards.push(Shard { id, bytes, cost, load, pinned, frozen, movable: false });
         for &node in partition.replicas() {
             self.attach(
                 shard,
@@ -228,6 +232,7 @@ impl Layout {
         self.places.push(shard, Place { host: host as u32, domain, index: holder.shards.len() as u32 });
         holder.shards.push(shard);
         holder.cost += entry.cost;
+        holder.load += entry.load;
         holder.room -= i128::from(entry.bytes);
     }
 
@@ -235,6 +240,7 @@ impl Layout {
         let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
         let index = self.places.remove(shard, host).index;
         holder.cost -= entry.cost;
+        holder.load -= entry.load;
         holder.room += i128::from(entry.bytes);
         holder.shards.swap_remove(index as usize);
         if let Some(&swapped) = holder.shards.get(index as usize) {
@@ -300,6 +306,7 @@ fn hosts(planner: &Planner) -> Result<(Vec<Host>, Vec<String>), PlanError> {
             domain,
             room: i128::from(*capacity),
             cost: 0,
+            load: 0,
             shards: Vec::new(),
         }
     });
