@@ -67,6 +67,8 @@ pub struct Config {
     pub seed: Option<Seed>,
     /// The first entry of [`Config::members`] that gave an ID a second address.
     pub(crate) repeated: Option<UnusableAddress>,
+    /// Whether the group is meant to outgrow `bootstrap`.
+    pub(crate) grows: bool,
     /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
     /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
     pub bootstrap_requires_all: bool,
@@ -227,6 +229,7 @@ impl Config {
             addresses: BTreeMap::new(),
             seed: None,
             repeated: None,
+            grows: false,
             bootstrap_requires_all: false,
             bootstrap_wait: Duration::from_millis(2500),
             promote_replaced_disks: true,
@@ -340,6 +343,14 @@ impl Config {
 
     pub(crate) fn keep_bytes(&self) -> u64 {
         self.snapshot_keep_bytes.unwrap_or(self.snapshot_keep_entries.saturating_mul(2 << 10).max(16 << 20))
+    }
+
+    /// For `quorate-sharded`, which adds the other members itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bootstrap_alone(self) -> Self {
+        let node = self.node;
+        Self { grows: true, ..self.bootstrap([node]) }
     }
 
     pub(crate) fn initial_members(&self) -> Vec<NodeId> {

@@ -25,9 +25,9 @@ use tokio::time::{sleep, timeout};
 
 use self::nodes::Nodes;
 use crate::metadata::{Metadata, Rejection};
-use crate::protocol::{Peers, Report, Request, Served, Target, Whole, decode, encode};
+use crate::protocol::{Peers, Reports, Request, Served, Target, Whole, decode, encode};
 use crate::range::Ticket;
-use crate::{Error, NodeState, Shard, Status};
+use crate::{Error, NodeState, RangeStatus, Shard, Status};
 
 /// Sends commands and queries to the range of their key. Clones share the cached map.
 ///
@@ -199,7 +199,7 @@ impl<S: Shard> Client<S> {
         let (mut status, peers) = (Status::of(&metadata), &self.0.nodes.peers);
         self.0.nodes.learn(&metadata.directory());
         let report = async |node: NodeId| {
-            (node, peers.call::<Vec<Report>>(node, &Request::Report).await.unwrap_or_default())
+            (node, peers.call::<Reports>(node, &Request::Report).await.unwrap_or_default().led)
         };
         let answers = join_all(
             status.nodes.iter().map(|node| node.id).filter(|node| metadata.answers(*node)).map(report),
@@ -221,8 +221,8 @@ impl<S: Shard> Client<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] for an unknown node or if too few would remain, and [`Error::DrainBlocked`] if only ranges without a
-    /// majority are left.
+    /// [`Error::Rejected`] for an unknown node or if too few would remain. Later, [`Error::DrainBlocked`] if only ranges without
+    /// a majority are left, or [`Error::DrainNeedsNode`].
     ///
     /// # Cancel safety
     ///
@@ -236,13 +236,26 @@ impl<S: Shard> Client<S> {
             self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
         answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
         loop {
-            let status = Status::of(&self.0.ask(&Request::Metadata).await.map_err(in_doubt)?);
+            let metadata: Metadata = self.0.ask(&Request::Metadata).await.map_err(in_doubt)?;
+            let status = Status::of(&metadata);
             if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
                 return Ok(());
             }
             let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
             if let Some(first) = left.clone().next().filter(|_| left.all(|range| !range.has_majority)) {
                 return Err(Error::DrainBlocked { node, range: first.partition.id() });
+            }
+            let is_short = |range: &RangeStatus| {
+                let holds = |other: &NodeId| range.partition.replicas().contains(other);
+                let usable = status
+                    .nodes
+                    .iter()
+                    .map(|it| it.id)
+                    .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
+                holds(&node) && usable.count() < metadata.replicas
+            };
+            if status.is_idle && status.ranges.iter().any(is_short) {
+                return Err(Error::DrainNeedsNode { node });
             }
             sleep(self.0.pause()).await;
         }
@@ -325,6 +338,11 @@ impl Shared {
                 Ok(Served::Redirect(redirect)) => {
                     (Outcome::NotDone, format!("node {node}: {redirect}"), Err(redirect))
                 }
+                Ok(Served::HandingOver(redirect)) => (
+                    Outcome::NotDone,
+                    format!("node {node}: a split or merge is copying the key"),
+                    Err(redirect),
+                ),
                 Ok(served) => (Outcome::NotDone, String::new(), Ok(served)),
                 Err(error) => (error.outcome, error.to_string(), Err(Redirect::Unavailable)),
             };

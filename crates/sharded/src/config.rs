@@ -1,3 +1,6 @@
+#[cfg(feature = "serde")]
+mod tables;
+
 use std::time::Duration;
 
 #[cfg(feature = "serde")]
@@ -9,8 +12,7 @@ use quorate_raft::seed::Autopilot;
 
 /// A server's settings. Give all servers the same ones, except for the node ID and the zone.
 ///
-/// With the `serde` feature it loads from a file. Only `raft.node` and `raft.seed` are required. A table that is given,
-/// such as `hot_spots`, takes its other values from its own type's defaults.
+/// With the `serde` feature it loads from a file. Only `raft.node` and `raft.seed` are required.
 ///
 /// ```toml
 /// dead_after = "2m"
@@ -37,10 +39,10 @@ pub struct Config {
     pub dead_after: Duration,
     /// When ranges split and merge. By default they split above 16 MiB or 2,500 requests a second, and merge when both
     /// neighbours stay below 4 MiB and 250 requests a second.
-    #[cfg_attr(feature = "serde", serde(default = "thresholds"))]
+    #[cfg_attr(feature = "serde", serde(default = "thresholds", deserialize_with = "tables::hot_spots"))]
     pub hot_spots: hot_spots::Config,
     /// How many replicas move at once, and how fast.
-    #[cfg_attr(feature = "serde", serde(default = "throttle"))]
+    #[cfg_attr(feature = "serde", serde(default = "throttle", deserialize_with = "tables::executor"))]
     pub executor: executor::Config,
     /// The pause between two checks of the nodes and ranges, above zero. Default 1 s.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<1>", with = "duration"))]
@@ -48,7 +50,7 @@ pub struct Config {
     /// How long a call to another node may take. At least twice `raft.election_timeout_max`. Default 3 s.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<3>", with = "duration"))]
     pub call_timeout: Duration,
-    /// The size of the pages in which keys are handed to another range, 1 byte to 512 KiB. Default 256 KiB.
+    /// The largest of the pages in which keys are handed to another range, 1 byte to 512 KiB. Default 256 KiB.
     #[cfg_attr(feature = "serde", serde(default = "page_bytes"))]
     pub page_bytes: usize,
     /// Whether remote clients may [drain](crate::Client::drain) a node. Default off.

@@ -38,7 +38,7 @@ async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, Box
     let executor = Executor::new(Steps(server.clone()), server.config.executor.clone())?.on_event(|event| {
         match event.kind {
             EventKind::Retrying(error) | EventKind::Stuck(error) => {
-                tracing::debug!(step = %event.step, %error, "a step failed")
+                tracing::info!(step = %event.step, %error, "a step failed")
             }
             kind => tracing::info!(step = %event.step, "{kind:?}"),
         }
@@ -100,7 +100,9 @@ async fn rebalance<S: Shard>(
         return Ok(());
     }
     // Only stuck steps are left, so this rolls back no sound copy.
-    if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if !view.stays(*node))) {
+    if view.steps().any(
+        |step| matches!(step, Step::AddReplica { node, .. } if !view.stays(*node) || view.is_outdated(*node)),
+    ) {
         return Ok(executor.cancel().await?);
     }
     let plan = plans::next(&view, catalog, &monitor.reports(), 4 * server.config.executor.concurrency_max)?;

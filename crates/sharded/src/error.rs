@@ -30,6 +30,15 @@ pub enum Error {
         /// One of its ranges that cannot move.
         range: PartitionId,
     },
+    /// The drain is recorded, and goes on when a node can take the replicas.
+    #[error(
+        "node {node} is still draining: too few nodes can take its replicas; add, restart or upgrade one"
+    )]
+    #[non_exhaustive]
+    DrainNeedsNode {
+        /// The node that is draining.
+        node: NodeId,
+    },
 }
 
 impl Error {
@@ -37,7 +46,9 @@ impl Error {
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Unavailable(_) | Self::Rejected(_) | Self::Refused(_) => Outcome::NotDone,
-            Self::Indeterminate(_) | Self::DrainBlocked { .. } => Outcome::Unknown,
+            Self::Indeterminate(_) | Self::DrainBlocked { .. } | Self::DrainNeedsNode { .. } => {
+                Outcome::Unknown
+            }
             Self::ResponseLost(_) => Outcome::Done,
         }
     }

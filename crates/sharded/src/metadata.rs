@@ -18,6 +18,8 @@ pub(crate) struct Metadata {
     /// It includes the right halves of unfinished splits.
     pub(crate) groups: BTreeMap<PartitionId, Group>,
     pub(crate) last_id: u64,
+    /// The highest application version that a range has committed.
+    pub(crate) version: u32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,6 +30,10 @@ pub(crate) struct Member {
     pub(crate) boot: u64,
     pub(crate) state: State,
     pub(crate) health: Health,
+    /// The application version of its program.
+    pub(crate) version: u32,
+    /// The groups in which it has had no vote for a while, as after the loss of its disk.
+    pub(crate) without_vote: BTreeSet<u64>,
 }
 
 /// What the operator wants of a node, in the order in which the node passes through it.
@@ -74,10 +80,16 @@ pub(crate) enum Command {
         zone: String,
         boot: u64,
         replicas: usize,
+        version: u32,
     },
     Observe {
         node: u64,
         health: Health,
+    },
+    /// Records what a node says of its replicas.
+    Report {
+        node: u64,
+        replicas: Replicas,
     },
     Drain {
         node: u64,
@@ -93,6 +105,15 @@ pub(crate) enum Command {
     Catalog(quorate_partition::Command),
 }
 
+/// The state of one node's replicas.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Replicas {
+    /// As in [`Member`].
+    pub(crate) without_vote: BTreeSet<u64>,
+    /// The highest application version that one of their groups has committed.
+    pub(crate) version: u32,
+}
+
 /// Why a command had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Rejection {
@@ -100,7 +121,9 @@ pub(crate) enum Rejection {
     UnknownNode(u64),
     #[error("node {0} was drained and cannot return; start an empty node with a new ID")]
     Removed(u64),
-    #[error("draining node {node} would leave fewer than {replicas} nodes; add a node first")]
+    #[error(
+        "draining node {node} would leave fewer than {replicas} nodes that answer; add or restart a node first"
+    )]
     TooFewNodes { node: u64, replicas: usize },
     #[error("`replicas` is {ours} on this node, but the cluster was formed with {theirs}")]
     OtherReplicas { ours: usize, theirs: usize },
@@ -111,6 +134,11 @@ pub(crate) enum Rejection {
 }
 
 impl Member {
+    pub(crate) fn new(address: String, boot: u64, state: State) -> Self {
+        let (zone, without_vote) = Default::default();
+        Self { address, zone, boot, state, health: Health::Up, version: 0, without_vote }
+    }
+
     /// Whether it keeps its replicas.
     pub(crate) fn stays(&self) -> bool {
         self.state == State::Active && self.health != Health::Dead
@@ -123,12 +151,16 @@ impl SerdeStateMachine for Metadata {
 
     fn apply(&mut self, command: Command, _: &ApplyContext) -> Result<(), Rejection> {
         match command {
-            Command::Join { node, address, zone, boot, replicas } => {
+            Command::Join { node, address, zone, boot, replicas, version } => {
                 self.join(
                     node,
-                    Member { address, zone, boot, state: State::Active, health: Health::Up },
+                    Member { zone, version, ..Member::new(address, boot, State::Active) },
                     replicas,
                 )?;
+            }
+            Command::Report { node, replicas } => {
+                self.member(node)?.without_vote = replicas.without_vote;
+                self.version = self.version.max(replicas.version);
             }
             Command::Observe { node, health } => {
                 let previous = std::mem::replace(&mut self.member(node)?.health, health);
@@ -180,8 +212,16 @@ impl Metadata {
         self.nodes.get(&node.into().get()).is_some_and(Member::stays)
     }
 
-    pub(crate) fn has_majority(&self, nodes: &[NodeId]) -> bool {
-        2 * nodes.iter().filter(|node| self.answers(**node)).count() > nodes.len()
+    /// Whether some range would refuse it as a member.
+    pub(crate) fn is_outdated(&self, node: impl Into<NodeId>) -> bool {
+        self.nodes.get(&node.into().get()).is_some_and(|member| member.version < self.version)
+    }
+
+    pub(crate) fn has_majority(&self, partition: &Partition) -> bool {
+        let (group, nodes) = (self.groups[&partition.id()].id, partition.replicas());
+        let votes =
+            |node: &&NodeId| self.answers(**node) && !self.nodes[&node.get()].without_vote.contains(&group);
+        2 * nodes.iter().filter(votes).count() > nodes.len()
     }
 
     /// The address of each node that has not been removed, and whether it answers.
@@ -234,7 +274,11 @@ impl Metadata {
     }
 
     fn drain(&mut self, node: u64) -> Result<(), Rejection> {
-        let others = self.nodes.iter().filter(|(id, member)| **id != node && member.stays()).count();
+        let others = self
+            .nodes
+            .iter()
+            .filter(|(id, it)| **id != node && it.stays() && it.health == Health::Up)
+            .count();
         let is_needed = others < self.replicas && (self.stays(node) || self.replicas_on(node) > 0);
         let (replicas, member) = (self.replicas, self.member(node)?);
         if member.state == State::Active && is_needed {

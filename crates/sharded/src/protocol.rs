@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::metadata::Replicas;
 use crate::range::{Handover, Page, Ticket};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
@@ -34,7 +35,7 @@ pub(crate) enum Request {
     Metadata,
     /// `Result<(), Rejection>`.
     Drain(u64),
-    /// A [`Report`] for each range that the node leads.
+    /// [`Reports`].
     Report,
     /// [`Acted`], from the group with this ID.
     Act(u64, Action),
@@ -57,6 +58,8 @@ pub(crate) enum Served {
         result: Result<Bytes, String>,
     },
     Redirect(Redirect),
+    /// The same, during a split or merge of the key's range.
+    HandingOver(Redirect),
     Expired {
         clock: u64,
     },
@@ -79,6 +82,7 @@ pub(crate) enum Action {
     Export {
         epoch: u64,
         offset: usize,
+        bytes_max: usize,
     },
     /// Changes the group's members as the metadata requires now.
     Reconfigure,
@@ -88,8 +92,17 @@ pub(crate) enum Action {
 pub(crate) enum Acted {
     Done,
     Exported(Page),
+    /// The range has this many bytes of the page's state.
+    Imported(usize),
     /// A new replica is still catching up.
     Pending,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Reports {
+    /// The ranges that the node leads.
+    pub(crate) led: Vec<Report>,
+    pub(crate) replicas: Replicas,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -142,7 +155,7 @@ impl Peers {
             None => {
                 let request = encode(request).map_err(|error| failed(Outcome::NotDone, &error))?;
                 let answer = RPC.within(self.timeout).call(&*self.transport, node, &request).await;
-                answer.map_err(|error| failed(error.outcome(), &error))?
+                answer.map_err(|error| failed(error.outcome(), &without_advice(&error.to_string())))?
             }
         };
         decode(&answer).map_err(|error| failed(Outcome::Unknown, &error))
@@ -160,6 +173,14 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     SelfDescribing::new().decode(bytes).map_err(cause)
+}
+
+/// Whether one attempt may be repeated says nothing about a call with several.
+fn without_advice(error: &str) -> &str {
+    ["; it is safe to retry", "; retry only if"]
+        .iter()
+        .find_map(|advice| error.split_once(advice))
+        .map_or(error, |it| it.0)
 }
 
 /// An error without the codec's advice.

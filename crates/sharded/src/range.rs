@@ -140,6 +140,14 @@ impl<S: Shard> Range<S> {
         Some(Page { digest: *digest, offset, bytes: all.slice(start..end), is_last: end == all.len() })
     }
 
+    /// How many bytes it has imported of the state with this digest.
+    pub(crate) fn imported(&self, digest: u64) -> usize {
+        self.imported
+            .last()
+            .filter(|page| page.digest == digest)
+            .map_or(0, |page| page.offset + page.bytes.len())
+    }
+
     fn execute(&mut self, key: &[u8], ticket: Option<Ticket>, command: S::Command) -> Applied {
         let Contents { state, sessions, time } = &mut self.contents;
         let time = SystemTime::UNIX_EPOCH + *time;

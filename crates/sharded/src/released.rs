@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::Shard;
 use crate::machine::Stored;
-use crate::metadata::{self, Group, Health, Member, Metadata, State};
+use crate::metadata::{self, Group, Member, Metadata, State};
 use crate::range::{Command, Handover, Range, Span};
 
 type Entries = Vec<(Bytes, Bytes)>;
@@ -66,7 +66,7 @@ impl Stored for Metadata {
         use metadata::Command;
         Ok(match decode(bytes)? {
             MetadataCommand::Join { node, address, boot } => {
-                Command::Join { node, address, zone: String::new(), boot, replicas: REPLICAS }
+                Command::Join { node, address, zone: String::new(), boot, replicas: REPLICAS, version: 0 }
             }
             MetadataCommand::Drain { node } => Command::Drain { node },
             MetadataCommand::Remove { node } => Command::Remove { node },
@@ -77,10 +77,9 @@ impl Stored for Metadata {
 
     fn released_snapshot(bytes: &[u8]) -> Result<Self, String> {
         let MetadataSnapshot { catalog, nodes, groups, last_id } = decode(bytes)?;
-        let member =
-            |(address, boot, state)| Member { address, zone: String::new(), boot, state, health: Health::Up };
+        let member = |(address, boot, state)| Member::new(address, boot, state);
         let nodes = nodes.into_iter().map(|(id, node)| (id, member(node))).collect();
-        Ok(Self { catalog, replicas: REPLICAS, nodes, groups, last_id })
+        Ok(Self { catalog, replicas: REPLICAS, nodes, groups, last_id, version: 0 })
     }
 }
 
@@ -179,8 +178,9 @@ mod tests {
                 Metadata::released_snapshot(&[&[0][..], &nodes, &groups, &numbers(&[10])].concat())
             ),
             "Ok(Metadata { catalog: None, replicas: 3, nodes: {2: Member { address: \"a\", zone: \"\", boot: 3, state: Draining, \
-             health: Up }}, groups: {PartitionId(4): Group { id: 5, bootstrapper: Some(Process { node: 6, boot: 7 }), replicas: \
-             {8: 9} }}, last_id: 10 })"
+             health: Up, version: 0, without_vote: {} }}, \
+             groups: {PartitionId(4): Group { id: 5, bootstrapper: Some(Process { node: 6, boot: 7 }), replicas: \
+             {8: 9} }}, last_id: 10, version: 0 })"
         );
     }
 

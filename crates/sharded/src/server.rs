@@ -27,14 +27,15 @@ use tokio::time::{sleep, timeout};
 use self::replicas::{Launcher, METADATA_REPLICA, Replica};
 use crate::machine::{Entry, Machine};
 use crate::metadata::{Command, Metadata, Rejection};
-use crate::protocol::{Local, Peers, RPC, Report, decode};
+use crate::protocol::{Local, Peers, RPC, Reports, decode};
 use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coordinator};
 
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
 ///
-/// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, and the first
-/// range exists. Its status is its own copy of the metadata, which may be behind. It stops if a replica fails, as with a
-/// failed disk or a panic in [`Shard::apply`]. A shutdown first hands its leaderships to other nodes.
+/// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, the first
+/// range exists, and it has its vote in each of its ranges that has a majority. Its status is its own copy of the metadata,
+/// which may be behind. It stops if a replica fails, as with a failed disk or a panic in [`Shard::apply`]. A shutdown first
+/// hands its leaderships to other nodes.
 #[doc(alias("node", "multi-raft"))]
 #[must_use = "the server stops when this is dropped"]
 pub struct Server<S: Shard> {
@@ -53,8 +54,8 @@ pub(crate) struct Shared<S: Shard> {
     /// The metadata that this node has acted on. It is empty at first.
     pub(crate) view: watch::Sender<Arc<Metadata>>,
     replicas: Mutex<BTreeMap<PartitionId, Replica<S>>>,
-    /// The latest measurements of the ranges that this node leads.
-    reports: Mutex<Vec<Report>>,
+    /// The latest measurements of this node's replicas.
+    reports: Mutex<Reports>,
     detector: Arc<Mutex<hot_spots::Detector>>,
     publisher: Publisher<Status, Event>,
 }
@@ -237,6 +238,7 @@ impl<S: Shard> Shared<S> {
             zone,
             boot: self.boot(),
             replicas: self.config.replicas,
+            version: S::APPLICATION_VERSION,
         })
         .await
     }
@@ -255,7 +257,12 @@ impl<S: Shard> Shared<S> {
                 view.replicas
             ),
             Some(first) if first.bootstrapper.is_some() => "the first range is being created".to_owned(),
-            Some(_) => return Ok(()),
+            Some(_) => match self.without_vote(&view).find(|(partition, _)| view.has_majority(partition)) {
+                Some((partition, _)) => {
+                    format!("the replica of {} is catching up, and has no vote yet", partition.id())
+                }
+                None => return Ok(()),
+            },
         }))
     }
 }

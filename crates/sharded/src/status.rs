@@ -46,6 +46,8 @@ pub struct NodeStatus {
 pub enum NodeState {
     /// It gets its share of the replicas.
     Up,
+    /// It has an older [application version](crate::Shard::APPLICATION_VERSION) than some range, so it gets no new replicas.
+    Outdated,
     /// It has been silent for [`down_after`](crate::Config::down_after), and keeps its replicas.
     Down,
     /// It has been silent for [`dead_after`](crate::Config::dead_after), or is silent while it is drained. Its replicas
@@ -63,7 +65,7 @@ pub enum NodeState {
 pub struct RangeStatus {
     /// Its ID, keys and nodes.
     pub partition: Partition,
-    /// Whether a majority of its replicas is on nodes that answer. Otherwise it neither serves nor can be repaired.
+    /// Whether a majority of its replicas answers and has its votes. Otherwise it neither serves nor can be repaired.
     pub has_majority: bool,
     /// Whether one of its steps has failed and is set aside. The step is retried.
     pub is_stuck: bool,
@@ -118,6 +120,7 @@ impl Status {
             state: match (member.state, member.health) {
                 (State::Removed, _) => NodeState::Removed,
                 (State::Draining, Health::Up) => NodeState::Draining,
+                (State::Active, Health::Up) if metadata.is_outdated(id) => NodeState::Outdated,
                 (State::Active, Health::Up) => NodeState::Up,
                 (State::Active, Health::Down) => NodeState::Down,
                 _ => NodeState::Dead,
@@ -129,7 +132,7 @@ impl Status {
         let stuck = Vec::from_iter(catalog.stuck());
         status.ranges.extend(catalog.map().iter().map(|partition| RangeStatus {
             partition: partition.clone(),
-            has_majority: metadata.has_majority(partition.replicas()),
+            has_majority: metadata.has_majority(partition),
             is_stuck: stuck.contains(&partition.id()),
             leader: None,
             bytes: None,
@@ -156,8 +159,10 @@ impl Status {
 
     #[cfg(feature = "metrics")]
     pub(crate) fn record(&self, node: u64) {
-        use NodeState::{Dead, Down, Draining, Up};
-        for (state, name) in [(Up, "up"), (Down, "down"), (Dead, "dead"), (Draining, "draining")] {
+        use NodeState::{Dead, Down, Draining, Outdated, Up};
+        for (state, name) in
+            [(Up, "up"), (Outdated, "outdated"), (Down, "down"), (Dead, "dead"), (Draining, "draining")]
+        {
             let count = self.nodes.iter().filter(|node| node.state == state).count();
             metrics::gauge!("quorate_sharded_nodes", "node" => node.to_string(), "state" => name)
                 .set(count as f64);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_sharded::{Client, Config, Handle, Log, Server, Shard, Status};
-use quorate_transport::{MemoryNetwork, Transport};
+use quorate_transport::{Faulty, MemoryNetwork, Transport};
 use quorate_wal::SimulatedDisk;
 use tokio::time::{sleep, timeout};
 
@@ -15,6 +15,7 @@ pub(crate) struct Cluster {
     pub(crate) network: MemoryNetwork,
     pub(crate) servers: BTreeMap<u64, Server<Store>>,
     pub(crate) client: Client<Store>,
+    pub(crate) links: BTreeMap<u64, Arc<Faulty>>,
     logs: BTreeMap<u64, Log<SimulatedDisk>>,
     size: usize,
     adjust: fn(&mut Config),
@@ -29,6 +30,7 @@ impl Cluster {
             network,
             servers: BTreeMap::new(),
             client,
+            links: BTreeMap::new(),
             logs: BTreeMap::new(),
             size,
             adjust,
@@ -54,7 +56,9 @@ impl Cluster {
         node: u64,
         adjust: fn(&mut Config),
     ) -> (Server<S>, Arc<dyn Transport>) {
-        let (mut config, transport) = (config(node, self.size), Arc::new(self.network.join(node.into())));
+        let (mut config, transport) =
+            (config(node, self.size), Arc::new(Faulty::new(Arc::new(self.network.join(node.into())), node)));
+        self.links.insert(node, transport.clone());
         self.starts += 1;
         config.simulation_seed = Some(self.starts);
         adjust(&mut config);
@@ -72,6 +76,13 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, node: u64) {
         self.network.crash(node.into());
         self.servers.remove(&node).unwrap().shutdown().await;
+    }
+
+    /// Restarts a node on an empty disk.
+    pub(crate) async fn wipe(&mut self, node: u64) {
+        self.kill(node).await;
+        self.logs.remove(&node);
+        self.start(node).await;
     }
 
     /// Gives each of `count` keys a range of its own.

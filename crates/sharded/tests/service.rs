@@ -7,6 +7,7 @@ use quorate_sharded::handle::{Checkable, Outcome, Stop};
 use quorate_sharded::{
     Client, ClientConfig, Context, Error, Event, Handle, NodeId, NodeState, Shard, Status, raft,
 };
+use quorate_transport::Faults;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -59,6 +60,7 @@ async fn a_lost_range_is_named_and_repaired_once_one_of_its_nodes_returns() {
     }
     let error = cluster.client.query("00", ()).await.unwrap_err();
     assert!(error.outcome() == Outcome::NotDone && error.to_string().contains("range p1 "), "{error}");
+    assert!(!error.to_string().contains("retry"), "{error}");
     let client = cluster.servers[&third].client();
     assert!(matches!(client.drain(first).await, Err(Error::DrainBlocked { .. })));
 
@@ -78,6 +80,72 @@ async fn a_range_that_split_beside_a_dead_node_gives_it_a_vote_when_it_returns()
     sleep(ms(5000)).await;
     cluster.kill(1).await;
     assert_eq!(cluster.client.propose("01", Command::Append(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_disk_can_be_replaced_as_soon_as_the_previous_node_is_healthy() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    cluster.split(4).await;
+    for node in [3, 2, 1] {
+        sleep(ms(if node == 3 { 3000 } else { 0 })).await;
+        cluster.wipe(node).await;
+        cluster.servers[&node].ready().await.unwrap();
+    }
+    for key in ["00", "01", "02", "03"] {
+        assert_eq!(cluster.client.propose(key, Command::Append(1)).await, Ok(1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_has_lost_most_of_its_disks_is_reported_and_blocks_a_drain() {
+    let mut cluster = Cluster::new(5, |_| {}).await;
+    cluster.split(5).await;
+    let status = cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
+    sleep(ms(3000)).await;
+    let nodes = status.ranges[0].partition.replicas();
+    cluster.network.crash(nodes[1]);
+    cluster.wipe(nodes[0].get()).await;
+    cluster.wipe(nodes[1].get()).await;
+    cluster
+        .until(|status| {
+            !status.ranges[0].has_majority && status.nodes.iter().all(|it| it.state == NodeState::Up)
+        })
+        .await;
+    let drained = cluster.servers[&nodes[2].get()].client().drain(nodes[0]).await;
+    assert!(matches!(drained, Err(Error::DrainBlocked { .. })), "{drained:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_that_lacks_nodes_says_so_and_goes_on_with_a_new_one() {
+    let mut cluster = Cluster::new(5, |_| {}).await;
+    cluster.split(5).await;
+    cluster.until(|status| status.nodes.iter().all(|node| node.replicas == 3)).await;
+    let client = cluster.servers[&1].client();
+    client.drain(5).await.unwrap();
+    sleep(ms(3000)).await;
+    cluster.kill(4).await;
+    assert!(matches!(client.drain(3).await, Err(Error::DrainNeedsNode { .. })));
+    cluster.start(6).await;
+    cluster.until(|status| status.node(3).unwrap().state == NodeState::Removed).await;
+    cluster.start(7).await;
+    cluster.servers[&7].ready().await.unwrap();
+    cluster.kill(7).await;
+    cluster.until(|status| status.node(7).unwrap().state != NodeState::Up).await;
+    assert!(matches!(client.drain(2).await, Err(Error::Rejected(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
+    let cluster =
+        Cluster::new(3, |config| (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (1 << 20, 0))
+            .await;
+    cluster.client.propose("z", Command::Pad(60_000)).await.unwrap();
+    cluster.client.propose("z", Command::Resize(1 << 20)).await.unwrap();
+    let mut faults = Faults::default();
+    faults.bandwidth = Some(250_000);
+    cluster.links.values().for_each(|link| link.set(faults.clone()));
+    cluster.client.propose("a", Command::Resize(1 << 20)).await.unwrap();
+    cluster.until(|status| status.ranges.len() == 2).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,6 +300,23 @@ async fn a_new_command_is_refused_until_a_rolling_upgrade_is_complete() {
     assert_eq!(newer.propose("01", NewerCommand::Clear(vec![])).await, Ok(3));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_with_an_older_program_is_named_and_holds_up_no_repair() {
+    let (mut cluster, mut servers) = (Cluster::new(0, |_| {}).await, Vec::new());
+    let seed: fn(&mut quorate_sharded::Config) = |it| it.raft.seed = config(1, 3).raft.seed;
+    for node in 1..=3 {
+        servers.push(cluster.start_as::<Newer>(node, seed).await.0);
+    }
+    cluster.split(4).await;
+    servers.push(cluster.start_as::<Newer>(5, seed).await.0);
+    let _older = cluster.start_as::<Store>(4, seed).await;
+    sleep(ms(3000)).await;
+    cluster.network.crash(2.into());
+    servers.remove(1).shutdown().await;
+    let status = cluster.until(|status| status.node(2).unwrap().replicas == 0).await;
+    assert_eq!((status.nodes[3].state, status.nodes[3].replicas), (NodeState::Outdated, 0));
+}
+
 #[derive(Default, Serialize, Deserialize)]
 struct Counter(u64);
 
@@ -275,5 +360,13 @@ fn a_config_needs_only_its_node_and_seed_and_has_no_unknown_field() {
     let expected = quorate_sharded::Config::new(1, quorate_sharded::Seed::new("db:7000", 3));
     assert_eq!(format!("{:?}", load("").unwrap()), format!("{expected:?}"));
     assert_eq!(load(r#", "dead_after": "2m""#).unwrap().dead_after, Duration::from_secs(120));
+    let partial = load(r#", "hot_spots": {"samples": 7}, "executor": {}"#).unwrap();
+    assert_eq!(
+        (partial.hot_spots.samples, partial.hot_spots.split_bytes, partial.executor.attempts_max),
+        (7, 16 << 20, 4)
+    );
+    let whole: quorate_sharded::Config =
+        serde_json::from_value(serde_json::to_value(&partial).unwrap()).unwrap();
+    assert_eq!(format!("{whole:?}"), format!("{partial:?}"));
     assert!(load(r#", "dead": "2m""#).unwrap_err().to_string().contains("unknown field `dead`"));
 }

@@ -22,6 +22,8 @@ pub(crate) enum Command {
     Append(i64),
     Resize(u64),
     Panic,
+    /// Adds this many large numbers to the history.
+    Pad(usize),
 }
 
 impl Shard for Store {
@@ -36,6 +38,7 @@ impl Shard for Store {
         match command {
             Command::Append(value) => slot.history.push(value),
             Command::Resize(bytes) => slot.bytes = bytes,
+            Command::Pad(count) => slot.history.extend(vec![i64::MAX; count]),
             Command::Panic => panic!("as requested"),
         }
         slot.history.len()

@@ -82,7 +82,12 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), BoxError> {
         exit_with_stdin,
     } = arguments;
     // Reporting a closed stderr on stderr would panic.
-    tracing_subscriber::fmt().with_max_level(log).with_writer(io::stderr).log_internal_errors(false).init();
+    tracing_subscriber::fmt()
+        .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
+        .with_max_level(log)
+        .with_writer(io::stderr)
+        .log_internal_errors(false)
+        .init();
     if exit_with_stdin {
         std::thread::spawn(|| {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());

@@ -145,6 +145,8 @@ async fn the_commands_serve_requests_and_refuse_mistakes() -> Result<(), BoxErro
     assert_eq!(printed(send(&["scan", "z"])), "z1\tü\nz2\t2\nz3\t3\nz4\t4\n");
     std::fs::write(&file, "key,value\na,b\n")?;
     assert_refused(send(&["load", file.to_str().unwrap()]), "commas but no tab");
+    std::fs::write(&file, "\"a\"\t\"b\"\n")?;
+    assert_refused(send(&["load", file.to_str().unwrap()]), "in quotes");
 
     let data = processes.data(7);
     let join = ["node", "--id", "7", "--listen", "127.0.0.1:0", "--data", data.to_str().unwrap(), "--join"];

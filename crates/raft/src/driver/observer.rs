@@ -32,7 +32,7 @@ impl Observer {
     pub(super) fn new(config: &Config, status: Status, token: ReadToken) -> Self {
         Self {
             node: config.node,
-            initial_members: config.initial_members(),
+            initial_members: if config.grows { Vec::new() } else { config.initial_members() },
             has_seed: config.seed.is_some(),
             publisher: Arc::new(Publisher::new(status)),
             status,

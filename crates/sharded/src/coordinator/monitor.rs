@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::Shard;
 use crate::client::lock;
-use crate::metadata::{Command, Health, State};
-use crate::protocol::{Report, Request};
+use crate::metadata::{Command, Health, Replicas, State};
+use crate::protocol::{Report, Reports, Request};
 use crate::server::Shared;
 
 /// The latest reports of each node that answers.
@@ -46,7 +46,7 @@ impl Monitor {
         let (config, mut silence) = (&server.config, Duration::ZERO);
         while server.view().nodes[&node].state != State::Removed {
             let start = Instant::now();
-            let reports = server.peers.call::<Vec<Report>>(node.into(), &Request::Report).await;
+            let reports = server.peers.call::<Reports>(node.into(), &Request::Report).await;
             // A pause of this process must not count against the node.
             let waited = start.elapsed().min(config.call_timeout).saturating_add(config.interval);
             let recorded = server.view().nodes[&node].health;
@@ -57,7 +57,16 @@ impl Monitor {
                 silence if silence >= config.down_after => recorded.max(Health::Down),
                 _ => recorded,
             };
-            lock(&self.0).insert(node, reports.unwrap_or_default());
+            let (led, replicas) = reports.ok().map(|it| (it.led, it.replicas)).unzip();
+            lock(&self.0).insert(node, led.unwrap_or_default());
+            let view = server.view();
+            let is_news = |it: &Replicas| {
+                it.version > view.version || it.without_vote != view.nodes[&node].without_vote
+            };
+            if let Some(replicas) = replicas.filter(is_news) {
+                // The next poll repeats it.
+                let _ = server.propose(Command::Report { node, replicas }).await;
+            }
             if health != recorded {
                 let result = server.propose(Command::Observe { node, health }).await;
                 tracing::info!(node, ?health, is_recorded = result.is_ok(), "a node's health has changed");

@@ -28,7 +28,8 @@ pub(super) fn next(
     let usage = Usage::new(total / reports.len().max(1) as u64, 0);
     let planner =
         Planner::new(metadata.replicas).nodes(nodes(metadata)).usage(map.iter().map(|it| (it.id(), usage)));
-    let proposal = planner.skip(catalog.stuck()).balance_leaders(true).propose(map)?;
+    let lost = map.iter().filter(|partition| !metadata.has_majority(partition)).map(Partition::id);
+    let proposal = planner.skip(catalog.stuck().chain(lost)).balance_leaders(true).propose(map)?;
     let mut operations = Vec::from_iter(proposal.plan.operations().iter().take(batch).cloned());
 
     let is_balanced = operations.is_empty();
@@ -37,11 +38,12 @@ pub(super) fn next(
     let is_able = |partition: &Partition| {
         let is_down =
             partition.replicas().iter().any(|node| metadata.stays(*node) && !metadata.answers(*node));
-        !busy.contains(&partition.id()) && !is_down && metadata.has_majority(partition.replicas())
+        !busy.contains(&partition.id()) && !is_down && metadata.has_majority(partition)
     };
     let report = |partition: &Partition| reports.get(&partition.id()).filter(|_| is_able(partition));
     let may_merge = |partition: &Partition| {
-        let is_whole = partition.replicas().iter().all(|node| metadata.stays(*node));
+        let is_whole =
+            partition.replicas().iter().all(|node| metadata.stays(*node) && !metadata.is_outdated(*node));
         is_balanced && is_whole && report(partition).is_some_and(|report| report.is_cold)
     };
     let (mut partitions, limit) = (map.iter().peekable(), operations.len() + batch);
@@ -59,6 +61,7 @@ fn nodes(metadata: &Metadata) -> impl Iterator<Item = planner::Node> {
     Status::of(metadata).nodes.into_iter().map(|node| {
         planner::Node::new(node.id).zone(node.zone).state(match node.state {
             NodeState::Up => planner::NodeState::Up,
+            NodeState::Outdated => planner::NodeState::Cordoned,
             NodeState::Down => planner::NodeState::Down,
             NodeState::Draining => planner::NodeState::Draining,
             NodeState::Dead | NodeState::Removed => planner::NodeState::Dead,

@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use quorate_partition::executor::{Cluster, Stuck};
 use quorate_partition::{BoxError, Catalog, NodeId, Partition, PartitionId};
+use tokio::time::Instant;
 
 use crate::Shard;
 use crate::metadata::Command;
@@ -28,7 +30,14 @@ impl<S: Shard> Cluster for Steps<S> {
     async fn add_replica(&self, partition: &Partition, node: NodeId) -> Result<(), BoxError> {
         let mut group = self.prepare(partition.id()).await?;
         group.nodes.retain(|other| *other != node);
-        group.reconfigure(&[node]).await
+        let (mut view, new) = (self.0.view.subscribe(), [node]);
+        tokio::select! {
+            biased;
+            () = view.wait_for(|view| view.is_outdated(node)).map(drop) => {
+                Err(Stuck::new(format!("node {node} has an older application version")).into())
+            }
+            result = group.reconfigure(&new) => result,
+        }
     }
 
     async fn remove_replica(&self, partition: &Partition, node: NodeId) -> Result<(), BoxError> {
@@ -84,12 +93,20 @@ async fn hand_over<S: Shard>(
     let keys =
         Span { start: Bytes::copy_from_slice(keys.start()), end: keys.end().map(Bytes::copy_from_slice) };
     from.call(Action::HandOver(epoch, Handover::Freeze(keys.start.clone()))).await?;
-    let mut offset = 0;
+    let config = &from.server.config;
+    let (mut offset, mut bytes_max, mut start) = (0, config.page_bytes.min(SMALL_PAGE_BYTES), Instant::now());
     // The state is released only after it was adopted.
-    while let Acted::Exported(page) = from.call(Action::Export { epoch, offset }).await? {
+    while let Acted::Exported(page) = from.call(Action::Export { epoch, offset, bytes_max }).await? {
         let (digest, is_last) = (page.digest, page.is_last);
         offset += page.bytes.len();
-        to.call(Action::HandOver(epoch, Handover::Import(page))).await?;
+        // An earlier attempt may have got further.
+        if let Acted::Imported(length) = to.call(Action::HandOver(epoch, Handover::Import(page))).await? {
+            offset = offset.max(length);
+        }
+        // On a slow link, a full page would time out, and delay the heartbeats.
+        let is_fast = std::mem::replace(&mut start, Instant::now()).elapsed() < config.call_timeout / 8;
+        bytes_max =
+            if is_fast { bytes_max * 2 } else { SMALL_PAGE_BYTES.max(bytes_max / 2) }.min(config.page_bytes);
         if is_last {
             return to.call(Action::HandOver(epoch, Handover::Adopt { keys, digest })).await.map(drop);
         }
@@ -138,3 +155,5 @@ impl<S: Shard> Group<'_, S> {
         Err(failure)
     }
 }
+
+const SMALL_PAGE_BYTES: usize = 16 << 10;

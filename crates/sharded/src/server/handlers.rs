@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_core::{NodeId, Outcome};
-use quorate_partition::{BoxError, Redirect};
+use quorate_partition::{BoxError, Redirect, Step};
 use quorate_raft::ProposeError;
 
 use super::Shared;
@@ -16,7 +16,7 @@ use crate::client::lock;
 use crate::machine::Entry;
 use crate::metadata::{self, Metadata, Rejection};
 use crate::protocol::{Acted, Action, Directory, Local, Request, Served, Target, decode, encode};
-use crate::range::{Applied, Command, Ticket};
+use crate::range::{Applied, Command, Handover, Ticket};
 
 impl<S: Shard> Local for Shared<S> {
     /// An error tells the caller that the outcome is unknown.
@@ -98,12 +98,13 @@ impl<S: Shard> Shared<S> {
         Ok(match node.propose(Entry::new(command)).await {
             Ok(Applied::Done { clock, response }) => Served::Done { clock, result: response },
             Ok(Applied::Expired { clock }) => Served::Expired { clock },
-            Ok(_) => Served::Redirect(self.stale(key)),
-            Err(
-                error @ (ProposeError::TooLarge { .. }
-                | ProposeError::Encode(_)
-                | ProposeError::VersionRequired { .. }),
-            ) => Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned()),
+            Ok(_) => self.elsewhere(key),
+            Err(ProposeError::VersionRequired { required, current, .. }) => Served::Rejected(format!(
+                "the command needs application version {required}, but its range has {current}; upgrade all nodes first"
+            )),
+            Err(error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_))) => {
+                Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned())
+            }
             Err(error) if error.outcome() == Outcome::NotDone => unavailable(error),
             Err(error) => return Err(error.into()),
         })
@@ -113,7 +114,7 @@ impl<S: Shard> Shared<S> {
         let asked = key.clone();
         match node.read(move |range| range.query(&asked, query)).await {
             Ok(Some(answer)) => Served::Done { clock: 0, result: encode(&answer) },
-            Ok(None) => Served::Redirect(self.stale(&key)),
+            Ok(None) => self.elsewhere(&key),
             Err(error) => unavailable(error),
         }
     }
@@ -135,6 +136,16 @@ impl<S: Shard> Shared<S> {
         Ok(node)
     }
 
+    /// The answer of a range that does not serve the key.
+    fn elsewhere(&self, key: &[u8]) -> Served {
+        let is_moving = |step: &Step| matches!(step, Step::Split { right, .. } | Step::Merge { right, .. } if right.contains(key));
+        if self.view().steps().any(is_moving) {
+            Served::HandingOver(self.stale(key))
+        } else {
+            Served::Redirect(self.stale(key))
+        }
+    }
+
     fn stale(&self, key: &[u8]) -> Redirect {
         Redirect::Stale(self.view().map().map(|map| map.lookup(key).clone()).into_iter().collect())
     }
@@ -144,18 +155,19 @@ impl<S: Shard> Shared<S> {
         let node = node.filter(|node| node.status().voter).ok_or("this node is no voter of the group")?;
         match action {
             Action::HandOver(epoch, handover) => {
-                match node.propose(Entry::new(Command::Handover(epoch, handover))).await? {
-                    Applied::HandedOver(Err(cause)) => Err(cause.into()),
+                let digest = if let Handover::Import(page) = &handover { Some(page.digest) } else { None };
+                match (node.propose(Entry::new(Command::Handover(epoch, handover))).await?, digest) {
+                    (Applied::HandedOver(Err(cause)), _) => Err(cause.into()),
+                    (_, Some(digest)) => {
+                        Ok(Acted::Imported(node.local(move |range| range.imported(digest)).await?))
+                    }
                     _ => Ok(Acted::Done),
                 }
             }
-            Action::Export { epoch, offset } => {
-                let bytes_max = self.config.page_bytes;
-                Ok(node
-                    .read(move |range| range.export(epoch, offset, bytes_max))
-                    .await?
-                    .map_or(Acted::Done, Acted::Exported))
-            }
+            Action::Export { epoch, offset, bytes_max } => Ok(node
+                .read(move |range| range.export(epoch, offset, bytes_max))
+                .await?
+                .map_or(Acted::Done, Acted::Exported)),
             Action::Reconfigure => self.reconfigure(&node, group).await,
         }
     }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use quorate_core::Rng;
-use quorate_partition::{BoxError, PartitionId};
+use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap};
 use quorate_raft::config::Draws;
 use quorate_raft::error::StartError;
 use quorate_raft::links::TransportGroups;
@@ -19,7 +19,7 @@ use crate::client::lock;
 use crate::machine::Machine;
 use crate::metadata::{Metadata, Process};
 use crate::range::{Range, Span};
-use crate::{Event, Shard, Status};
+use crate::{Event, NodeState, Shard, Status};
 
 pub(super) type RangeNode<S> = Node<Machine<Range<S>>>;
 
@@ -107,6 +107,21 @@ impl<S: Shard> Shared<S> {
         led.map(|(partition, replica)| (*partition, replica.node.clone())).collect()
     }
 
+    /// The ranges, with their groups, in which this node should vote and does not.
+    pub(super) fn without_vote<'a>(
+        &'a self,
+        view: &'a Metadata,
+    ) -> impl Iterator<Item = (&'a Partition, u64)> {
+        let own = view
+            .map()
+            .into_iter()
+            .flat_map(PartitionMap::iter)
+            .filter(|it| it.replicas().contains(&self.id.into()));
+        own.map(|partition| (partition, view.groups[&partition.id()].id)).filter(|(partition, group)| {
+            self.replica(partition.id(), *group).is_none_or(|node| !node.status().voter)
+        })
+    }
+
     async fn stop_replicas(&self, is_surplus: impl Fn(u64) -> bool) {
         let surplus = Vec::from_iter(
             lock(&self.replicas).iter().filter(|(_, it)| is_surplus(it.id)).map(|(id, _)| *id),
@@ -133,7 +148,7 @@ impl<S: Shard> Shared<S> {
             };
             let mut config = self.config.of_range(group.id);
             if group.bootstrapper == Some(Process { node: self.id, boot: self.boot() }) {
-                config = config.bootstrap([self.id]);
+                config = config.bootstrap_alone();
             }
             let node = launcher.start(config, id, self.machine(partition)).await;
             let node = node.map_err(|error| format!("the replica of {partition} did not start: {error}"))?;
@@ -168,8 +183,14 @@ impl<S: Shard> Shared<S> {
             std::mem::replace(current, status) != *current
         });
         for event in events {
-            if let Event::RangeUnavailable(range) = &event {
-                tracing::warn!(%range, "a range has no majority; restart one of its nodes");
+            match &event {
+                Event::RangeUnavailable(range) => {
+                    tracing::warn!(%range, "a range has no majority; restart one of its nodes")
+                }
+                Event::NodeChanged(node, NodeState::Outdated) => {
+                    tracing::warn!(%node, "a node has an older application version than a range; upgrade it");
+                }
+                _ => {}
             }
             self.publisher.emit(event);
         }

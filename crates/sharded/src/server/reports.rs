@@ -1,4 +1,4 @@
-//! Measures the ranges that this node leads, for the coordinator.
+//! Measures this node's replicas, for the coordinator.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,12 +10,15 @@ use tokio::time::{Instant, sleep};
 
 use super::Shared;
 use crate::client::lock;
-use crate::protocol::Report;
+use crate::metadata::Replicas;
+use crate::protocol::{Report, Reports};
 use crate::{Event, Shard};
 
 pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
     // Each range's latest report, with the log index that it describes.
     let (started, mut latest) = (Instant::now(), BTreeMap::<PartitionId, (Index, Report)>::new());
+    // Since when it has lacked its vote in each group.
+    let mut waiting = BTreeMap::new();
     loop {
         sleep(server.config.interval).await;
         let (view, mut previous) = (server.view(), std::mem::take(&mut latest));
@@ -50,6 +53,15 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
             latest.insert(id, (applied, report));
         }
         previous.into_keys().for_each(|id| lock(&server.detector).forget(id));
-        *lock(&server.reports) = latest.values().map(|(_, report)| report.clone()).collect();
+        let since = |group| waiting.get(&group).copied().unwrap_or_else(Instant::now);
+        waiting = server.without_vote(&server.view()).map(|(_, group)| (group, since(group))).collect();
+        let overdue = waiting.iter().filter(|(_, since)| since.elapsed() >= server.config.down_after);
+        let version = lock(&server.replicas).values().map(|it| it.node.status().application_version).max();
+        let replicas = Replicas {
+            without_vote: overdue.map(|(group, _)| *group).collect(),
+            version: version.unwrap_or(0),
+        };
+        *lock(&server.reports) =
+            Reports { led: latest.values().map(|(_, report)| report.clone()).collect(), replicas };
     }
 }

@@ -28,6 +28,11 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Entry>, BoxError> {
             );
         }
     }
+    if filled.peek().is_some() && filled.all(|line| line.starts_with(b"\"") && line.ends_with(b"\"")) {
+        return Err(
+            format!("{name}: its fields are in quotes; save it as tab-separated text without them").into()
+        );
+    }
     let mut entries = Vec::new();
     for (line, number) in lines.zip(1..) {
         let mut fields = line.splitn(2, |byte| *byte == b'\t').map(|field| file.slice_ref(field));
