@@ -12,6 +12,7 @@ mod inbox;
 #[cfg(feature = "transport")]
 #[cfg_attr(docsrs, doc(cfg(feature = "transport")))]
 pub mod network;
+pub mod simulation;
 mod storage;
 
 pub use builder::Builder;

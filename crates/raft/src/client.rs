@@ -28,6 +28,7 @@ pub use self::error::ClientError;
 pub(crate) use self::link::Link;
 use self::link::{Answer, Effect, Route};
 use self::protocol::Request;
+pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
 pub use self::server::Server;
 pub use self::servers::{Choice, Servers};

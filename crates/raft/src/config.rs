@@ -187,10 +187,10 @@ pub struct Config {
     /// timeouts. It costs two thread switches for each batch. Off by default; always on for an on-disk state machine.
     pub apply_on_thread: bool,
     /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a simulation,
-    /// which a second thread would keep from replaying.
+    /// which a second thread would keep from replaying. It is always off under `quorate_sim::driver`.
     pub snapshot_on_thread: bool,
     /// For simulations: the wall clock at the node's start, from which Tokio's clock then counts. The default, `None`,
-    /// reads the system's clock.
+    /// reads the system's clock, or the simulated one under `quorate_sim::driver`.
     pub start_time: Option<SystemTime>,
     /// How far the leader's wall clock may be ahead of a majority of the voters' clocks. Beyond that, it stamps
     /// commands with the majority's time. Default 5 s.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, Time};
-use quorate_driver::{Builder, Context, Driver, Host, handle};
+use quorate_driver::{Builder, Context, Driver, Host, handle, simulation};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
@@ -120,7 +120,7 @@ pub(crate) fn start<S: StateMachine>(
     };
     let host = RaftHost {
         links: Arc::clone(&links),
-        disk_acknowledges: storage.blocks() && links.sends_from_any_thread(),
+        disk_acknowledges: storage.blocks() && !simulation::is_active() && links.sends_from_any_thread(),
         applier: tokio::spawn(worker.run(Box::new(applier))),
         seeding: None,
         jobs,
@@ -369,6 +369,9 @@ impl Drop for Closing {
 /// The system's wall clock, moved by as much as a test has paused or advanced Tokio's clock.
 #[expect(clippy::disallowed_methods, reason = "this is where the wall clock enters")]
 fn wall_clock() -> SystemTime {
+    if let Some(simulated) = simulation::wall_clock() {
+        return simulated;
+    }
     let (tokio, real, wall) = (Instant::now().into_std(), std::time::Instant::now(), SystemTime::now());
     let ahead = wall.checked_add(tokio.saturating_duration_since(real));
     ahead.and_then(|wall| wall.checked_sub(real.saturating_duration_since(tokio))).unwrap_or(wall)

@@ -47,6 +47,8 @@ pub mod members;
 pub mod recovery;
 pub mod seed;
 pub mod session;
+#[doc(hidden)]
+pub mod simulation;
 pub mod state_machine;
 pub mod status;
 pub mod storage;

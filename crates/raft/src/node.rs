@@ -14,8 +14,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
-use quorate_driver::Driver;
 use quorate_driver::handle::Observer;
+use quorate_driver::{Driver, simulation};
 use quorate_transport::Transport;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -32,6 +32,7 @@ use crate::links::{Links, TransportGroups};
 use crate::membership::Configuration;
 use crate::read_token::ReadToken;
 use crate::seed::Doubt;
+use crate::simulation::Interceptor;
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
 use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
@@ -112,13 +113,14 @@ pub struct Draws {
 }
 
 impl Draws {
-    /// Gets the values from the operating system's random number generator.
+    /// Gets the values from the operating system's random number generator, or from the seed under
+    /// `quorate_sim::driver`.
     ///
     /// # Errors
     ///
     /// [`StartError::Random`] if the generator fails.
     pub fn random() -> Result<Self, StartError> {
-        let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
+        let draw = || random().map_err(|error| StartError::Random(error.to_string()));
         Ok(Self { boot: BootId::new(draw()?), seed: draw()? })
     }
 }
@@ -165,12 +167,26 @@ impl<S: StateMachine> Node<S> {
     ///
     /// As for [`start`](Node::start).
     pub async fn start_with(
+        config: Config,
+        storage: impl Storage,
+        machine: S,
+        links: Arc<dyn Links>,
+        draws: Draws,
+    ) -> Result<Self, StartError> {
+        Self::start_intercepted(config, storage, machine, links, draws, None).await
+    }
+
+    /// For `quorate-harness` only.
+    #[doc(hidden)]
+    pub async fn start_intercepted(
         mut config: Config,
         mut storage: impl Storage,
         machine: S,
         links: Arc<dyn Links>,
         draws: Draws,
+        interceptor: Option<Box<dyn Interceptor<S>>>,
     ) -> Result<Self, StartError> {
+        config.snapshot_on_thread &= !simulation::is_active();
         // Only an empty node is refused for this, so that it does not keep a member from restarting.
         let repeated = config.repeated.take();
         config.check().map_err(rejected)?;
@@ -190,7 +206,8 @@ impl<S: StateMachine> Node<S> {
         }
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
-        let applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
+        let mut applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
+        *applier.interceptor = interceptor;
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
         let Running { driver, published, token, quota, feed } =
             driver::start(&config, core, storage, applier, links)?;
@@ -254,7 +271,7 @@ impl<S: StateMachine> Node<S> {
     /// The [`StopReason`], if the node stops first.
     pub async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
         let mut status = self.0.published.receiver().clone();
-        if let Ok(status) = status.wait_for(until).await {
+        if let Ok(status) = simulation::in_order(status.wait_for(until)).await {
             return Ok(*status);
         }
         Err(self.stopped().await)
@@ -266,7 +283,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Dropping the future has no effect.
     pub async fn stopped(&self) -> StopReason {
-        StopReason::of(self.0.driver.stopped().await)
+        StopReason::of(simulation::in_order(self.0.driver.stopped()).await)
     }
 
     /// Stops the node and waits until it has released its storage.
@@ -280,7 +297,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The node stops even if the future is dropped, once it was polled.
     pub async fn shutdown(&self) -> StopReason {
-        StopReason::of(self.0.driver.shutdown().await)
+        StopReason::of(simulation::in_order(self.0.driver.shutdown()).await)
     }
 
     /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
@@ -335,6 +352,11 @@ impl<S: StateMachine> Drop for Shared<S> {
     }
 }
 
+/// 64 bits from the operating system, or from the seed of a simulation.
+pub(crate) fn random() -> Result<u64, getrandom::Error> {
+    simulation::random().map_or_else(getrandom::u64, Ok)
+}
+
 fn failed_to_start(reason: StopReason) -> StartError {
     match reason {
         StopReason::Storage(error) => StartError::Storage(error),
@@ -381,7 +403,7 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
 
 /// Recovers the storage, on the blocking pool if it blocks. A thread would keep a simulation from replaying.
 async fn recover(mut storage: Box<dyn Storage>) -> Result<(Box<dyn Storage>, Recovered), StartError> {
-    let blocks = storage.blocks();
+    let blocks = storage.blocks() && !simulation::is_active();
     let work = move || catch_unwind(AssertUnwindSafe(|| storage.recover().map(|found| (storage, found))));
     let found = if blocks { spawn_blocking(work).await } else { Ok(work()) };
     match found {

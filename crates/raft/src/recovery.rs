@@ -77,7 +77,7 @@ fn new_cluster(
     mut predecessors: Vec<Instance>,
     revision: Option<Revision>,
 ) -> Result<(HardState, Membership), RecoveryError> {
-    let random = || getrandom::u64().map_err(|error| RecoveryError::Random(error.to_string()));
+    let random = || crate::node::random().map_err(|error| RecoveryError::Random(error.to_string()));
     let instance = Some(Instance::fresh(random()?));
     let identity = Identity { node, salt: random()?, instance, joining: true, ..Identity::default() };
     let mut hard = HardState { term: at.term, ..HardState::default() };

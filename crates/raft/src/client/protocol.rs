@@ -204,6 +204,28 @@ impl Reply {
     }
 }
 
+/// A call or its answer in words, for the report of a simulation.
+pub(crate) fn describe(bytes: Bytes, is_answer: bool) -> Result<String, WireError> {
+    if is_answer {
+        return Ok(match Reply::decode(bytes)? {
+            Reply { result: Ok(_), token, .. } => format!("Ok, at index {}", token.index),
+            Reply { result: Err(Failure { code, text }), .. } => format!("{code:?}: {text}"),
+        });
+    }
+    Ok(match Request::decode(bytes)? {
+        Request::Route => "ListMembers".to_owned(),
+        Request::Open => "OpenSession".to_owned(),
+        Request::Close(_) => "CloseSession".to_owned(),
+        Request::Propose { once: Some((_, sequence)), .. } => {
+            format!("Propose, number {sequence} of its session")
+        }
+        Request::Propose { once: None, .. } => "Propose, without a session".to_owned(),
+        Request::Query { consistency, .. } => format!("Query, {consistency:?}"),
+        Request::Poll { cursor, .. } => format!("PollFeed from index {}", cursor.index),
+        Request::Admin(_) => "Admin".to_owned(),
+    })
+}
+
 pub(super) fn encode_page(page: &Page) -> Bytes {
     let mut out = BytesMut::new();
     match page {

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use quorate_driver::simulation;
 use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -46,9 +47,8 @@ pub(super) async fn acquire(
             return Err(LockError::TooLong { field, len, max });
         }
     }
-    let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|error| LockError::Random(error.to_string()))?;
-    let (name, value, id) = (name.to_owned(), value.to_owned(), u128::from_le_bytes(id));
+    let half = || crate::node::random().map(u128::from).map_err(|error| LockError::Random(error.to_string()));
+    let (name, value, id) = (name.to_owned(), value.to_owned(), (half()? << 64) | half()?);
     let (interest, dropped) = Interest::new(access.member().cloned());
     let claim = Claim { access, name, id, value, ttl, wait, unanswered: Mutex::default() };
     let (answer, answered) = oneshot::channel();
@@ -151,7 +151,7 @@ impl Claim {
             progress.mark_unchanged();
             let (name, id) = (self.name.clone(), self.id);
             let is_held = coordinator.node().local(move |table| table.is_held_by(&name, id)).await;
-            if is_held == Ok(true) || progress.changed().await.is_err() {
+            if is_held == Ok(true) || simulation::in_order(progress.changed()).await.is_err() {
                 return;
             }
         }

@@ -1,3 +1,4 @@
+use quorate_driver::simulation;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -48,7 +49,7 @@ impl Lease {
         let mut valid_until = self.valid_until.clone();
         while self.is_held() {
             let deadline = *valid_until.borrow_and_update();
-            let _ = timeout_at(deadline, valid_until.changed()).await;
+            let _ = timeout_at(deadline, simulation::in_order(valid_until.changed())).await;
         }
     }
 

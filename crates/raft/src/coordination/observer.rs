@@ -1,3 +1,4 @@
+use quorate_driver::simulation;
 use tokio::time::sleep;
 
 use super::claim::race;
@@ -68,7 +69,7 @@ impl Observer {
             let found = if self.seen.is_none() { node.read(find).await } else { node.local(find).await };
             match found {
                 Ok(holder) if self.seen.as_ref() == Some(&holder) => {
-                    progress.changed().await.map_err(|_| ReadError::Stopped)?;
+                    simulation::in_order(progress.changed()).await.map_err(|_| ReadError::Stopped)?;
                 }
                 Ok(holder) => return Ok(self.seen.insert(holder).clone()),
                 Err(ReadError::Stopped) => return Err(ReadError::Stopped.into()),

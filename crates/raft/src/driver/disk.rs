@@ -2,7 +2,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_driver::{Inbox, SharedWriter};
+use quorate_driver::{Inbox, SharedWriter, simulation};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_blocking};
 
@@ -53,7 +53,7 @@ impl Disk {
             tokio::spawn(async move { inbox.stop(Stop::Failed(failure(check).await.into())) }).abort_handle()
         });
         Self {
-            writer: storage.shared_writer(),
+            writer: storage.shared_writer().filter(|_| !simulation::is_active()),
             storage,
             snapshots,
             unsynced: None,
@@ -78,7 +78,8 @@ async fn failure(check: HealthCheck) -> StorageError {
             return error.clone();
         }
         let check = check.clone();
-        match spawn_blocking(move || check.run()).await {
+        let run = move || check.run();
+        match if simulation::is_active() { Ok(run()) } else { spawn_blocking(run).await } {
             Ok(Err(error)) => *failure = Some(error),
             Err(error) if error.is_panic() => {
                 *failure = Some(StorageError::Failed(format!("its health check: {error}")))
@@ -124,7 +125,7 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
     }
 
     fn blocks(&self) -> bool {
-        self.storage.blocks()
+        self.storage.blocks() && !simulation::is_active()
     }
 
     /// Reads and snapshots would delay the other groups.

@@ -24,6 +24,7 @@ use crate::error::{Misconfiguration, ProposeError};
 use crate::identity::Instance;
 use crate::membership::Configuration;
 use crate::session::SessionId;
+use crate::simulation::Interceptor;
 use crate::state_machine::{
     ApplyContext, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, nanos,
 };
@@ -36,6 +37,7 @@ pub struct Applier<S: StateMachine> {
     checkpoint: Checkpoint,
     codec: Option<ResponseCodec<S::Response>>,
     session_file: SessionFile,
+    pub(crate) interceptor: AssertUnwindSafe<Option<Box<dyn Interceptor<S>>>>,
     pub(super) on_disk: bool,
     pub(super) has_digest: bool,
     pub(super) application_version: u32,
@@ -91,6 +93,7 @@ impl<S: StateMachine> Applier<S> {
             checkpoint: stored.flatten().unwrap_or_default(),
             codec,
             session_file: SessionFile::default(),
+            interceptor: AssertUnwindSafe(None),
             on_disk,
         })
     }
@@ -178,9 +181,10 @@ impl<S: StateMachine> Applier<S> {
             return Ok(());
         }
         let context = self.checkpoint.ledger.context(id.index);
-        match self.machine.as_disk() {
-            Some(disk) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::machine)?,
-            None => self.machine.migrate(from + 1..=to, &context),
+        match (self.machine.as_disk(), &*self.interceptor) {
+            (Some(disk), _) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::machine)?,
+            (None, Some(interceptor)) => interceptor.migrate(&mut self.machine, from + 1..=to, &context),
+            (None, None) => self.machine.migrate(from + 1..=to, &context),
         }
         Ok(())
     }
@@ -246,9 +250,10 @@ impl<S: StateMachine> Applier<S> {
         if count == 0 {
             return Ok(());
         }
-        let responses = match self.machine.as_disk() {
-            Some(disk) => disk.apply(commands, &pending.contexts).map_err(ApplyError::machine)?,
-            None => self.machine.apply_with(commands, &pending.contexts),
+        let responses = match (self.machine.as_disk(), &*self.interceptor) {
+            (Some(disk), _) => disk.apply(commands, &pending.contexts).map_err(ApplyError::machine)?,
+            (None, Some(interceptor)) => interceptor.apply(&mut self.machine, commands, &pending.contexts),
+            (None, None) => self.machine.apply_with(commands, &pending.contexts),
         };
         if responses.len() != count {
             let responses = responses.len();
@@ -336,6 +341,9 @@ impl<S: StateMachine> Applier<S> {
         // A storage failure is the cause of the state machine's error, and must not pass if that ignored it.
         snapshot.finish()?;
         restored?;
+        if let Some(interceptor) = &*self.interceptor {
+            interceptor.restored(&self.machine, self.applied().index);
+        }
         self.commit(true)
     }
 
