@@ -39,9 +39,16 @@
 //! # Determinism
 //!
 //! The runtime has one thread, and time advances only when all tasks are idle. For a seed to replay, the program must
-//! use `biased` in `tokio::select!`, read only Tokio's clock, and derive randomness from [`Boot::seed`]. It must use no
-//! threads. The clock waits for `spawn_blocking`, but such a call ends at an arbitrary point among the tasks of the same
-//! instant, which can change the trace. A failure report warns if its seed did not replay.
+//! read only Tokio's clock, derive randomness from [`Boot::seed`], and use no threads. The clock waits for
+//! `spawn_blocking`, but such a call ends at an arbitrary point among the tasks of the same instant.
+//!
+//! A Raft `Node` needs no special settings: here it takes its randomness and wall clock from the seed, and runs its
+//! storage and snapshots on the simulation's thread.
+//!
+//! Tokio chooses at random among the ready branches of a `select!` that is not `biased`, and among the tasks that wait
+//! on one `watch` channel. It accepts a seed for this only if it is built with `RUSTFLAGS="--cfg tokio_unstable"`.
+//!
+//! If a seed does not replay, its failure report says so and shows the first difference between two runs.
 //!
 //! # Cost
 //!

@@ -1,11 +1,10 @@
 //! Running many seeds, and shrinking and replaying a failure.
 
 mod failure;
-mod panics;
+pub(crate) mod panics;
 mod shrink;
 mod totals;
 
-use std::any::Any;
 use std::fmt;
 use std::num::ParseIntError;
 use std::ops::Range;
@@ -206,6 +205,16 @@ impl Seeds {
         self.range.clone()
     }
 
+    /// Returns the number of runs to spend on shrinking a failure.
+    pub fn shrink_runs(&self) -> usize {
+        self.shrink_runs
+    }
+
+    /// Returns the directory for the files of a failure.
+    pub fn out_directory(&self) -> PathBuf {
+        self.out.clone().unwrap_or_else(|| std::env::temp_dir().join("quorate-sim"))
+    }
+
     /// Runs the scenario for each seed. A panic counts as the violation `nothing panics`.
     ///
     /// Inconclusive runs are only counted, in [`Summary::undecided`].
@@ -324,7 +333,7 @@ impl Seeds {
         match result {
             Ok(totals) => totals.conclude(self),
             Err(mut failure) => {
-                let out = self.out.clone().unwrap_or_else(|| std::env::temp_dir().join("quorate-sim"));
+                let out = self.out_directory();
                 // A report without pictures is better than none.
                 if let Err(error) = failure.save(&out) {
                     println!(
@@ -348,10 +357,11 @@ impl Seeds {
         // The recorded run may describe the violation in more detail.
         let told =
             first.result.as_ref().err().filter(|told| told.invariant == found.violation.invariant).cloned();
+        let difference = first.run.trace.first_difference(&second.run.trace);
         let replayed = told.is_some()
             && first.run.trace.hash() == found.hash
             // The hash covers only part of the messages' and tasks' contents.
-            && first.run.trace.records() == second.run.trace.records();
+            && difference.is_none();
         // A run that does not replay cannot be shrunk, and a misconfigured scenario needs no shrinking.
         let is_shrinkable = replayed && found.violation.invariant != CARRIED_OUT;
         let runs = if is_shrinkable { self.shrink_runs } else { 0 };
@@ -384,6 +394,7 @@ impl Seeds {
             lines: run.trace.lines(),
             replay: self.replay_of(found.seed),
             records,
+            difference,
             shrunk,
             saved: Vec::new(),
         }
@@ -439,7 +450,7 @@ impl Seeds {
         panics::watch();
         // After a panic, the run is only read for its trace.
         let result = catch_unwind(AssertUnwindSafe(|| scenario(&mut run)))
-            .unwrap_or_else(|panic| Err(Violation::new("nothing panics", panic_text(panic.as_ref()))));
+            .unwrap_or_else(|panic| Err(Violation::new("nothing panics", panics::text(panic.as_ref()))));
         let panicked_at = panics::place();
         let result = result.and_then(|()| match run.trace.ignored() {
             Some(fault) => Err(Violation::new(CARRIED_OUT, fault)),
@@ -450,6 +461,17 @@ impl Seeds {
         }
         RunResult { run, result, panicked_at }
     }
+}
+
+/// Runs `scenario` without printing its panics, for a custom shrinker.
+///
+/// # Errors
+///
+/// Returns the scenario's violation, or `nothing panics` if it panics.
+pub fn quietly<T>(scenario: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
+    let _quiet = panics::Quiet::new();
+    catch_unwind(AssertUnwindSafe(scenario))
+        .unwrap_or_else(|panic| Err(Violation::new("nothing panics", panics::text(panic.as_ref()))))
 }
 
 /// How often each seed runs.
@@ -472,11 +494,6 @@ struct Found {
     hash: u64,
     /// The source location of the last panic, which identifies it better than its message.
     panicked_at: Option<String>,
-}
-
-fn panic_text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").into()
 }
 
 fn variable<T, E>(

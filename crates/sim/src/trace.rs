@@ -201,6 +201,16 @@ impl Trace {
         self.0.borrow().records.iter().cloned().collect()
     }
 
+    /// Formats the first kept records that differ between two traces, or returns `None` if they are equal.
+    pub(crate) fn first_difference(&self, other: &Self) -> Option<[String; 2]> {
+        let (ours, theirs) = (&self.0.borrow().records, &other.0.borrow().records);
+        let at = (0..ours.len().max(theirs.len())).find(|at| ours.get(*at) != theirs.get(*at))?;
+        Some(
+            [ours, theirs]
+                .map(|records| records.get(at).map_or("(the run ends)".to_owned(), Record::to_string)),
+        )
+    }
+
     /// Renders the last `events_max` events as an SVG space-time diagram.
     ///
     /// It shows a lifeline per node, roles as bands, messages as arrows (dashed if lost), faults and the violation.

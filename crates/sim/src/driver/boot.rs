@@ -1,10 +1,11 @@
-use std::any::Any;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::NodeId;
 use quorate_transport::Transport;
 use tokio::task::JoinSet;
+
+use crate::seeds::panics::text;
 
 /// The startup context of one process incarnation, passed to [`Program::start`](super::Program::start).
 #[doc(alias = "incarnation")]
@@ -27,7 +28,7 @@ pub struct Boot {
 pub(super) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 
 impl Boot {
-    /// Spawns a task that is aborted when the node crashes. A panic in it fails the run as `nothing panics`.
+    /// Spawns a task that is aborted when the node crashes. The report of a panic in it names the node.
     ///
     /// Tasks spawned by other means outlive the crash, without a network. They must exit when the node's handle is
     /// dropped, and [`Program::crash`](super::Program::crash) must cut them off from durable state.
@@ -55,11 +56,6 @@ impl Tasks {
     pub(super) fn abort(&self) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
     }
-}
-
-fn text(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").into()
 }
 
 impl fmt::Debug for Boot {

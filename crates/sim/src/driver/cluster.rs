@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, Rng, Time};
-use quorate_transport::{Faulty, MemoryNetwork, Transport};
+use quorate_transport::{Faulty, Incoming, MemoryNetwork, Transport};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -18,7 +18,7 @@ use super::witness::{Kind, Passage, Seen, Watched, Wires};
 use crate::faults::Faults;
 use crate::partition::Partition;
 use crate::scheduler::{LinkFault, Scheduler};
-use crate::seeds::Run;
+use crate::seeds::{Run, panics};
 use crate::trace::{Trace, What, cut};
 use crate::violation::Violation;
 use crate::world::StepKind;
@@ -42,7 +42,7 @@ pub(super) struct Inner<P: Program> {
     pub(super) trace: Trace,
     link_faults: Cell<u64>,
     rng: RefCell<Rng>,
-    seed: u64,
+    pub(super) seed: u64,
     began: Instant,
     wires: Wires,
 }
@@ -245,6 +245,7 @@ impl<P: Program> Cluster<P> {
             }
         };
         self.0.network.crash(node);
+        self.0.wires.disconnected(node);
         tasks.abort();
         self.event(StepKind::Crashed, node.get());
         self.0.trace.record(|| What::Crashed { node });
@@ -362,6 +363,9 @@ impl<P: Program> Cluster<P> {
                 return Err(Violation::new("nothing panics", format!("n{id}: {panic}")));
             }
         }
+        if let Some(panic) = panics::take_first() {
+            return Err(Violation::new("nothing panics", panic));
+        }
         // A check may register another, which runs from the next round on.
         let mut checks = std::mem::take(&mut *self.0.invariants.borrow_mut());
         let broken = checks
@@ -407,16 +411,35 @@ impl<P: Program> Cluster<P> {
                 Passage::Arrived { message, sent, kind, content } => {
                     trace.event(at, StepKind::Message { from }.code(), to.get());
                     let Some(content) = content else { continue };
-                    let kind = match kind {
-                        Kind::OneWay => "",
-                        Kind::Call => "call ",
-                        Kind::Answer => "answer ",
-                    };
-                    let label = || format!("{kind}{}", self.0.program.describe(&content));
-                    trace.record(|| What::Delivered { message, from, to, sent, label: cut(label()) });
+                    trace.record(|| What::Delivered {
+                        message,
+                        from,
+                        to,
+                        sent,
+                        label: self.label(kind, &content),
+                    });
+                }
+                Passage::Lost { message, sent, kind, content, how } => {
+                    trace.advance(at);
+                    trace.record(|| What::Lost {
+                        message,
+                        from,
+                        to,
+                        sent,
+                        how,
+                        label: self.label(kind, &content),
+                    });
                 }
             }
         }
+    }
+
+    fn label(&self, kind: Kind, content: &Incoming) -> String {
+        cut(match kind {
+            Kind::OneWay => self.0.program.describe(content),
+            Kind::Call => format!("call {}", self.0.program.describe(content)),
+            Kind::Answer => format!("answer {}", self.0.program.describe_answer(content)),
+        })
     }
 
     /// Stops all nodes and mixes their network events into the trace.

@@ -33,6 +33,11 @@ pub trait Program: 'static {
         format!("protocol {}, {} bytes", message.protocol, message.body.len())
     }
 
+    /// Describes the answer to a call. The default is [`describe`](Self::describe).
+    fn describe_answer(&self, answer: &Incoming) -> String {
+        self.describe(answer)
+    }
+
     /// Declares which of [`Faults::disks`](crate::Faults::disks) the program injects into its simulated disks. Default:
     /// none.
     fn disk_faults(&self) -> DiskPromise {

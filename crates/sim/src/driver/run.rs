@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::cluster::Cluster;
 use super::nemesis;
 use super::program::{Plan, Program};
-use crate::seeds::Run;
+use crate::seeds::{Run, panics};
 use crate::violation::Violation;
 
 /// Starts a cluster on a new runtime, runs `scenario`, and shuts the cluster down.
@@ -17,8 +17,8 @@ use crate::violation::Violation;
 ///
 /// # Errors
 ///
-/// Returns the first violation: an error from the scenario or an invariant, a failed node start, a panicked node task,
-/// or an exceeded [`Plan::limit`].
+/// Returns the first violation: an error from the scenario or an invariant, a failed node start, an exceeded
+/// [`Plan::limit`], or a panic on the simulation's thread, even one that a task or other code has caught.
 ///
 /// # Panics
 ///
@@ -30,22 +30,26 @@ pub fn simulate<P: Program>(
     scenario: impl AsyncFnOnce(Cluster<P>) -> Result<(), Violation>,
 ) -> Result<(), Violation> {
     assert!(plan.nodes > 0, "Plan::nodes must be at least 1");
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.map_err(|error| {
+    let mut builder = Builder::new_current_thread();
+    #[cfg(tokio_unstable)]
+    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&run.seed.to_le_bytes()));
+    let runtime = builder.enable_time().start_paused(true).build().map_err(|error| {
         Violation::new("a runtime starts", format!("cannot create a Tokio runtime: {error}"))
     })?;
     let local = LocalSet::new();
+    drop(panics::take_first());
     let result = local.block_on(&runtime, async {
         let cluster = Cluster::new(run, plan, program);
+        let _seeded = quorate_driver::simulation::enter(!cluster.0.seed);
         let nemesis = tokio::task::spawn_local(nemesis::watch(cluster.clone()));
-        let course = async {
+        let mut course = Box::pin(async {
             cluster.start_all().await?;
             scenario(cluster.clone()).await
-        };
+        });
         let result = tokio::select! {
             biased;
             violation = cluster.violated() => Err(violation),
-            ended = timeout(plan.limit, course) => ended.unwrap_or_else(|_| {
+            ended = timeout(plan.limit, &mut course) => ended.unwrap_or_else(|_| {
                 let detail = format!("still running after {:?}; look for a hang or raise Plan::limit", plan.limit);
                 Err(Violation::new("the scenario ends", detail))
             }),
@@ -54,6 +58,8 @@ pub fn simulate<P: Program>(
         if let Err(violation) = &result {
             cluster.tell(violation);
         }
+        // Only now, or its pending calls would appear as lost before the violation.
+        drop(course);
         nemesis.abort();
         cluster.stop_all();
         result

@@ -1,17 +1,19 @@
-//! A transport wrapper that records sends and deliveries for the trace.
+//! A transport wrapper that records sends, deliveries and losses for the trace.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{Fingerprint, NodeId, Time};
+use quorate_core::{BootId, Fingerprint, NodeId, Time};
 use quorate_transport::{
-    AddressError, Body, CallError, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
+    AddressError, Body, CallError, Faulty, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
     RegisterError, Registration, SendError, Status, Transport,
 };
 use tokio::time::Instant;
+
+use crate::trace::Loss;
 
 /// The events of all transports since they were last collected.
 #[derive(Clone)]
@@ -21,13 +23,25 @@ struct Inner {
     began: Instant,
     messages: u64,
     log: Vec<Seen>,
-    /// The IDs and send times of messages in flight. Kept only while the trace is recording.
-    in_flight: Option<BTreeMap<Key, VecDeque<(u64, Time)>>>,
-    kept: usize,
+    /// The messages in flight, by ID. Kept only while the trace is recording.
+    in_flight: Option<BTreeMap<u64, Flight>>,
+    /// The ID and send time of the last arrival with each key, for its duplicates.
+    arrivals: BTreeMap<Key, (u64, Time)>,
+    /// The incarnation of each node that is on the network.
+    running: BTreeMap<NodeId, BootId>,
 }
 
 /// Sender, receiver and content hash. Messages are never corrupted here, so this identifies one.
 type Key = (NodeId, NodeId, u64);
+
+struct Flight {
+    key: Key,
+    sent: Time,
+    kind: Kind,
+    content: Incoming,
+    /// The ID of the call that it answers.
+    answers: Option<u64>,
+}
 
 /// An observed transport event.
 pub(super) struct Seen {
@@ -49,6 +63,14 @@ pub(super) enum Passage {
         kind: Kind,
         content: Option<Incoming>,
     },
+    /// Seen only while the trace is recording.
+    Lost {
+        message: u64,
+        sent: Time,
+        kind: Kind,
+        content: Incoming,
+        how: Loss,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -61,54 +83,88 @@ pub(super) enum Kind {
 impl Wires {
     pub(super) fn new(began: Instant, is_read: bool) -> Self {
         let in_flight = is_read.then(BTreeMap::new);
-        Self(Arc::new(Mutex::new(Inner { began, messages: 0, log: Vec::new(), in_flight, kept: 0 })))
+        Self(Arc::new(Mutex::new(Inner {
+            began,
+            messages: 0,
+            log: Vec::new(),
+            in_flight,
+            arrivals: BTreeMap::new(),
+            running: BTreeMap::new(),
+        })))
     }
 
     pub(super) fn take(&self) -> Vec<Seen> {
         std::mem::take(&mut self.lock().log)
     }
 
-    fn sent(&self, from: NodeId, to: NodeId, hash: u64) -> u64 {
+    /// A crash loses the messages to and from the node.
+    pub(super) fn disconnected(&self, node: NodeId) {
+        self.lock().running.remove(&node);
+        self.lose(Loss::Down, |_, Flight { key: (from, to, _), .. }| *from == node || *to == node);
+    }
+
+    fn sent(&self, from: NodeId, to: NodeId, kind: Kind, message: &Message, answers: Option<u64>) -> u64 {
+        let Message { protocol, channel, body, .. } = message;
+        let hash = digest(kind, *protocol, *channel, body.chunks());
         let mut inner = self.lock();
-        let (at, message) = (inner.now(), inner.messages);
+        let (at, number) = (inner.now(), inner.messages);
         inner.messages += 1;
-        inner.log.push(Seen { at, from, to, hash, passage: Passage::Sent { message } });
-        if inner.kept >= IN_FLIGHT_MAX {
-            // Most tracked messages were lost long ago.
-            (inner.kept, inner.in_flight) = (0, Some(BTreeMap::new()));
-        }
+        inner.log.push(Seen { at, from, to, hash, passage: Passage::Sent { message: number } });
         if let Some(in_flight) = &mut inner.in_flight {
-            in_flight.entry((from, to, hash)).or_default().push_back((message, at));
-            inner.kept += 1;
+            if in_flight.len() == TRACKED_MAX {
+                in_flight.pop_first();
+            }
+            let content = incoming(*protocol, *channel, body.to_bytes());
+            in_flight.insert(number, Flight { key: (from, to, hash), sent: at, kind, content, answers });
         }
-        message
+        number
     }
 
     /// Forgets a message that the transport refused to send.
-    fn refused(&self, from: NodeId, to: NodeId, hash: u64, refused: u64) {
+    fn refused(&self, refused: u64) {
         let mut inner = self.lock();
         let is_it = |seen: &Seen| matches!(seen.passage, Passage::Sent { message } if message == refused);
         if inner.log.last().is_some_and(is_it) {
             inner.log.pop();
         }
-        if let Some(queue) = inner.in_flight.as_mut().and_then(|known| known.get_mut(&(from, to, hash))) {
-            queue.retain(|(message, _)| *message != refused);
-        }
+        inner.in_flight.as_mut().map(|in_flight| in_flight.remove(&refused));
     }
 
-    fn arrived(&self, from: NodeId, to: NodeId, kind: Kind, content: &Incoming) {
-        let hash = digest(kind, content.protocol, content.channel, std::iter::once(&content.body));
+    fn lose(&self, how: Loss, is_lost: impl Fn(u64, &Flight) -> bool) {
         let mut inner = self.lock();
         let at = inner.now();
-        let is_read = inner.in_flight.is_some();
-        let queue = inner.in_flight.as_mut().and_then(|known| known.get_mut(&(from, to, hash)));
-        // Keep the last entry, in case the message was duplicated.
-        let known =
-            queue.and_then(|queue| if queue.len() > 1 { queue.pop_front() } else { queue.front().copied() });
-        let (message, sent) = known.unwrap_or((u64::MAX, at));
-        let content = is_read.then(|| content.clone());
-        let passage = Passage::Arrived { message, sent, kind, content };
-        inner.log.push(Seen { at, from, to, hash, passage });
+        let Inner { in_flight: Some(in_flight), log, .. } = &mut *inner else { return };
+        in_flight.retain(|&message, flight| {
+            if !is_lost(message, flight) {
+                return true;
+            }
+            let Flight { key: (from, to, hash), sent, kind, .. } = *flight;
+            let passage = Passage::Lost { message, sent, kind, content: flight.content.clone(), how };
+            log.push(Seen { at, from, to, hash, passage });
+            false
+        });
+    }
+
+    /// Returns the message's ID.
+    fn arrived(&self, from: NodeId, to: NodeId, kind: Kind, content: &Incoming) -> u64 {
+        let hash = digest(kind, content.protocol, content.channel, std::iter::once(&content.body));
+        let mut inner = self.lock();
+        let (at, key) = (inner.now(), (from, to, hash));
+        let Inner { in_flight, arrivals, log, .. } = &mut *inner;
+        if let Some(in_flight) = in_flight {
+            let oldest = in_flight.iter().find(|(_, flight)| flight.key == key);
+            if let Some((message, sent)) = oldest.map(|(message, flight)| (*message, flight.sent)) {
+                in_flight.remove(&message);
+                if arrivals.len() == TRACKED_MAX {
+                    arrivals.clear();
+                }
+                arrivals.insert(key, (message, sent));
+            }
+        }
+        let (message, sent) = arrivals.get(&key).copied().unwrap_or((u64::MAX, at));
+        let content = in_flight.is_some().then(|| content.clone());
+        log.push(Seen { at, from, to, hash, passage: Passage::Arrived { message, sent, kind, content } });
+        message
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -125,13 +181,19 @@ impl Inner {
 
 /// A node's transport, with its traffic recorded.
 pub(super) struct Watched {
-    inner: Arc<dyn Transport>,
+    inner: Arc<Faulty>,
     wires: Wires,
 }
 
 impl Watched {
-    pub(super) fn new(inner: Arc<dyn Transport>, wires: Wires) -> Self {
+    pub(super) fn new(inner: Arc<Faulty>, wires: Wires) -> Self {
+        wires.lock().running.insert(inner.local().node, inner.local().boot);
         Self { inner, wires }
+    }
+
+    /// Tasks can outlive a crash, but what they send is no part of the run.
+    fn has_crashed(&self) -> bool {
+        self.wires.lock().running.get(&self.local().node) != Some(&self.local().boot)
     }
 }
 
@@ -178,15 +240,25 @@ impl Transport for Watched {
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        let (here, hash) = (self.local().node, digest_of(Kind::OneWay, &message));
-        let number = self.wires.sent(here, to, hash);
-        self.inner.try_send(to, message).inspect_err(|_| self.wires.refused(here, to, hash, number))
+        if self.has_crashed() {
+            return self.inner.try_send(to, message);
+        }
+        let number = self.wires.sent(self.local().node, to, Kind::OneWay, &message, None);
+        let lost = self.inner.counts().lost;
+        self.inner.try_send(to, message).inspect_err(|_| self.wires.refused(number))?;
+        let is_down = !self.wires.lock().running.contains_key(&to);
+        if is_down || self.inner.counts().lost > lost {
+            self.wires.lose(if is_down { Loss::Down } else { Loss::Dropped }, |message, _| message == number);
+        }
+        Ok(())
     }
 
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        let (here, hash) = (self.local().node, digest_of(Kind::Call, &message));
-        let (protocol, channel) = (message.protocol, message.channel);
-        self.wires.sent(here, to, hash);
+        if self.has_crashed() {
+            return self.inner.call(to, message).await;
+        }
+        let (here, protocol, channel) = (self.local().node, message.protocol, message.channel);
+        let _call = Call(&self.wires, self.wires.sent(here, to, Kind::Call, &message, None));
         let answer = self.inner.call(to, message).await?;
         self.wires.arrived(to, here, Kind::Answer, &incoming(protocol, channel, answer.clone()));
         Ok(answer)
@@ -211,6 +283,15 @@ impl Transport for Watched {
     }
 }
 
+/// When a call ends, its request or answer is lost if it is still in flight.
+struct Call<'a>(&'a Wires, u64);
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        self.0.lose(Loss::Dropped, |message, flight| message == self.1 || flight.answers == Some(self.1));
+    }
+}
+
 struct WatchedHandler {
     inner: Arc<dyn Handler>,
     wires: Wires,
@@ -225,11 +306,12 @@ impl Handler for WatchedHandler {
     }
 
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        self.wires.arrived(from.node, self.here, Kind::Call, &call);
+        let number = self.wires.arrived(from.node, self.here, Kind::Call, &call);
         let (protocol, channel) = (call.protocol, call.channel);
         let answer = self.inner.on_call(from, call).await?;
-        self.wires.sent(self.here, from.node, digest(Kind::Answer, protocol, channel, answer.chunks()));
-        Ok(answer)
+        let answer = Message::new(protocol, answer).on_channel(channel);
+        self.wires.sent(self.here, from.node, Kind::Answer, &answer, Some(number));
+        Ok(answer.body)
     }
 }
 
@@ -237,10 +319,6 @@ fn incoming(protocol: ProtocolId, channel: u64, body: Bytes) -> Incoming {
     let mut incoming = Incoming::new(protocol, body);
     incoming.channel = channel;
     incoming
-}
-
-fn digest_of(kind: Kind, message: &Message) -> u64 {
-    digest(kind, message.protocol, message.channel, message.body.chunks())
 }
 
 /// Hashes the bytes, independently of how they are split into chunks.
@@ -256,5 +334,5 @@ fn digest<'a>(
     hash.finish()
 }
 
-/// The maximum number of in-flight messages tracked.
-const IN_FLIGHT_MAX: usize = 100_000;
+/// The maximum number of messages in flight, and of arrivals, that are remembered.
+const TRACKED_MAX: usize = 10_000;

@@ -36,6 +36,8 @@ pub struct Failure {
     /// The files that [`save`](Failure::save) wrote.
     pub saved: Vec<PathBuf>,
     pub(super) records: Records,
+    /// The first events that differ between two runs of the seed.
+    pub(super) difference: Option<[String; 2]>,
 }
 
 /// A minimized run that violates the same invariant as the original.
@@ -133,6 +135,9 @@ impl fmt::Display for Failure {
         writeln!(f, "  replay    {}", self.replay)?;
         if !self.replayed {
             writeln!(f, "  WARNING   the seed did not replay: the scenario is not deterministic")?;
+            if let Some([one, other]) = &self.difference {
+                writeln!(f, "  the first difference between two runs:\n{one}\n{other}")?;
+            }
         }
         if let Some(shrunk) = &self.shrunk {
             writeln!(

@@ -1,5 +1,6 @@
-//! Captures a panic's source location, which its payload lacks.
+//! Sees the panics of this thread: their source location, which a payload lacks, and those that other code catches.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic;
 use std::sync::Once;
@@ -7,12 +8,19 @@ use std::sync::Once;
 thread_local! {
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
     static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
+    static FIRST: RefCell<Option<String>> = const { RefCell::new(None) };
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Starts recording the locations of panics on this thread. The process's panic hook still runs, and other threads are
 /// not affected.
 pub(super) fn watch() {
+    install_hook();
+    IS_WATCHED.set(true);
+    PLACE.set(None);
+}
+
+fn install_hook() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = panic::take_hook();
@@ -20,13 +28,28 @@ pub(super) fn watch() {
             if IS_WATCHED.get() {
                 PLACE.set(panic.location().map(ToString::to_string));
             }
-            if !(IS_QUIET.get() && IS_WATCHED.get()) {
+            let place = panic.location().map(|place| format!(", at {place}")).unwrap_or_default();
+            // The thread may be ending.
+            let _ = FIRST.try_with(|first| {
+                first.borrow_mut().get_or_insert_with(|| text(panic.payload()) + &place);
+            });
+            if !IS_QUIET.get() {
                 before(panic);
             }
         }));
     });
-    IS_WATCHED.set(true);
-    PLACE.set(None);
+}
+
+/// Describes this thread's first panic since the last call, even if it was caught.
+#[cfg(feature = "tokio")]
+pub(crate) fn take_first() -> Option<String> {
+    install_hook();
+    FIRST.take()
+}
+
+pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").into()
 }
 
 /// The location of this thread's last panic since `watch`.
@@ -40,6 +63,7 @@ pub(super) struct Quiet(bool);
 
 impl Quiet {
     pub(super) fn new() -> Self {
+        install_hook();
         Self(IS_QUIET.replace(true))
     }
 }
