@@ -1,0 +1,26 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+mod error;
+mod harness;
+mod history;
+mod journal;
+mod machine;
+mod plan;
+mod release;
+mod replicas;
+mod report;
+mod run;
+mod search;
+mod service;
+
+pub use error::Error;
+pub use harness::Harness;
+pub use machine::Machine;
+pub use quorate_core::Rng;
+pub use quorate_raft as raft;
+pub use quorate_sim::driver::Boot;
+pub use quorate_sim::seeds::Summary;
+pub use report::Report;
+pub use service::{Service, ServiceError};

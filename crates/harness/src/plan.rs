@@ -1,0 +1,180 @@
+//! The calls and faults of a run, fixed before it starts so that a shrinker can remove any of them.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use quorate_core::Rng;
+
+use crate::machine::{CallKind, Value};
+use crate::release::Releases;
+
+#[derive(Clone)]
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) size: Size,
+    pub(crate) latency: Range<Duration>,
+    pub(crate) snapshot_after_entries: u64,
+    /// In order of time.
+    pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Size {
+    pub(crate) nodes: usize,
+    pub(crate) calls: usize,
+}
+
+#[derive(Clone)]
+pub(crate) struct Step {
+    /// The time since the cluster formed.
+    pub(crate) at: Duration,
+    /// A position in the member list, which outlasts replacements.
+    pub(crate) slot: usize,
+    pub(crate) kind: StepKind,
+}
+
+#[derive(Clone)]
+pub(crate) enum StepKind {
+    Call { client: usize, release: usize, kind: CallKind, input: Value },
+    Fault { fault: Fault, aims_at_leader: bool, lasting: Duration },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fault {
+    Crash,
+    CrashDuringWrite,
+    CrashAll,
+    /// Cuts the node off from the other nodes. Clients still reach it.
+    Isolate,
+    /// The same, together with as many neighbours as still make a minority.
+    Split,
+    DropIncoming,
+    DropOutgoing,
+    DropAnswers,
+    LossyNetwork,
+    Snapshot,
+    TransferLeadership,
+    LoseDisk,
+    /// Replaces the node in one membership change.
+    Replace,
+    /// Adds a node, and then removes this one.
+    GrowAndShrink,
+    Upgrade,
+}
+
+impl Plan {
+    /// # Errors
+    ///
+    /// If a generated value does not encode.
+    pub(crate) fn generate(seed: u64, size: Size, releases: &Releases) -> Result<Self, String> {
+        let mut rng = Rng::from_seed(seed);
+        let (mut inputs, mut steps, mut at) = (rng.fork(), Vec::new(), Duration::ZERO);
+        let upgrade_from = (releases.0.len() > 1).then(|| rng.index(size.calls.div_ceil(2)));
+        // Swarm testing: each run has its own subset of the faults, at its own rate.
+        let faults = Vec::from_iter(FAULTS.into_iter().filter(|_| rng.chance(500_000)));
+        let fault_chance = [100_000, 200_000, 300_000][rng.index(3)];
+        // A constant latency shrinks best, because a message's delay then does not depend on earlier messages.
+        let latency = [ms(1)..ms(1), ms(3)..ms(3), ms(1)..ms(10)][rng.index(3)].clone();
+        for number in 0..size.calls {
+            // Bursts make calls overlap.
+            let gap_max = if rng.chance(400_000) { ms(5) } else { ms(400) };
+            at += rng.duration(Duration::ZERO..gap_max);
+            let release =
+                usize::from(upgrade_from.is_some_and(|first| number > first) && rng.chance(750_000));
+            let ((kind, input), client) = (releases.0[release].generate(&mut inputs)?, rng.index(CLIENTS));
+            let slot = rng.index(size.nodes);
+            steps.push(Step { at, slot, kind: StepKind::Call { client, release, kind, input } });
+            if !faults.is_empty() && rng.chance(fault_chance) {
+                let (fault, aims_at_leader) = (faults[rng.index(faults.len())], rng.chance(400_000));
+                let kind = StepKind::Fault { fault, aims_at_leader, lasting: ms(rng.range(50..2000)) };
+                // The fault strikes within a few round trips of the call, at the node that a service's client calls.
+                let delay = rng.duration(Duration::ZERO..8 * (latency.start + latency.end) / 2);
+                steps.push(Step { at: at + delay, slot, kind });
+            }
+            if upgrade_from == Some(number) {
+                let kind = StepKind::Fault { fault: Fault::Upgrade, aims_at_leader: false, lasting: ms(50) };
+                let pace = ms(rng.range(50..700));
+                steps.extend((0..size.nodes).map(|slot| Step {
+                    at: at + pace * slot as u32,
+                    slot,
+                    kind: kind.clone(),
+                }));
+            }
+        }
+        steps.sort_by_key(|step| step.at);
+        Ok(Self { seed, size, latency, snapshot_after_entries: [3, 10, 1000][rng.index(3)], steps })
+    }
+
+    /// Removes the steps that a failure does not need, in at most `runs_max` calls of `still_fails`.
+    pub(crate) fn shrink(&mut self, mut runs_max: usize, mut still_fails: impl FnMut(&Self) -> bool) {
+        let mut adopt = |plan: &mut Self, candidate: Self| {
+            let is_adopted = runs_max > 0 && still_fails(&candidate);
+            runs_max = runs_max.saturating_sub(1);
+            if is_adopted {
+                *plan = candidate;
+            }
+            is_adopted
+        };
+        self.remove_chunks(&mut adopt);
+        while self.remove_prelude(&mut adopt) {
+            self.remove_chunks(&mut adopt);
+        }
+    }
+
+    /// Delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, TSE 2002). The
+    /// remaining steps keep their times.
+    fn remove_chunks(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) {
+        let mut length = self.steps.len();
+        while length > 0 {
+            let (before, mut end) = (self.steps.len(), self.steps.len());
+            // From the end, because the steps after the cause are the likeliest to be irrelevant.
+            while end > 0 {
+                let (mut candidate, start) = (self.clone(), end.saturating_sub(length));
+                candidate.steps.drain(start..end);
+                adopt(self, candidate);
+                end = start;
+            }
+            let has_shrunk = self.steps.len() < before;
+            length =
+                if length == 1 { usize::from(has_shrunk) } else { length.min(self.steps.len()).div_ceil(2) };
+        }
+    }
+
+    /// Early steps often matter only because they decide which node leads. So this tries the later steps alone, aimed
+    /// at each node in turn.
+    fn remove_prelude(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) -> bool {
+        let (nodes, count) = (self.size.nodes, self.steps.len());
+        (1..count.saturating_sub(1)).rev().flat_map(|first| (0..nodes).map(move |turn| (first, turn))).any(
+            |(first, turn)| {
+                let (mut candidate, origin) = (self.clone(), self.steps[first].at);
+                candidate.steps.drain(..first);
+                for step in &mut candidate.steps {
+                    (step.at, step.slot) = (step.at - origin, (step.slot + turn) % nodes);
+                }
+                adopt(self, candidate)
+            },
+        )
+    }
+}
+
+pub(crate) const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+pub(crate) const CLIENTS: usize = 4;
+const FAULTS: [Fault; 14] = [
+    Fault::Crash,
+    Fault::CrashDuringWrite,
+    Fault::CrashAll,
+    Fault::Isolate,
+    Fault::Split,
+    Fault::DropIncoming,
+    Fault::DropOutgoing,
+    Fault::DropAnswers,
+    Fault::LossyNetwork,
+    Fault::Snapshot,
+    Fault::TransferLeadership,
+    Fault::LoseDisk,
+    Fault::Replace,
+    Fault::GrowAndShrink,
+];
