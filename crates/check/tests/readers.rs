@@ -343,3 +343,53 @@ fn an_unpaired_surrogate_is_an_error() {
         assert!(quorate_check::read::value(r#""\ud800\udbff""#, format).is_err());
     }
 }
+
+#[test]
+fn a_malformed_value_is_an_error_with_its_line() {
+    let json = |value: &str| {
+        let event = |kind, value| format!(r#"{{"process":1,"type":"{kind}","f":"read","value":{value}}}"#);
+        format!("{}\n{}", event("invoke", "null"), event("ok", value))
+    };
+    let edn = |value: &str| {
+        format!("{{:process 1 :type :invoke :f :read}}\n{{:process 1 :type :ok :f :read :value {value}}}")
+    };
+    let log = |value: &str| format!("1 :invoke :read nil\n1 :ok :read {value}");
+    let invalid = ReadErrorKind::Expected("a valid number");
+    assert_eq!(error(&json("1x"), ModelName::Register), (2, 45, invalid));
+    let everywhere = [
+        "1x", "-1x", "1.2.3", "1e", "1e+", "1-2", "1.5N", "1/", "0x", "99r1", "2r12", "[1 2x]", ".5", "@a",
+        "##x",
+    ];
+    let files = everywhere.iter().flat_map(|value| [json(value), edn(value), log(value)]);
+    let in_json =
+        ["-", "-x", "0x1F", "1N", "1M", "[1,2x]", r#"{"a":1x}"#, "truex", r#"1,"value":2"#].map(json);
+    for file in files.chain(in_json).chain([edn("1 :value 2")]) {
+        assert_eq!(error(&file, ModelName::Register).0, 2, "{file}");
+    }
+}
+
+#[test]
+fn clojures_other_numbers_are_read() {
+    for text in ["0x1F", "+0X1fN", "2r11111", "36rV"] {
+        assert_eq!(read_of(text, "edn"), Value::Int(31), "{text}");
+    }
+    assert_eq!(read_of("-0x1F", "edn"), Value::Int(-31));
+    for text in ["1.50M", "-1/3", "##-Inf"] {
+        assert_eq!(read_of(text, "edn"), Value::Number(text.into()));
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_json_number_is_read_only_if_rust_reads_it(text in "-?[0-9][-+.0-9eExN]{0,6}") {
+        let file = format!(r#"{{"process":1,"type":"invoke","f":"write","value":{text}}}"#);
+        prop_assert_eq!(parse(file.as_bytes(), None).is_ok(), text.parse::<f64>().is_ok());
+    }
+
+    #[test]
+    fn a_malformed_edn_number_does_not_panic(text in "[-+]?[0-9][-+./0-9erxXNMé]{0,6}") {
+        let file = format!("{{:process 1 :type :invoke :f :write :value {text}}}");
+        let is_read = parse(file.as_bytes(), None).is_ok();
+        prop_assert!(is_read || text.parse::<f64>().is_err());
+    }
+}

@@ -174,12 +174,9 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Offset
             cursor.skip(1);
             Ok(Value::set(items(cursor, b'}', depth)?))
         }
-        b'#' if cursor.peek_second() == Some(b'#') => {
-            let from = cursor.at;
-            cursor.skip(2);
-            word(cursor);
-            Ok(Value::Number(cursor.slice(from).into()))
-        }
+        b'#' if cursor.peek_second() == Some(b'#') => numeral(cursor, |text| {
+            matches!(text, "##Inf" | "##-Inf" | "##NaN").then(|| Value::Number(text.into()))
+        }),
         b'#' if matches!(cursor.peek_second(), Some(b'"' | b'<')) => cursor.expected("a value"),
         b'\\' => {
             let from = cursor.at;
@@ -188,10 +185,12 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Offset
             cursor.take_while(is_word);
             Ok(Value::Word(cursor.slice(from).into()))
         }
-        b'0'..=b'9' => Ok(number::edn(word(cursor))),
-        b'-' | b'+' if cursor.peek_second().is_some_and(|digit| digit.is_ascii_digit()) => {
-            Ok(number::edn(word(cursor)))
+        b'0'..=b'9' => numeral(cursor, number::edn),
+        b'-' | b'+' | b'.' if cursor.peek_second().is_some_and(|digit| digit.is_ascii_digit()) => {
+            numeral(cursor, number::edn)
         }
+        // No symbol starts with these.
+        b'@' | b'^' | b'~' | b'`' | ..b' ' => cursor.expected("a value"),
         _ => match word(cursor) {
             "" => cursor.expected("a value"),
             "nil" => Ok(Value::Nil),
@@ -200,6 +199,12 @@ pub(super) fn value(cursor: &mut Cursor<'_>, depth: u32) -> Result<Value, Offset
             other => Ok(Value::Word(other.into())),
         },
     }
+}
+
+/// Parses a word that can only be a number.
+fn numeral(cursor: &mut Cursor<'_>, parse: fn(&str) -> Option<Value>) -> Result<Value, OffsetError> {
+    let at = cursor.at;
+    parse(word(cursor)).ok_or(OffsetError { at, kind: ReadErrorKind::Expected("a valid number") })
 }
 
 fn items(cursor: &mut Cursor<'_>, close: u8, depth: u32) -> Result<Vec<Value>, OffsetError> {

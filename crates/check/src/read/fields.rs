@@ -76,6 +76,12 @@ impl ParsedFields {
             Field::Type => self.set_kind(event, at, &label(&value)),
             Field::Function => event.function = Cow::Owned(label(&value)),
             Field::Key => event.key = Some(value),
+            Field::Value if event.has_value && event.value != value => {
+                self.error.get_or_insert(OffsetError {
+                    at,
+                    kind: ReadErrorKind::Expected("one value in each event"),
+                });
+            }
             Field::Value => (event.value, event.has_value) = (value, true),
             Field::Error => event.error = value,
             Field::Time => event.time = value,

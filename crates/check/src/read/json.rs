@@ -165,7 +165,13 @@ impl Strict {
                 ('-' | '0'..='9', _) => {
                     cursor.take_while(|byte| byte.is_ascii_alphanumeric() || b"-+.".contains(&byte));
                     rewritten = Some(strict.numbers.len().to_string());
-                    strict.numbers.push(number::json(cursor.slice(at)));
+                    let Some(number) = number::json(cursor.slice(at)) else {
+                        return Self {
+                            stop: Some((at, ReadErrorKind::Expected("a valid number"))),
+                            ..strict
+                        };
+                    };
+                    strict.numbers.push(number);
                 }
                 ('a'..='z', _) => _ = cursor.take_while(|byte| byte.is_ascii_alphabetic()),
                 _ => {}

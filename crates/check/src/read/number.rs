@@ -20,31 +20,71 @@ pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     None
 }
 
-/// Parses an EDN number. Integers of any length are equal however they are written (`+7`, `007`, `7N`). So are other
-/// numbers that differ only in leading or trailing zeros. As in Clojure, `1.0` is not an integer.
-pub(super) fn edn(text: &str) -> Value {
-    if let Ok(number) = text.strip_suffix('N').unwrap_or(text).parse() {
-        return Value::Int(number);
+/// Parses a number as Clojure's EDN reader does, or returns `None` if it is malformed. Integers of any length are equal
+/// however they are written (`+7`, `007`, `7N`). So are other numbers that differ only in leading or trailing zeros. As
+/// in Clojure, `1.0` is not an integer.
+pub(super) fn edn(text: &str) -> Option<Value> {
+    let integer = text.strip_suffix('N').unwrap_or(text);
+    if let Ok(number) = integer.parse() {
+        return Some(Value::Int(number));
     }
-    let Some(decimal) = Decimal::parse(text.strip_suffix('N').unwrap_or(text)) else {
-        return Value::Number(Arc::from(text));
-    };
-    if decimal.is_integer {
-        return Value::Number(decimal.integer().into());
+    if let Some(decimal) = Decimal::parse(integer).filter(|decimal| decimal.is_integer) {
+        return Some(Value::Number(decimal.integer().into()));
     }
-    let text = decimal.plain();
-    Value::Number(if text.contains(['.', 'e']) { text } else { text + ".0" }.into())
+    if let Some(decimal) = Decimal::parse(text) {
+        let text = decimal.plain();
+        return Some(Value::Number(if text.contains(['.', 'e']) { text } else { text + ".0" }.into()));
+    }
+    let is_ratio =
+        unsigned(text).split_once('/').is_some_and(|(over, under)| is_digits(over) && is_digits(under));
+    if is_ratio || is_decimal(text.strip_suffix('M').unwrap_or(text)) {
+        return Some(Value::Number(Arc::from(text)));
+    }
+    with_radix(text)
 }
 
-/// Parses a JSON number. JSON has one number type, so `1.0`, `10e-1` and `1` are equal.
-pub(super) fn json(text: &str) -> Value {
+/// Parses a JSON number, or returns `None` if it is malformed. JSON has one number type, so `1.0`, `10e-1` and `1` are
+/// equal.
+pub(super) fn json(text: &str) -> Option<Value> {
     if let Ok(number) = text.parse() {
-        return Value::Int(number);
+        return Some(Value::Int(number));
     }
     match Decimal::parse(text).map(|decimal| decimal.plain()) {
-        Some(plain) => plain.parse().map_or_else(|_| Value::Number(plain.as_str().into()), Value::Int),
-        None => Value::Number(Arc::from(text)),
+        Some(plain) => Some(plain.parse().map_or_else(|_| Value::Number(plain.as_str().into()), Value::Int)),
+        None => (is_decimal(text) || text == "-Infinity").then(|| Value::Number(Arc::from(text))),
     }
+}
+
+/// Parses `0x1F` or `2r101`.
+fn with_radix(text: &str) -> Option<Value> {
+    let (radix, digits) = match unsigned(text).split_once(['x', 'X', 'r', 'R'])? {
+        ("0", digits) if unsigned(text)[1..].starts_with(['x', 'X']) => {
+            (16, digits.strip_suffix('N').unwrap_or(digits))
+        }
+        (radix, digits) if unsigned(text)[radix.len()..].starts_with(['r', 'R']) => {
+            (radix.parse().ok()?, digits)
+        }
+        _ => return None,
+    };
+    if !(2..=36).contains(&radix) || digits.starts_with(['+', '-']) {
+        return None;
+    }
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    edn(&format!("{sign}{}", u128::from_str_radix(digits, radix).ok()?))
+}
+
+/// Whether this is a decimal number, with an exponent of any size.
+fn is_decimal(text: &str) -> bool {
+    let (mantissa, power) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    Decimal::parse(mantissa).is_some() && is_digits(unsigned(power))
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn unsigned(text: &str) -> &str {
+    text.strip_prefix(['+', '-']).unwrap_or(text)
 }
 
 /// `digits` times ten to the power of `exponent`. The digits have no leading or trailing zeros.
@@ -70,8 +110,7 @@ impl<'a> Decimal<'a> {
             None => (rest, 0),
         };
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
-        if whole.is_empty() || !is_digits(whole) || !is_digits(fraction) {
+        if !is_digits(whole) || !(fraction.is_empty() || is_digits(fraction)) {
             return None;
         }
         let all = format!("{whole}{fraction}");
