@@ -3,6 +3,7 @@
 
 mod raft;
 mod register;
+mod reports;
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{Config, Draws, Memory, Node, RestoreError, RoleKind, StateMachine, TransportGroups};
+use quorate_raft::{Config, Memory, Node, RestoreError, RoleKind, StateMachine};
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::driver::{self, Boot, Cluster, Plan, Program};
 use quorate_sim::{Faults, Promise, Recorder, Run, Seeds, Violation};
@@ -46,12 +46,7 @@ impl Program for Rafts {
         let mut config = Config::new(boot.node).bootstrap(boot.nodes.iter().copied());
         config.snapshot_after_bytes = 2_000;
         config.snapshot_keep_entries = 5;
-        let text = |error: &dyn std::fmt::Display| error.to_string();
-        let links =
-            TransportGroups::new(boot.transport.clone()).map_err(|error| text(&error))?.links(config.group);
-        let draws = Draws { boot: boot.transport.local().boot, seed: boot.seed };
-        let node = Node::start_with(config, disk, Last::default(), std::sync::Arc::new(links), draws);
-        node.await.map_err(|error| text(&error))
+        Node::start(config, disk, Last::default(), boot.transport).await.map_err(|error| error.to_string())
     }
 
     fn crash(&self, node: NodeId, handle: Node<Last>) {
