@@ -22,7 +22,7 @@ use crate::service::{Frontend, Service};
 #[doc(alias("deterministic simulation", "fault injection", "Jepsen"))]
 #[must_use = "call `check` to run it"]
 pub struct Harness<S: Machine> {
-    application: Application<S>,
+    pub(crate) application: Application<S>,
     upgrade: Option<Arc<dyn Release>>,
     seeds: Range<u64>,
     size: Size,
@@ -192,11 +192,11 @@ fn check_application<S: Machine>(application: &Application<S>) -> Result<(), Inv
     )
 }
 
-/// The command that runs the calling test. The test harness names each thread after its test.
+/// The command that runs the calling test or program. Rust names each test's thread after the test.
 fn replay_command() -> String {
     let package = std::env::var("CARGO_PKG_NAME").map(|name| format!(" -p {name}")).unwrap_or_default();
     match std::thread::current().name().filter(|name| *name != "main") {
         Some(test) => format!("cargo test{package} -- --include-ignored --exact {test}"),
-        None => format!("cargo test{package}"),
+        None => std::env::args_os().next().unwrap_or_default().to_string_lossy().into_owned(),
     }
 }

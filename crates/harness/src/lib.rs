@@ -1,3 +1,6 @@
+//! [reports]: manual::reports
+//! [design]: manual::design
+//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -7,6 +10,7 @@ mod harness;
 mod history;
 mod journal;
 mod machine;
+pub mod manual;
 mod plan;
 mod release;
 mod replicas;

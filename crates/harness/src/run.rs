@@ -2,10 +2,12 @@
 
 mod faults;
 mod hosts;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::NodeId;
 use quorate_raft::status::{Availability, RoleKind};
 use quorate_sim::driver::{self, Cluster};
@@ -55,21 +57,25 @@ async fn scenario(cluster: &Cluster<Hosts>, plan: &Plan) -> Result<(), Violation
     observe(cluster);
     cluster.program().members().into_iter().for_each(|id| hosts::supervise(cluster, id));
     faults::set_loss(cluster, 0);
-    cluster.demand("the cluster forms", RECOVERY_MAX, settled(cluster)).await?;
+    demand(cluster, "the cluster forms", RECOVERY_MAX, settled(cluster)).await?;
     let start = Instant::now();
-    let steps = join_all(plan.steps.iter().map(|Step { at, slot, kind }| async move {
-        sleep_until(start + *at).await;
-        match kind {
-            StepKind::Call { client, release, kind, input } => {
-                call(cluster, *client, *release, *slot, *kind, input).await
+    let mut steps =
+        FuturesUnordered::from_iter(plan.steps.iter().map(|Step { at, slot, kind }| async move {
+            sleep_until(start + *at).await;
+            match kind {
+                StepKind::Call { client, release, kind, input } => {
+                    call(cluster, *client, *release, *slot, *kind, input).await
+                }
+                StepKind::Fault { fault, aims_at_leader, lasting } => {
+                    faults::inject(cluster, *fault, *slot, *aims_at_leader, *lasting).await;
+                }
             }
-            StepKind::Fault { fault, aims_at_leader, lasting } => {
-                faults::inject(cluster, *fault, *slot, *aims_at_leader, *lasting).await;
-            }
-        }
-    }));
+        }));
+    // Steps can queue behind each other, so the limit is on the time without progress.
+    let end = start + plan.steps.last().map_or(Duration::ZERO, |step| step.at);
+    let patience = || end.saturating_duration_since(Instant::now()) + RECOVERY_MAX;
+    while demand(cluster, RECOVERY, patience(), steps.next()).await?.is_some() {}
     let recovered = async {
-        steps.await;
         settled(cluster).await;
         for id in cluster.program().members() {
             while !is_current(cluster, id).await {
@@ -77,8 +83,24 @@ async fn scenario(cluster: &Cluster<Hosts>, plan: &Plan) -> Result<(), Violation
             }
         }
     };
-    let length = plan.steps.last().map_or(Duration::ZERO, |step| step.at);
-    cluster.demand("the cluster recovers after the faults", 2 * length + RECOVERY_MAX, recovered).await
+    demand(cluster, RECOVERY, RECOVERY_MAX, recovered).await
+}
+
+/// A liveness check whose violation gives the members' states.
+async fn demand<T>(
+    cluster: &Cluster<Hosts>,
+    property: &str,
+    within: Duration,
+    future: impl Future<Output = T>,
+) -> Result<T, Violation> {
+    cluster.demand(property, within, future).await.map_err(|_| {
+        let states = cluster.program().members().into_iter().map(|id| match hosts::member(cluster, id) {
+            Some(member) => format!("node {id}: {:?}", member.status().availability),
+            None => format!("node {id}: down"),
+        });
+        let states = Vec::from_iter(states).join(", ");
+        Violation::new(property, format!("no progress for {RECOVERY_MAX:?}; {states}"))
+    })
 }
 
 /// Notes elections, and ends the run at a violation in the journal.
@@ -146,5 +168,6 @@ async fn is_current(cluster: &Cluster<Hosts>, id: NodeId) -> bool {
 
 /// Stands for the journal's violation, whose name is not static.
 const REPORTED: &str = "the journal has no violation";
-const RECOVERY_MAX: Duration = Duration::from_secs(60);
+const RECOVERY: &str = "the cluster recovers after the faults";
+const RECOVERY_MAX: Duration = Duration::from_secs(30);
 const POLL: Duration = ms(20);

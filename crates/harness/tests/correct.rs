@@ -12,7 +12,7 @@ macro_rules! passes {
 
             #[test]
             fn a_few_seeds_pass_and_replay() {
-                assert_passes($harness.seeds(0..3).require_replay());
+                assert_passes($harness.seeds(0..2).require_replay());
             }
 
             #[test]

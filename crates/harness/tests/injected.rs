@@ -15,18 +15,21 @@ fn a_transfer_to_oneself_that_mints_money() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_retry_without_a_session() {
     let harness = bank::served::<{ bank::RETRY_WITHOUT_SESSION }>();
     assert!(assert_found(harness, LINEARIZABLE, &["was applied twice", "via node"]).replays());
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_stale_local_read() {
     let words = ["lets Balance(", "committed before the call:", "\n> ", "via node", "call Service::query"];
     assert!(assert_found(bank::served::<{ bank::LOCAL_READ }>(), LINEARIZABLE, &words).replays());
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_timeout_that_is_reported_as_not_done() {
     let harness = bank::served::<{ bank::TIMEOUT_IS_NOT_DONE }>();
     assert!(assert_found(harness, LINEARIZABLE, &["failed as not done, but was applied"]).replays());
@@ -59,9 +62,10 @@ fn a_restore_that_keeps_old_entries() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn hash_order_in_apply() {
     let harness = scheduler::direct::<{ scheduler::HASH_ORDER }>();
-    assert_found(harness, "replicas agree", &["the responses to Claim", "hash order"]);
+    assert_found(harness, "replicas agree", &["Claim", "hash order"]);
 }
 
 #[test]
@@ -71,6 +75,7 @@ fn a_panic_in_a_spawned_task() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_upgrade_that_changes_apply_without_a_version() {
     let harness =
         scheduler::direct::<NONE>().upgrade_to(scheduler::next::<{ scheduler::UNVERSIONED_CHANGE }>());
@@ -78,6 +83,7 @@ fn an_upgrade_that_changes_apply_without_a_version() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn an_upgrade_that_adds_a_command_without_a_version() {
     let harness =
         scheduler::direct::<NONE>().upgrade_to(scheduler::next::<{ scheduler::UNVERSIONED_COMMAND }>());

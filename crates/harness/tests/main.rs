@@ -4,6 +4,8 @@
 mod apps;
 mod correct;
 mod injected;
+mod reports;
+mod settings;
 
 use quorate_harness::{Error, Harness, Machine, Report};
 

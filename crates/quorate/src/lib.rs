@@ -36,6 +36,10 @@ pub use quorate_driver as driver;
 #[cfg_attr(docsrs, doc(cfg(feature = "failure-detector")))]
 #[doc(alias("phi accrual", "failure detection"))]
 pub use quorate_failure_detector as failure_detector;
+#[cfg(feature = "harness")]
+#[cfg_attr(docsrs, doc(cfg(feature = "harness")))]
+#[doc(alias("fault injection"))]
+pub use quorate_harness as harness;
 #[cfg(feature = "kv")]
 #[cfg_attr(docsrs, doc(cfg(feature = "kv")))]
 #[doc(alias("key-value store", "etcd"))]

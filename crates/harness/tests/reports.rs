@@ -1,0 +1,152 @@
+//! Panics, runs that do not replay, and users' text in the report and its page.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use quorate_harness::raft::client::Queryable;
+use quorate_harness::raft::{ApplyContext, Node, SerdeStateMachine};
+use quorate_harness::{Harness, Machine, Report, Service, ServiceError};
+use serde::{Deserialize, Serialize};
+
+use crate::{assert_found, failure};
+
+/// Keeps all commands, and panics at an empty one.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+struct Notes(Vec<String>);
+
+impl SerdeStateMachine for Notes {
+    type Command = String;
+    type Response = String;
+
+    fn apply(&mut self, note: String, _: &ApplyContext) -> String {
+        assert!(!note.is_empty(), "an empty note");
+        self.0.push(note.clone());
+        note
+    }
+}
+
+impl Queryable for Notes {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {
+        panic!("no queries today");
+    }
+}
+
+const MARKUP: &str = "</pre></td></title><img src=x><script>alert(1)</script>&lt;";
+
+fn notes(note: &'static str) -> Harness<Notes> {
+    Harness::new(Notes::default, move |_| note.to_owned()).calls(3).seeds(0..3)
+}
+
+fn with_markup() -> Report {
+    failure(notes(MARKUP).invariant(MARKUP, |notes| notes.0.len() < 2))
+}
+
+#[test]
+fn a_panic_in_apply_names_the_command() {
+    assert_found(notes(""), "nothing panics", &["an empty note, at ", "applies \"\" at index"]);
+}
+
+#[test]
+fn a_panic_that_raft_catches_fails_the_run() {
+    assert_found(notes("a").queries(|_| ()), "nothing panics", &["no queries today"]);
+}
+
+#[test]
+fn a_panic_in_the_generator_is_reported() {
+    let harness = Harness::new(Notes::default, |_| -> String { panic!("no ideas") });
+    assert_found(harness, "nothing panics", &["no ideas"]);
+}
+
+#[test]
+fn an_unbiased_select_is_seeded_or_reported() {
+    struct Undecided;
+    impl<S: Machine> Service<S> for Undecided {
+        async fn command(&self, node: &Node<S>, command: S::Command) -> Result<S::Response, ServiceError> {
+            for _ in 0..8 {
+                let millis = tokio::select! { () = async {} => 1, () = async {} => 2 };
+                tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+            }
+            Ok(node.propose(command).await?)
+        }
+    }
+    let harness = notes("a").calls(8).service(|_, _| Undecided).require_replay();
+    if cfg!(tokio_unstable) {
+        harness.run().unwrap();
+    } else {
+        assert!(
+            !assert_found(harness, "a seed replays", &["first differ here", "one: ", "select!"]).replays()
+        );
+    }
+}
+
+#[test]
+fn long_values_and_line_breaks_do_not_lengthen_the_report() {
+    let harness = Harness::new(Notes::default, |rng| format!("{}{}", "é\n".repeat(500), rng.index(9)));
+    let report = assert_found(
+        harness.calls(3).invariant("one\nline\x1b[2J", |notes| notes.0.len() < 2),
+        "one\nline\x1b[2J",
+        &[],
+    );
+    let text = report.to_string();
+    assert!(text.starts_with("seed 0 violates: one\\nline\\u{1b}[2J\n"));
+    assert!(text.lines().all(|line| line.chars().count() < 250));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_failure_that_needs_many_steps_still_has_a_short_report() {
+    let text = failure(notes("a").calls(40).invariant("few notes", |notes| notes.0.len() < 25)).to_string();
+    assert!(text.lines().count() + 1 < 30 && text.contains("are in the timeline"), "{text}");
+}
+
+#[test]
+fn check_saves_a_page_in_which_markup_is_text() {
+    let check = || notes(MARKUP).invariant(MARKUP, |notes| notes.0.is_empty()).check();
+    let message = catch_unwind(AssertUnwindSafe(check)).unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("--exact reports::check_saves_a_page_in_which_markup_is_text\n"), "{message}");
+    let path = message.rsplit_once("\ntimeline: ").unwrap().1;
+    let page = std::fs::read_to_string(path).unwrap();
+    std::fs::remove_file(path).unwrap();
+    assert!(page.contains("&lt;img src=x&gt;&lt;script&gt;alert(1)&lt;/script&gt;&amp;lt;"));
+    assert!(!page.contains("<img") && !page.contains("<script"));
+}
+
+mod browser {
+    use std::io::Write;
+    use std::process::Command;
+
+    #[test]
+    #[ignore = "needs Chromium"]
+    fn the_timeline_filters_by_node_and_shows_markup_as_text() {
+        let Some(chromium) = std::env::var_os("QUORATE_CHROMIUM") else {
+            return writeln!(
+                std::io::stderr(),
+                "skipped: the_timeline_filters_by_node: QUORATE_CHROMIUM is not set"
+            )
+            .unwrap();
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name| directory.path().join(name);
+        std::fs::write(path("timeline.html"), super::with_markup().timeline()).unwrap();
+        std::fs::write(path("driver.html"), include_str!("timeline-driver.html")).unwrap();
+        let mut command = Command::new(chromium);
+        command.args(["--headless", "--disable-gpu", "--no-first-run", "--disable-background-networking"]);
+        command.args(["--disable-component-update", "--disable-sync", "--allow-file-access-from-files"]);
+        // Chromium refuses to start as root with its sandbox.
+        #[cfg(unix)]
+        if std::os::unix::fs::MetadataExt::uid(&directory.path().metadata().unwrap()) == 0 {
+            command.arg("--no-sandbox");
+        }
+        command.arg(format!("--user-data-dir={}", path("profile").display()));
+        let output =
+            command.args(["--timeout=60000", "--dump-dom"]).arg(path("driver.html")).output().unwrap();
+        let dom = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            dom.contains("<output>passed</output>"),
+            "{dom}\n{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+}
