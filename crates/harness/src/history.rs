@@ -13,6 +13,7 @@ use quorate_sim::Violation;
 use crate::journal::{Action, Call, Entry, Journal, Moment};
 use crate::machine::{CallKind, State, Value};
 use crate::release::Releases;
+use crate::replicas::check_late_replay;
 use crate::report::text::{contrast, short};
 
 /// The operations of a history. The checker knows each by its index.
@@ -54,6 +55,8 @@ pub(crate) fn check(journal: &mut Journal, releases: &Releases) -> Result<(), Vi
         }
         Verdict::Violated(violation) => model.list[history.operations()[violation.blocked].call],
     };
+    // A model that is not deterministic explains nothing. Hash order can be the same by chance, hence several tries.
+    (0..16).try_for_each(|_| check_late_replay(journal, releases))?;
     let (blamed, finding) = match blocked {
         Operation::Call(number, call, _) => (Some(number), explain_call(journal, releases, call)),
         _ => (

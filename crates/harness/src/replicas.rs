@@ -105,64 +105,27 @@ impl Probe {
         let entry = Entry { at, node, release, context, action, state };
         if let Some(first) = journal.log.get(&context.index()) {
             let restarted = if first.node == node { " after a restart" } else { "" };
-            return self
-                .compare([(&self.name(first), first), (&(self.name(&entry) + restarted), &entry)], what);
+            return compare(
+                &self.releases,
+                [(&self.name(first), first), (&(self.name(&entry) + restarted), &entry)],
+                what,
+            );
         }
         if release + 1 < self.releases.0.len() {
-            let replayed =
-                self.replay_on_newest(journal, &entry).map_err(|error| Violation::new(UPGRADE, error))?;
-            self.compare([(&self.name(&entry), &entry), ("the new version", &replayed)], what)?;
+            // An upgraded node may replay any entry, even if none does in this run.
+            let previous = journal.entry_before(at).map(|entry| entry.state.copy());
+            let previous = previous.unwrap_or_else(|| self.releases.newest().initial());
+            let replayed = replay(&self.releases, previous, &entry)?;
+            compare(&self.releases, [(&self.name(&entry), &entry), ("the new version", &replayed)], what)?;
         }
         journal.log.insert(context.index(), entry);
         Ok(())
-    }
-
-    /// An upgraded node may replay any entry, even if none does in this run.
-    fn replay_on_newest(&self, journal: &Journal, entry: &Entry) -> Result<Entry, String> {
-        let previous = journal.entry_before(entry.at);
-        let mut state = previous.map_or_else(|| self.releases.newest().initial(), |entry| entry.state.copy());
-        let action = match &entry.action {
-            Action::Command { command, .. } => Action::Command {
-                command: command.clone(),
-                response: state.run_command(&command.bytes, entry.context)?,
-            },
-            Action::Migration(versions) => {
-                state.run_migration(versions.clone(), entry.context);
-                Action::Migration(versions.clone())
-            }
-        };
-        Ok(Entry { release: entry.release + 1, action, state, ..*entry })
     }
 
     fn name(&self, entry: &Entry) -> String {
         let version =
             if self.releases.0.len() > 1 { [" (old version)", " (new version)"][entry.release] } else { "" };
         format!("node {}{version}", entry.node)
-    }
-
-    /// Compares two applications of one entry.
-    fn compare(
-        &self,
-        [(one, first), (other, second)]: [(&str, &Entry); 2],
-        what: &str,
-    ) -> Result<(), Violation> {
-        let is_mixed = first.release != second.release;
-        let advice = if is_mixed {
-            "both versions must apply it alike until the application version rises"
-        } else {
-            "apply may depend on hash order, a clock or randomness"
-        };
-        if let (Some(theirs), Some(ours)) = (first.response(), second.response()) {
-            if !self.releases.same_output(CallKind::Command, theirs, ours, is_mixed) {
-                let responses = contrast([(one, &theirs.text), (other, &ours.text)]);
-                return Err(Violation::new(
-                    AGREEMENT,
-                    format!("the responses to {what} differ; {advice}\n{responses}"),
-                ));
-            }
-        }
-        let what = format!("the states after {what} differ; {advice}");
-        same_state(AGREEMENT, &what, [(one, &*first.state), (other, &*second.state)])
     }
 
     /// A state of the older version is converted as a node would convert it: through a snapshot.
@@ -174,6 +137,62 @@ impl Probe {
         newest.restore_snapshot_of(state).map_err(|error| Violation::new(UPGRADE, error))?;
         Ok(newest)
     }
+}
+
+/// Applies the whole log again, as a replica that starts now would. The run's replicas may have agreed by chance.
+pub(crate) fn check_late_replay(journal: &Journal, releases: &Releases) -> Result<(), Violation> {
+    let mut state = releases.newest().initial();
+    for (index, entry) in &journal.log {
+        let replayed = replay(releases, state, entry)?;
+        let what = match &entry.action {
+            Action::Command { command, .. } => format!("{} at index {index}", short(&command.text)),
+            Action::Migration(_) => format!("the migration at index {index}"),
+        };
+        compare(releases, [(&format!("node {}", entry.node), entry), ("a later replay", &replayed)], &what)?;
+        state = replayed.state;
+    }
+    Ok(())
+}
+
+/// Applies an entry to a state of the newest version.
+fn replay(releases: &Releases, mut state: Box<dyn State>, entry: &Entry) -> Result<Entry, Violation> {
+    let action = match &entry.action {
+        Action::Command { command, .. } => {
+            let response = state.run_command(&command.bytes, entry.context);
+            let response = response.map_err(|error| Violation::new(UPGRADE, error))?;
+            Action::Command { command: command.clone(), response }
+        }
+        Action::Migration(versions) => {
+            state.run_migration(versions.clone(), entry.context);
+            Action::Migration(versions.clone())
+        }
+    };
+    Ok(Entry { release: releases.0.len() - 1, action, state, ..*entry })
+}
+
+/// Compares two applications of one entry.
+fn compare(
+    releases: &Releases,
+    [(one, first), (other, second)]: [(&str, &Entry); 2],
+    what: &str,
+) -> Result<(), Violation> {
+    let is_mixed = first.release != second.release;
+    let advice = if is_mixed {
+        "both versions must apply it alike until the application version rises"
+    } else {
+        "apply may depend on hash order, a clock or randomness"
+    };
+    if let (Some(theirs), Some(ours)) = (first.response(), second.response()) {
+        if !releases.same_output(CallKind::Command, theirs, ours, is_mixed) {
+            let responses = contrast([(one, &theirs.text), (other, &ours.text)]);
+            return Err(Violation::new(
+                AGREEMENT,
+                format!("the responses to {what} differ; {advice}\n{responses}"),
+            ));
+        }
+    }
+    let what = format!("the states after {what} differ; {advice}");
+    same_state(AGREEMENT, &what, [(one, &*first.state), (other, &*second.state)])
 }
 
 /// Restores into the previous state, as a lagging follower does, so that leftovers show.

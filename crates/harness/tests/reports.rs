@@ -60,6 +60,32 @@ fn a_panic_in_the_generator_is_reported() {
 }
 
 #[test]
+fn a_clock_that_moves_only_after_the_run_is_blamed_on_apply() {
+    /// Stores whether it runs outside the simulation, as the model does.
+    #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+    struct Late(bool);
+    impl SerdeStateMachine for Late {
+        type Command = ();
+        type Response = ();
+
+        fn apply(&mut self, (): (), _: &ApplyContext) {
+            self.0 = tokio::runtime::Handle::try_current().is_err();
+        }
+    }
+    impl Queryable for Late {
+        type Query = ();
+        type Answer = ();
+
+        fn query(&self, (): ()) {}
+    }
+    assert_found(
+        Harness::new(Late::default, |_| ()).calls(2),
+        "replicas agree",
+        &["a later replay: Late(true)"],
+    );
+}
+
+#[test]
 fn an_unbiased_select_is_seeded_or_reported() {
     struct Undecided;
     impl<S: Machine> Service<S> for Undecided {
