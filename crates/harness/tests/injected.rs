@@ -24,7 +24,8 @@ fn a_retry_without_a_session() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_stale_local_read() {
-    let words = ["lets Balance(", "committed before the call:", "\n> ", "via node", "call Service::query"];
+    let words =
+        ["lets Balance(", "committed before the call:", "\n> ", ": query Balance(", "call Service::query"];
     assert!(assert_found(bank::served::<{ bank::LOCAL_READ }>(), LINEARIZABLE, &words).replays());
 }
 

@@ -9,6 +9,7 @@ use quorate_sim::traces::{Record, What};
 
 use super::text::{contrast, line, short};
 use crate::journal::{Call, NoteKind};
+use crate::machine::CallKind;
 use crate::run::{Ids, Outcome};
 
 #[derive(Debug)]
@@ -141,5 +142,6 @@ fn call(call: &Call, server: Option<NodeId>, ids: Ids) -> String {
             format!("{outcome} at {} ({})", seconds(at.time), short(cause))
         }
     };
-    format!("{}{via}: {} -> {result}", ids.name(call.client), short(&call.input.text))
+    let kind = if call.kind == CallKind::Query { "query " } else { "" };
+    format!("{}{via}: {kind}{} -> {result}", ids.name(call.client), short(&call.input.text))
 }
