@@ -80,7 +80,9 @@ impl Cluster {
 
     /// Restarts a node on an empty disk.
     pub(crate) async fn wipe(&mut self, node: u64) {
-        self.kill(node).await;
+        if self.servers.contains_key(&node) {
+            self.kill(node).await;
+        }
         self.logs.remove(&node);
         self.start(node).await;
     }

@@ -97,6 +97,16 @@ async fn each_disk_can_be_replaced_as_soon_as_the_previous_node_is_healthy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_range_that_fell_asleep_without_a_node_wakes_when_that_returns_empty() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    sleep(ms(3000)).await;
+    cluster.kill(3).await;
+    sleep(ms(2000)).await;
+    cluster.wipe(3).await;
+    tokio::time::timeout(ms(10_000), cluster.servers[&3].ready()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_range_that_has_lost_most_of_its_disks_is_reported_and_blocks_a_drain() {
     let mut cluster = Cluster::new(5, |_| {}).await;
     cluster.split(5).await;

@@ -71,12 +71,13 @@ impl Heartbeats {
         self.lock().iter_mut().filter_map(|(node, peer)| Some((*node, peer.push(group, &[])?))).collect()
     }
 
-    /// Notes a batch from a peer, and returns whether that was down.
+    /// Notes a batch from a peer, and returns whether that was down. An unknown peer gets batches from now on, because its
+    /// sleeping groups would otherwise never learn that this node is back with an empty disk.
     pub(super) fn heard(&self, from: NodeId) -> bool {
-        self.lock().get_mut(&from).is_some_and(|peer| {
-            peer.since_heard = 0;
-            std::mem::take(&mut peer.is_down)
-        })
+        let mut peers = self.lock();
+        let peer = peers.entry(from).or_default();
+        peer.since_heard = 0;
+        std::mem::take(&mut peer.is_down)
     }
 
     pub(super) fn down(&self) -> Vec<NodeId> {
