@@ -100,9 +100,8 @@ async fn rebalance<S: Shard>(
         return Ok(());
     }
     // Only stuck steps are left, so this rolls back no sound copy.
-    if view.steps().any(
-        |step| matches!(step, Step::AddReplica { node, .. } if !view.stays(*node) || view.is_outdated(*node)),
-    ) {
+    let is_unfit = |node| !view.stays(node) || view.is_outdated(node);
+    if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if is_unfit(*node))) {
         return Ok(executor.cancel().await?);
     }
     let plan = plans::next(&view, catalog, &monitor.reports(), 4 * server.config.executor.concurrency_max)?;

@@ -13,7 +13,7 @@ use crate::Result;
 pub(crate) async fn open(url: &str, name: &str) -> Result<(EventStore, Arc<dyn Broker>)> {
     let mut config = quorate_postgres::Config::default();
     (config.schema, config.timeout) = (name.to_owned(), crate::PATIENCE);
-    let postgres = quorate_postgres::Postgres::open_with(&connect(url).await?, config).await?;
+    let postgres = quorate_postgres::Postgres::open_with(&pool(url)?, config).await?;
     Ok((postgres.event_store(), postgres.broker()))
 }
 
@@ -21,15 +21,13 @@ pub(crate) async fn open(url: &str, name: &str) -> Result<(EventStore, Arc<dyn B
 #[cfg(feature = "postgres")]
 pub(crate) async fn drop_schema(url: &str, name: &str) -> Result {
     let statement = format!("DROP SCHEMA IF EXISTS \"{}\" CASCADE", name.replace('"', "\"\""));
-    Ok(sqlx::raw_sql(AssertSqlSafe(statement)).execute(&connect(url).await?).await.map(drop)?)
+    Ok(sqlx::raw_sql(AssertSqlSafe(statement)).execute(&pool(url)?).await.map(drop)?)
 }
 
 #[cfg(feature = "postgres")]
-async fn connect(url: &str) -> Result<PgPool> {
-    // The URL may have a password, so the error leaves it out.
-    Ok(PgPool::connect(url)
-        .await
-        .map_err(|error| format!("cannot connect to the `--postgres` server: {error}"))?)
+fn pool(url: &str) -> Result<PgPool> {
+    // `Postgres::open` waits for a server that is restarting. The URL may have a password, so the error leaves it out.
+    Ok(PgPool::connect_lazy(url).map_err(|error| format!("`--postgres` is not a valid URL: {error}"))?)
 }
 
 #[cfg(not(feature = "postgres"))]
