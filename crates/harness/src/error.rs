@@ -27,4 +27,15 @@ pub enum Error {
         /// The reason for the lowest of these seeds.
         reason: String,
     },
+    /// One variant of the commands or queries failed each time, in at least 20 calls.
+    #[error("no {what} succeeded in {calls} calls, so it is untested; one error was: {reason}")]
+    #[non_exhaustive]
+    Untested {
+        /// The variant's name, if it has one, and whether it is a command or a query.
+        what: String,
+        /// How often it was tried.
+        calls: usize,
+        /// One call's error.
+        reason: String,
+    },
 }

@@ -122,6 +122,10 @@ impl<'a> Pairing<'a> {
             });
         }
         let mut surplus = Vec::new();
+        let is_lost = |(number, call): &(usize, &Call)| {
+            call.kind == CallKind::Command && call.output().is_some() && !paired.contains_key(number)
+        };
+        let lost = Vec::from_iter(journal.calls.iter().enumerate().filter(is_lost));
         for (index, entry) in unpaired {
             let mut calls = journal.calls.iter().enumerate();
             let Some((number, call)) = calls.rfind(|(_, call)| response_to(call, entry, releases).is_some())
@@ -144,6 +148,9 @@ impl<'a> Pairing<'a> {
                 (None, None) => format!("{command} failed as not done, but was applied at index {index}"),
             };
             surplus.push((number, text));
+        }
+        if let (Some((number, call)), true) = (lost.first(), surplus.is_empty()) {
+            surplus.push((*number, format!("{} succeeded, but is not in the log", short(&call.input.text))));
         }
         operations.extend(journal.log.values().next_back().map(Operation::End));
         Self { operations, surplus }

@@ -12,6 +12,8 @@ use quorate_transport::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::report::text::sorted;
+
 /// A state machine that the harness can test. It is implemented for each type that meets the bounds.
 ///
 /// Derive `Clone`, `PartialEq` and `Debug` for the state, `PartialEq` and `Debug` for the command, and `Debug` for the
@@ -65,13 +67,13 @@ pub(crate) trait State: Debug + Send + Sync {
 
 impl Value {
     pub(crate) fn of<T: Serialize + Debug>(value: &T) -> Result<Self, String> {
-        let text = format!("{value:?}");
+        let text = sorted(&format!("{value:?}"));
         let bytes = CODEC.encode(value).map_err(|error| format!("{text} does not encode: {error}"))?;
         Ok(Self { bytes, text })
     }
 
     pub(crate) fn of_command<C: Command + Debug>(command: &C) -> Result<Self, String> {
-        let text = format!("{command:?}");
+        let text = sorted(&format!("{command:?}"));
         // The user did not write the wrapper of a serde command.
         let inner = text.strip_prefix("Typed(").and_then(|rest| rest.strip_suffix(')'));
         let text = inner.unwrap_or(&text).to_owned();

@@ -208,8 +208,14 @@ fn same_state(property: &str, what: &str, states: [(&str, &dyn State); 2]) -> Re
         return Ok(());
     }
     let [one, other] = states.map(|(_, state)| format!("{state:?}"));
+    let is_reflexive = states[0].1.equals(states[0].1);
+    let hint = if is_reflexive {
+        ""
+    } else {
+        "\nthe state does not equal itself, as with NaN; write a `PartialEq` that compares bits"
+    };
     let states = contrast([(states[0].0, &one), (states[1].0, &other)]);
-    Err(Violation::new(property, format!("{what}\n{states}")))
+    Err(Violation::new(property, format!("{what}{hint}\n{states}")))
 }
 
 pub(crate) const ENCODING: &str = "values can be encoded";

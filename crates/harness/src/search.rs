@@ -7,9 +7,11 @@ use quorate_sim::seeds::{Seeds, Summary, quietly};
 use quorate_sim::{Run, Violation};
 
 use crate::error::Error;
+use crate::journal::SharedJournal;
+use crate::machine::CallKind;
 use crate::plan::{Plan, Size};
 use crate::release::Releases;
-use crate::replicas::ENCODING;
+use crate::replicas::{ENCODING, check_late_replay};
 use crate::report::{REPLAY, Recording, Report};
 use crate::run::run;
 
@@ -21,18 +23,25 @@ pub(crate) struct Search {
     /// A failure that is not deterministic may not recur, so the first run is kept.
     failures: Mutex<BTreeMap<u64, Recording>>,
     inconclusive: Mutex<BTreeMap<u64, String>>,
+    /// For each variant of the commands and queries, its failed calls and one error. `None` once a call has succeeded.
+    untested: Mutex<BTreeMap<String, Option<(usize, String)>>>,
+    /// The first runs, whose logs are replayed at the end. A clock that counts whole seconds has moved by then.
+    early: Mutex<BTreeMap<u64, SharedJournal>>,
 }
 
 impl Search {
     pub(crate) fn new(releases: Releases, size: Size, requires_replay: bool) -> Self {
-        Self { releases, size, requires_replay, failures: Mutex::default(), inconclusive: Mutex::default() }
+        let (failures, inconclusive, untested, early) = Default::default();
+        Self { releases, size, requires_replay, failures, inconclusive, untested, early }
     }
 
     /// `command` runs the test again.
     pub(crate) fn run(&self, seeds: &Seeds, command: &str) -> Result<Summary, Error> {
         let failure = match seeds.clone().with_shrink_runs(0).run(|run| self.try_seed(run)) {
             Err(failure) => failure,
-            Ok(summary) if summary.undecided * 2 <= summary.seeds => return Ok(summary),
+            Ok(summary) if summary.undecided * 2 <= summary.seeds => {
+                return self.check_all(seeds, command).map(|()| summary);
+            }
             Ok(Summary { undecided: runs, seeds, .. }) => {
                 let reason = lock(&self.inconclusive).pop_first().unwrap_or_default().1;
                 return Err(Error::Inconclusive { runs, seeds, reason });
@@ -51,6 +60,39 @@ impl Search {
         Err(Error::Failed(Box::new(report)))
     }
 
+    /// The checks that need all the runs.
+    fn check_all(&self, seeds: &Seeds, command: &str) -> Result<(), Error> {
+        for (&seed, journal) in lock(&self.early).iter() {
+            if let Err(mut violation) = quietly(|| check_late_replay(&journal.lock(), &self.releases)) {
+                violation.detail += "\nthe replay came after all seeds, so this seed may pass alone";
+                return Err(Error::Failed(Box::new(Report::new(seed, violation.into(), seeds, command))));
+            }
+        }
+        for (what, failures) in std::mem::take(&mut *lock(&self.untested)) {
+            if let Some((calls @ UNTESTED_CALLS_MIN.., reason)) = failures {
+                return Err(Error::Untested { what, calls, reason });
+            }
+        }
+        Ok(())
+    }
+
+    fn remember(&self, seed: u64, journal: &SharedJournal) {
+        let (mut untested, mut early) = (lock(&self.untested), lock(&self.early));
+        for call in &journal.lock().calls {
+            let kind = if call.kind == CallKind::Command { "command" } else { "query" };
+            let name = call.input.text.split(|c: char| !c.is_alphanumeric()).next();
+            let variant = name.filter(|name| name.starts_with(char::is_uppercase));
+            let what = variant.map_or(kind.to_owned(), |variant| format!("{variant} {kind}"));
+            let failures = untested.entry(what).or_insert(Some(Default::default()));
+            *failures =
+                failures.take().zip(call.error()).map(|((calls, _), error)| (calls + 1, error.to_string()));
+        }
+        early.insert(seed, journal.clone());
+        if early.len() > EARLY_RUNS {
+            early.pop_last();
+        }
+    }
+
     fn try_seed(&self, seed: &mut Run) -> Result<(), Violation> {
         // `Seeds` runs a failed seed again for a report of its own, which is not used.
         if let Some(violation) =
@@ -65,6 +107,7 @@ impl Search {
             seed.trace.note_undecided();
             lock(&self.inconclusive).insert(seed.seed, reason);
         }
+        self.remember(seed.seed, &outcome.journal);
         if outcome.result.is_ok() && !self.requires_replay {
             return Ok(());
         }
@@ -96,3 +139,7 @@ impl Search {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+const EARLY_RUNS: usize = 8;
+/// Fewer calls may all have met faults.
+const UNTESTED_CALLS_MIN: usize = 20;

@@ -34,7 +34,8 @@ use crate::machine::{CODEC, CallKind, Machine, Value, decode, decode_command};
 /// }
 /// ```
 pub trait Service<S: Machine>: Send + Sync + 'static {
-    /// Handles a command. The default is [`Node::propose`].
+    /// Handles a command. The default is [`Node::propose`]. For a `SerdeStateMachine`, its type is
+    /// [`Typed<YourCommand>`](quorate_raft::state_machine::Typed).
     fn command(
         &self,
         node: &Node<S>,

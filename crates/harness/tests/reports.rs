@@ -1,8 +1,11 @@
 //! Panics, runs that do not replay, and users' text in the report and its page.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_harness::raft::client::Queryable;
+use quorate_harness::raft::state_machine::Typed;
 use quorate_harness::raft::{ApplyContext, Node, SerdeStateMachine};
 use quorate_harness::{Harness, Machine, Report, Service, ServiceError};
 use serde::{Deserialize, Serialize};
@@ -51,6 +54,56 @@ fn a_panic_in_apply_names_the_command() {
 #[test]
 fn a_panic_that_raft_catches_fails_the_run() {
     assert_found(notes("a").queries(|_| ()), "nothing panics", &["no queries today"]);
+}
+
+#[test]
+fn a_panic_on_the_blocking_pool_fails_the_run() {
+    let harness = notes("a").service(|_, _| drop(tokio::task::spawn_blocking(|| panic!("out of sight"))));
+    assert_found(harness, "nothing panics", &["out of sight"]);
+}
+
+#[test]
+fn a_large_command_is_applied() {
+    let harness = Harness::new(Notes::default, |_| "x".repeat(100_000)).calls(3).seeds(0..3);
+    assert_found(harness.invariant("no notes", |notes| notes.0.is_empty()), "no notes", &[]);
+}
+
+#[test]
+fn a_command_that_succeeds_without_being_proposed_is_named() {
+    struct Forgetful;
+    impl Service<Notes> for Forgetful {
+        async fn command(&self, node: &Node<Notes>, note: Typed<String>) -> Result<String, ServiceError> {
+            Ok(if note.0 == "0" { note.0 } else { node.propose(note).await? })
+        }
+    }
+    let harness =
+        Harness::new(Notes::default, |rng| rng.index(2).to_string()).calls(6).service(|_, _| Forgetful);
+    assert_found(harness, "the history is linearizable", &["\"0\" succeeded, but is not in the log"]);
+}
+
+#[test]
+fn a_clock_that_ticks_between_seeds_is_blamed_on_apply() {
+    static HOURS: AtomicU64 = AtomicU64::new(0);
+    #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+    struct Stamped(u64);
+    impl SerdeStateMachine for Stamped {
+        type Command = ();
+        type Response = ();
+
+        fn apply(&mut self, (): (), _: &ApplyContext) {
+            self.0 = HOUR.get();
+        }
+    }
+    impl Queryable for Stamped {
+        type Query = ();
+        type Answer = ();
+
+        fn query(&self, (): ()) {}
+    }
+    thread_local!(static HOUR: Cell<u64> = const { Cell::new(0) });
+    // The generator runs before its seed, on the same thread.
+    let harness = Harness::new(Stamped::default, |_| HOUR.set(HOURS.fetch_add(1, Ordering::Relaxed) + 1));
+    assert_found(harness.calls(5).seeds(0..4), "replicas agree", &["the replay came after all seeds"]);
 }
 
 #[test]

@@ -45,6 +45,18 @@ fn a_test_in_which_no_call_succeeds_does_not_pass() {
 }
 
 #[test]
+fn a_test_in_which_only_the_queries_succeed_does_not_pass() {
+    struct ReadOnly;
+    impl<S: Machine> Service<S> for ReadOnly {
+        async fn command(&self, _: &Node<S>, _: S::Command) -> Result<S::Response, ServiceError> {
+            Err(ServiceError::not_done("read only"))
+        }
+    }
+    let error = bank::direct::<NONE>().service(|_, _| ReadOnly).seeds(0..2).run().unwrap_err();
+    assert!(matches!(&error, Error::Untested { what, .. } if what == "Transfer command"), "{error}");
+}
+
+#[test]
 fn a_cluster_that_makes_no_progress_fails() {
     let hour = std::time::Duration::from_secs(3600);
     let harness = bank::direct::<NONE>().calls(1).configure(move |config| {

@@ -18,7 +18,7 @@ pub(crate) fn line(text: &str, chars_max: usize) -> String {
 
 /// Two labelled values on two lines. Long ones are cut to the part around their first difference.
 pub(crate) fn contrast(values: [(&str, &str); 2]) -> String {
-    let texts = values.map(|(_, text)| text);
+    let texts = values.map(|(_, text)| sorted(text));
     let common = texts[0].chars().zip(texts[1].chars()).take_while(|(one, other)| one == other).count();
     let is_long = texts.iter().any(|text| text.chars().count() > CONTRAST_CHARS_MAX);
     let skipped = if is_long { common.saturating_sub(CONTRAST_CHARS_MAX / 2) } else { 0 };
@@ -31,5 +31,66 @@ pub(crate) fn contrast(values: [(&str, &str); 2]) -> String {
     lines.join("\n")
 }
 
+/// `Debug` text with the entries of each map and set in order, so that hash order does not look like a difference.
+pub(crate) fn sorted(text: &str) -> String {
+    // Each open bracket has its finished items and the current one, and may be a map or set.
+    let (mut open, mut item) = (Vec::<(String, Vec<String>, bool)>::new(), String::new());
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match (c, open.last_mut()) {
+            ('"' | '\'', _) => {
+                item.push(c);
+                while let Some(inner) = chars.next() {
+                    item.push(inner);
+                    if inner == c {
+                        break;
+                    }
+                    item.extend((inner == '\\').then(|| chars.next()).flatten());
+                }
+            }
+            ('{' | '[' | '(', _) => {
+                // A struct has a space after its brace.
+                let is_unordered = c == '{' && !chars.as_str().starts_with(' ');
+                open.push((format!("{}{c}", std::mem::take(&mut item)), Vec::new(), is_unordered));
+            }
+            (',', Some((_, items, _))) if chars.as_str().starts_with(' ') => {
+                items.push(std::mem::take(&mut item));
+                chars.next();
+            }
+            ('}' | ']' | ')', Some((before, items, is_unordered))) => {
+                items.push(item);
+                if *is_unordered {
+                    items.sort_by_cached_key(|item| {
+                        (item.split(':').next().and_then(|key| key.parse::<i128>().ok()), item.clone())
+                    });
+                }
+                item = format!("{before}{}{c}", items.join(", "));
+                open.pop();
+            }
+            _ => item.push(c),
+        }
+    }
+    if open.is_empty() { item } else { text.to_owned() }
+}
+
 const VALUE_CHARS_MAX: usize = 80;
 const CONTRAST_CHARS_MAX: usize = 160;
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{hash_map, hash_set};
+
+    proptest::proptest! {
+        #[test]
+        fn equal_maps_print_alike(map in hash_map(".{0,4}", hash_set(proptest::prelude::any::<(char, i8)>(), 0..4), 0..6)) {
+            let other = map.iter().map(|(key, set)| (key, set.iter().collect::<std::collections::HashSet<_>>()));
+            let other = std::collections::HashMap::<_, _>::from_iter(other);
+            assert_eq!(super::sorted(&format!("{map:?}")), super::sorted(&format!("{other:?}")));
+        }
+
+        #[test]
+        fn other_text_is_unchanged(text in r#"[a-c\[\](), "'\\}]{0,20}"#) {
+            assert_eq!(super::sorted(&text), text);
+        }
+    }
+}

@@ -20,7 +20,7 @@ use quorate_wal::simulated::CrashFates;
 use tokio::sync::Mutex;
 
 use crate::journal::SharedJournal;
-use crate::plan::{CLIENTS, Plan};
+use crate::plan::{CLIENTS, Plan, StepKind};
 use crate::release::{Caller, Member, Release, Releases, address};
 use crate::replicas::Probe;
 use crate::service;
@@ -44,6 +44,7 @@ pub(super) struct Hosts {
     pub(super) servers: RefCell<BTreeMap<NodeId, Server>>,
     releases: Releases,
     snapshot_after_entries: u64,
+    segment_bytes: u32,
 }
 
 #[derive(Default)]
@@ -94,7 +95,15 @@ impl Ids {
 impl Hosts {
     pub(super) fn new(plan: &Plan, releases: Releases, journal: SharedJournal) -> Self {
         let members = Vec::from_iter((1..=plan.size.nodes as u64).map(NodeId::new));
+        let sizes = plan.steps.iter().map(|step| match &step.kind {
+            StepKind::Call { input, .. } => input.bytes.len(),
+            StepKind::Fault { .. } => 0,
+        });
+        // A command can take a quarter of a segment.
+        let segment_bytes =
+            (8 * sizes.max().unwrap_or(0)).clamp(64 << 10, 64 << 20).next_power_of_two() as u32;
         Self {
+            segment_bytes,
             ids: Ids { nodes: plan.size.nodes },
             journal,
             latency: plan.latency.clone(),
@@ -129,7 +138,7 @@ impl Hosts {
         let (node, program) = (boot.node, &*self.releases.0[release]);
         let listed = Vec::from_iter(self.servers.borrow().keys().copied());
         let config = node_config(node, &listed, self.snapshot_after_entries, program);
-        let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(SEGMENT_BYTES));
+        let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(self.segment_bytes));
         let probe = Probe { node, release, releases: self.releases.clone(), journal: self.journal.clone() };
         let member = program.start(boot, config, log.map_err(|error| error.to_string())?, probe).await;
         Ok(Process::Member(member.map_err(|error| error.to_string())?))
@@ -228,5 +237,3 @@ fn opaque(message: &Incoming) -> String {
 
 /// Fewer than the smallest cluster, so that a client always knows one member.
 const SPARES: usize = 2;
-/// A command can take a quarter of it.
-const SEGMENT_BYTES: u32 = 64 << 10;

@@ -18,7 +18,7 @@ use crate::violation::Violation;
 /// # Errors
 ///
 /// Returns the first violation: an error from the scenario or an invariant, a failed node start, an exceeded
-/// [`Plan::limit`], or a panic on the simulation's thread, even one that a task or other code has caught.
+/// [`Plan::limit`], or a panic on the simulation's thread or its blocking pool, even one that was caught.
 ///
 /// # Panics
 ///
@@ -33,11 +33,11 @@ pub fn simulate<P: Program>(
     let mut builder = Builder::new_current_thread();
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&run.seed.to_le_bytes()));
+    builder.on_thread_start(panics::adopt());
     let runtime = builder.enable_time().start_paused(true).build().map_err(|error| {
         Violation::new("a runtime starts", format!("cannot create a Tokio runtime: {error}"))
     })?;
     let local = LocalSet::new();
-    drop(panics::take_first());
     let result = local.block_on(&runtime, async {
         let cluster = Cluster::new(run, plan, program);
         let _seeded = quorate_driver::simulation::enter(!cluster.0.seed);

@@ -3,12 +3,12 @@
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic;
-use std::sync::Once;
+use std::sync::{Arc, Mutex, Once, PoisonError};
 
 thread_local! {
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
     static IS_WATCHED: Cell<bool> = const { Cell::new(false) };
-    static FIRST: RefCell<Option<String>> = const { RefCell::new(None) };
+    static FIRST: RefCell<Arc<Mutex<Option<String>>>> = RefCell::default();
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -31,7 +31,11 @@ fn install_hook() {
             let place = panic.location().map(|place| format!(", at {place}")).unwrap_or_default();
             // The thread may be ending.
             let _ = FIRST.try_with(|first| {
-                first.borrow_mut().get_or_insert_with(|| text(panic.payload()) + &place);
+                first
+                    .borrow()
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .get_or_insert_with(|| text(panic.payload()) + &place);
             });
             if !IS_QUIET.get() {
                 before(panic);
@@ -44,7 +48,19 @@ fn install_hook() {
 #[cfg(feature = "tokio")]
 pub(crate) fn take_first() -> Option<String> {
     install_hook();
-    FIRST.take()
+    FIRST.with_borrow(|first| first.lock().unwrap_or_else(PoisonError::into_inner).take())
+}
+
+/// Forgets this thread's panics. Those of a thread that calls the result count as this one's.
+#[cfg(feature = "tokio")]
+pub(crate) fn adopt() -> impl Fn() + Send + Sync + 'static {
+    install_hook();
+    let (first, is_quiet) = (Arc::default(), IS_QUIET.get());
+    FIRST.set(Arc::clone(&first));
+    move || {
+        FIRST.set(Arc::clone(&first));
+        IS_QUIET.set(is_quiet);
+    }
 }
 
 pub(crate) fn text(panic: &(dyn Any + Send)) -> String {
