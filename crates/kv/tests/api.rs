@@ -2,7 +2,8 @@
 
 use quorate_kv::error::{Outcome, Size};
 use quorate_kv::txn::Compare;
-use quorate_kv::{Condition, Consistency, Error, Keys, Kv, Limits, Op, Txn};
+use quorate_kv::raft::client::Consistency;
+use quorate_kv::{Condition, Error, Keys, Kv, Limits, Op, Txn};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, SECOND};

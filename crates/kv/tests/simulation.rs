@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use quorate_core::Rng;
 use quorate_kv::raft::members::Change;
-use quorate_kv::{Consistency, Keys};
+use quorate_kv::Keys;
+use quorate_kv::raft::client::Consistency;
 use quorate_sim::Seeds;
 use quorate_transport::faulty::Faults;
 use tokio::time::sleep;
