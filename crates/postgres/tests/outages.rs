@@ -84,7 +84,7 @@ async fn each_job_has_its_effect_once_and_in_order_while_the_server_is_killed() 
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn it_conforms_when_it_starts_during_an_outage_and_reports_that() {
+async fn it_conforms_while_the_server_is_killed_and_reports_an_outage() {
     let (server, _, postgres) = start().await;
     let (suite, mut events) =
         (Suite::prepare_revision(postgres.broker(), 2).await.unwrap(), postgres.events());
@@ -96,10 +96,31 @@ async fn it_conforms_when_it_starts_during_an_outage_and_reports_that() {
         );
         let server = spawn_blocking(move || (server.restart(), server).1).await.unwrap();
         assert!(matches!(soon(events.next()).await, Some(Ok(Event::Recovered))));
+        let server = Arc::new(server);
+        crash_between_commits(&server).await;
         server
     };
     let (failures, _server) = tokio::join!(suite.run(), recover);
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+/// Kills the server while leases run and calls are in their transactions. None is in its commit, because the suite takes an
+/// unknown outcome for a failure.
+async fn crash_between_commits(server: &Arc<Server>) {
+    let pool = PgPool::connect(&server.url()).await.unwrap();
+    while count(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await == 0 {}
+    // It can lose a deadlock.
+    let _barrier = loop {
+        let mut barrier = pool.begin().await.unwrap();
+        let lock = "SET LOCAL lock_timeout = 200; LOCK quorate.groups, quorate.topics";
+        if sqlx::raw_sql(lock).execute(&mut *barrier).await.is_ok() {
+            break barrier;
+        }
+    };
+    let committing = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'COMMIT'";
+    let blocked = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    while count(&pool, committing).await > 0 || count(&pool, blocked).await == 0 {}
+    crash(server).await;
 }
 
 /// Forwards to the server. While `armed`, it drops the answer to the next commit of a transaction that has sent `marker`.

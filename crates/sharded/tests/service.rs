@@ -153,7 +153,7 @@ async fn a_split_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
     cluster.client.propose("z", Command::Resize(1 << 20)).await.unwrap();
     let mut faults = Faults::default();
     faults.bandwidth = Some(250_000);
-    cluster.links.values().for_each(|link| link.set(faults.clone()));
+    cluster.links.values().for_each(|link| link.set(faults));
     cluster.client.propose("a", Command::Resize(1 << 20)).await.unwrap();
     cluster.until(|status| status.ranges.len() == 2).await;
 }

@@ -68,7 +68,10 @@ impl User<'_> {
             let key = REGISTERS[self.rng.index(REGISTERS.len())];
             let result = match self.rng.range(0..10) {
                 0 => self.scan().await,
-                1..7 => Ok(self.write(key, 10 * number + self.id as i64).await),
+                1..7 => {
+                    self.write(key, 10 * number + self.id as i64).await;
+                    Ok(())
+                }
                 _ => self.read(key).await.map(drop),
             };
             if let Err(violation) = result {
