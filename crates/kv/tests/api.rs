@@ -1,8 +1,8 @@
 //! Keys, transactions, scans and limits, on a member and on a remote client.
 
 use quorate_kv::error::{Outcome, Size};
-use quorate_kv::txn::Compare;
 use quorate_kv::raft::client::Consistency;
+use quorate_kv::txn::Compare;
 use quorate_kv::{Condition, Error, Keys, Kv, Limits, Op, Txn};
 use serde::{Deserialize, Serialize};
 

@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_core::Rng;
-use quorate_kv::raft::members::Change;
 use quorate_kv::Keys;
 use quorate_kv::raft::client::Consistency;
+use quorate_kv::raft::members::Change;
 use quorate_sim::Seeds;
 use quorate_transport::faulty::Faults;
 use tokio::time::sleep;

@@ -29,16 +29,20 @@ pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
 /// The best of the next few moves off `host` that help.
 fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -> Option<Shift> {
     let (source, lowest) = (&layout.hosts[host], layout.lowest_level());
-    if layout.uniform && source.level_without(1) <= lowest {
+    // This spares most searches for a target, each of which misses the cache.
+    let may_help = |cost| source.level_without(cost) > layout.level_floor(cost) * (1.0 + tolerance);
+    if !may_help(layout.cost_min) || layout.uniform && source.level_without(1) <= lowest {
         return None;
     }
     let mut best: Option<(f64, Shift)> = None;
     let mut tries_left = CANDIDATES;
     for _ in 0..source.shards.len() {
         *cursor = (*cursor + 1) % source.shards.len();
-        let shard = source.shards[*cursor];
+        let shard = source.shards[*cursor] as usize;
         let entry = &layout.shards[shard];
-        if let Some(to) = layout.target(shard, Some(host)).filter(|_| entry.movable) {
+        if let Some(to) =
+            (entry.movable && may_help(entry.cost)).then(|| layout.target(shard, Some(host))).flatten()
+        {
             let (high, low) = (source.level_without(entry.cost), layout.hosts[to].level_with(entry.cost));
             let gain = (high - low) * entry.cost as f64;
             if high > low * (1.0 + tolerance)

@@ -24,6 +24,9 @@ pub(super) struct Layout {
     places: Places,
     original: Places,
     mean_cost: u64,
+    pub(super) cost_min: u64,
+    /// The lowest and highest weight of the nodes that accept replicas.
+    weights: [f64; 2],
     bytes_min: u64,
     /// The nodes that can take a replica, by their level with one more replica of the mean cost.
     targets: Ranking<u64>,
@@ -40,7 +43,7 @@ pub(super) struct Host {
     pub(super) cost: u64,
     /// The part of `cost` that is due to load.
     pub(super) load: u64,
-    pub(super) shards: Vec<usize>,
+    pub(super) shards: Vec<u32>,
 }
 
 pub(super) struct Shard {
@@ -85,6 +88,8 @@ impl Layout {
         let share = |part: u64, whole: u128| (u128::from(part) * SCALE / whole.max(1)) as u64;
         let replicas_max =
             map.iter().map(|partition| partition.replicas.len()).fold(planner.replicas, Ord::max);
+        let weights = hosts.iter().filter(|host| host.accepts()).map(|host| host.weight);
+        let weights = [weights.clone().min(), weights.max()].map(|weight| f64::from(weight.unwrap_or(1)));
         let mut layout = Self {
             targets: Ranking::new(hosts.len(), names.len()),
             hosts,
@@ -99,6 +104,8 @@ impl Layout {
             places: Places::new(usage.len(), replicas_max),
             original: Places::new(0, 0),
             mean_cost: 0,
+            cost_min: 0,
+            weights,
             bytes_min: usage.iter().map(|usage| usage.bytes).min().unwrap_or(0),
         };
         let ids = Vec::from_iter(layout.hosts.iter().map(|host| host.id));
@@ -108,7 +115,9 @@ impl Layout {
             let cost = if uniform { 1 } else { share(usage.bytes, bytes) + load + existence };
             layout.add(planner, partition, &ids, usage.bytes, (cost, load))?;
         }
+        layout.list_shards();
         layout.original = layout.places.clone();
+        layout.cost_min = layout.shards.iter().map(|shard| shard.cost).min().unwrap_or(0);
         layout.mean_cost = layout.shards.iter().map(|shard| shard.cost).sum::<u64>() / usage.len() as u64;
         (0..ids.len()).for_each(|host| layout.rank(host));
         Ok(layout)
@@ -126,10 +135,12 @@ impl Layout {
         let (pinned, frozen) = (planner.pinned.contains(&id), planner.skipped.contains(&id));
         self.shards.push(Shard { id, bytes, cost, load, pinned, frozen, movable: false });
         for &node in partition.replicas() {
-            self.attach(
-                shard,
-                ids.binary_search(&node).map_err(|_| PlanError::UnknownNode { partition: id, node })?,
-            );
+            // Node IDs are often consecutive.
+            let guess = ids.first().map(|first| node.get().wrapping_sub(first.get()) as usize);
+            let host = guess
+                .filter(|guess| ids.get(*guess) == Some(&node))
+                .or_else(|| ids.binary_search(&node).ok());
+            self.place(shard, host.ok_or(PlanError::UnknownNode { partition: id, node })?, 0);
         }
         let live = self.holders(shard).filter(|host| self.hosts[*host].answers()).count();
         if live <= if planner.needs_majority { replicas / 2 } else { 0 } {
@@ -138,6 +149,21 @@ impl Layout {
         }
         self.update_movable(shard);
         Ok(())
+    }
+
+    /// Fills the hosts' lists, with one allocation each.
+    fn list_shards(&mut self) {
+        let mut counts = vec![0; self.hosts.len()];
+        for place in self.places.all_mut() {
+            place.index = counts[place.host as usize];
+            counts[place.host as usize] += 1;
+        }
+        for (host, count) in self.hosts.iter_mut().zip(counts) {
+            host.shards.reserve_exact(count as usize + 8);
+        }
+        for shard in 0..self.shards.len() {
+            self.places.hosts(shard).for_each(|host| self.hosts[host].shards.push(shard as u32));
+        }
     }
 
     pub(super) fn update_movable(&mut self, shard: usize) {
@@ -212,6 +238,12 @@ impl Layout {
         self.targets.first().map_or(f64::INFINITY, |(bits, _)| f64::from_bits(bits))
     }
 
+    /// No node that has room has a lower level with one more replica of this cost.
+    pub(super) fn level_floor(&self, cost: u64) -> f64 {
+        let extra = cost as f64 - self.mean_cost as f64;
+        (self.lowest_level() + extra / self.weights[usize::from(extra >= 0.0)]) * (1.0 - 1e-12)
+    }
+
     /// Orders nodes by how much they gain from losing a replica of the mean cost.
     pub(super) fn pressure(&self, host: usize) -> u64 {
         self.hosts[host].level_without(self.mean_cost).to_bits()
@@ -227,10 +259,14 @@ impl Layout {
     }
 
     fn attach(&mut self, shard: usize, host: usize) {
+        self.place(shard, host, self.hosts[host].shards.len() as u32);
+        self.hosts[host].shards.push(shard as u32);
+    }
+
+    fn place(&mut self, shard: usize, host: usize, index: u32) {
         let (entry, holder) = (&self.shards[shard], &mut self.hosts[host]);
         let domain = if holder.weight > 0 { holder.domain as u32 } else { u32::MAX };
-        self.places.push(shard, Place { host: host as u32, domain, index: holder.shards.len() as u32 });
-        holder.shards.push(shard);
+        self.places.push(shard, Place { host: host as u32, domain, index });
         holder.cost += entry.cost;
         holder.load += entry.load;
         holder.room -= i128::from(entry.bytes);
@@ -244,7 +280,7 @@ impl Layout {
         holder.room += i128::from(entry.bytes);
         holder.shards.swap_remove(index as usize);
         if let Some(&swapped) = holder.shards.get(index as usize) {
-            self.places.find(swapped, host).index = index;
+            self.places.find(swapped as usize, host).index = index;
         }
     }
 

@@ -32,6 +32,14 @@ impl Places {
         self.of(shard).iter().map(|place| place.host as usize)
     }
 
+    /// In the order of the shards.
+    pub(super) fn all_mut(&mut self) -> impl Iterator<Item = &mut Place> {
+        self.places
+            .chunks_mut(self.stride)
+            .zip(&self.lengths)
+            .flat_map(|(places, length)| &mut places[..(*length).into()])
+    }
+
     pub(super) fn find(&mut self, shard: usize, host: usize) -> &mut Place {
         let index = self.hosts(shard).position(|other| other == host).expect("the host is a holder");
         &mut self.places[shard * self.stride + index]

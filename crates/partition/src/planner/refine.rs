@@ -51,7 +51,7 @@ impl<'a> Search<'a> {
             if label != self.labels[from] {
                 continue;
             }
-            for &shard in &layout.hosts[from].shards {
+            for shard in layout.hosts[from].shards.iter().map(|shard| *shard as usize) {
                 // An untouched shard has no node to return to, so moving it takes one more move.
                 let useless = |(worst, _)| worst >= (label.0, label.1 - 1);
                 if (!layout.touched[shard] && self.ranking.first().is_none_or(useless))

@@ -133,7 +133,7 @@ fn evict(layout: &mut Layout, host: usize, room: i128) -> bool {
 }
 
 fn largest_first(layout: &Layout, host: usize) -> Vec<usize> {
-    let mut shards = layout.hosts[host].shards.clone();
+    let mut shards = Vec::from_iter(layout.hosts[host].shards.iter().map(|shard| *shard as usize));
     shards.retain(|shard| layout.shards[*shard].bytes > 0);
     shards.sort_by_key(|shard| Reverse(layout.shards[*shard].bytes));
     shards
