@@ -34,6 +34,8 @@ pub(crate) struct Member {
     pub(crate) version: u32,
     /// The groups in which it has had no vote for a while, as after the loss of its disk.
     pub(crate) without_vote: BTreeSet<u64>,
+    /// Whether it takes no replica after its last one is gone. A drain in release 0.1.1 did not ensure that.
+    pub(crate) is_closing: bool,
 }
 
 /// What the operator wants of a node, in the order in which the node passes through it.
@@ -93,6 +95,7 @@ pub(crate) enum Command {
     },
     Drain {
         node: u64,
+        is_closing: bool,
     },
     /// Records that a drained node has left.
     Remove {
@@ -136,7 +139,7 @@ pub(crate) enum Rejection {
 impl Member {
     pub(crate) fn new(address: String, boot: u64, state: State) -> Self {
         let (zone, without_vote) = Default::default();
-        Self { address, zone, boot, state, health: Health::Up, version: 0, without_vote }
+        Self { address, zone, boot, state, health: Health::Up, version: 0, without_vote, is_closing: false }
     }
 
     /// Whether it keeps its replicas.
@@ -171,7 +174,10 @@ impl SerdeStateMachine for Metadata {
                     });
                 }
             }
-            Command::Drain { node } => self.drain(node)?,
+            Command::Drain { node, is_closing } => {
+                self.drain(node)?;
+                self.member(node)?.is_closing |= is_closing;
+            }
             Command::Remove { node } => self.member(node)?.state = State::Removed,
             Command::Ready { group } => {
                 self.groups
@@ -252,7 +258,7 @@ impl Metadata {
 
     fn join(&mut self, node: u64, mut member: Member, replicas: usize) -> Result<(), Rejection> {
         if let Some(old) = self.nodes.get(&node) {
-            (member.state, member.health) = (old.state, old.health);
+            (member.state, member.health, member.is_closing) = (old.state, old.health, old.is_closing);
         }
         if member.state == State::Removed {
             return Err(Rejection::Removed(node));
@@ -290,6 +296,9 @@ impl Metadata {
 
     /// Gives each range a group, and each of its nodes a replica. Drops the others.
     fn assign_groups(&mut self) {
+        // A drained node leaves the metadata group at once, but an earlier plan may still name it.
+        let closed = self.nodes.iter().filter(|(node, member)| member.is_closing && self.is_drained(**node));
+        let closed = BTreeSet::from_iter(closed.map(|(node, _)| *node));
         let mut previous = std::mem::take(&mut self.groups);
         for (partition, nodes) in self.placement() {
             let staying = majority(nodes.iter().copied(), |node| self.stays(node));
@@ -305,7 +314,7 @@ impl Metadata {
                 Group { id: self.next_id(), bootstrapper, replicas: BTreeMap::new() }
             });
             group.replicas.retain(|node, _| nodes.contains(node));
-            for node in nodes {
+            for &node in nodes.difference(&closed) {
                 group.replicas.entry(node).or_insert_with(|| self.next_id());
             }
             self.groups.insert(partition, group);

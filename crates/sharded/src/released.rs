@@ -68,7 +68,7 @@ impl Stored for Metadata {
             MetadataCommand::Join { node, address, boot } => {
                 Command::Join { node, address, zone: String::new(), boot, replicas: REPLICAS, version: 0 }
             }
-            MetadataCommand::Drain { node } => Command::Drain { node },
+            MetadataCommand::Drain { node } => Command::Drain { node, is_closing: false },
             MetadataCommand::Remove { node } => Command::Remove { node },
             MetadataCommand::Ready { group } => Command::Ready { group },
             MetadataCommand::Catalog(command) => Command::Catalog(command),
@@ -178,7 +178,7 @@ mod tests {
                 Metadata::released_snapshot(&[&[0][..], &nodes, &groups, &numbers(&[10])].concat())
             ),
             "Ok(Metadata { catalog: None, replicas: 3, nodes: {2: Member { address: \"a\", zone: \"\", boot: 3, state: Draining, \
-             health: Up, version: 0, without_vote: {} }}, \
+             health: Up, version: 0, without_vote: {}, is_closing: false }}, \
              groups: {PartitionId(4): Group { id: 5, bootstrapper: Some(Process { node: 6, boot: 7 }), replicas: \
              {8: 9} }}, last_id: 10, version: 0 })"
         );

@@ -145,6 +145,27 @@ async fn a_drain_that_lacks_nodes_says_so_and_goes_on_with_a_new_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_node_that_is_drained_at_once_gets_no_replica_from_an_earlier_plan() {
+    let mut cluster = Cluster::new(3, |config| {
+        (config.executor.concurrency_max, config.executor.start_interval_min) = (1, ms(1000));
+    })
+    .await;
+    cluster.split(4).await;
+    cluster.start(4).await;
+    cluster.start(5).await;
+    let (server, mut statuses) = (&cluster.servers[&1], cluster.servers[&1].watch());
+    let idle = loop {
+        let status = futures_util::StreamExt::next(&mut statuses).await.unwrap();
+        let targets = status.plan.iter().flat_map(|plan| plan.operations()).filter_map(|it| it.target());
+        if let Some(node) = targets.skip(1).filter(|node| status.node(*node).unwrap().replicas == 0).last() {
+            break node;
+        }
+    };
+    tokio::time::timeout(ms(60_000), server.client().drain(idle)).await.unwrap().unwrap();
+    cluster.until(|status| status.node(idle).unwrap().replicas == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_split_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
     let cluster =
         Cluster::new(3, |config| (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (1 << 20, 0))

@@ -33,8 +33,8 @@ impl<S: Shard> Cluster for Steps<S> {
         let (mut view, new) = (self.0.view.subscribe(), [node]);
         tokio::select! {
             biased;
-            () = view.wait_for(|view| view.is_outdated(node)).map(drop) => {
-                Err(Stuck::new(format!("node {node} has an older application version")).into())
+            () = view.wait_for(|view| view.is_outdated(node) || !view.stays(node)).map(drop) => {
+                Err(Stuck::new(format!("node {node} is leaving, or has an older application version")).into())
             }
             result = group.reconfigure(&new) => result,
         }

@@ -40,7 +40,7 @@ impl<S: Shard> Local for Shared<S> {
                 }
                 Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
                 Request::Drain(node) if self.config.remote_admin || view.nodes.contains_key(&from.get()) => {
-                    encode(&self.propose(metadata::Command::Drain { node }).await?)
+                    encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
                 }
                 Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
                 Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
