@@ -36,7 +36,8 @@
 //! Nemesis events, other records and lines of other text are skipped, and [`Recording::counts`] counts them. Other
 //! fields may hold anything with matching brackets. Whatever looks like a client's event but cannot be understood is an
 //! error. So is a malformed number such as `1x`, a write without a value, an event with two values, and a response that
-//! has an unrecognized field in place of its value.
+//! has an unrecognized field in place of its value. Spellings with only one reading are accepted: `007`, `1.` and a trailing
+//! comma.
 //!
 //! # Order
 //!

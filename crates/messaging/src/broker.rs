@@ -136,6 +136,12 @@ pub trait Broker: Send + Sync + 'static {
     fn availability(&self, _topic: &str) -> Availability {
         Box::pin(stream::empty())
     }
+
+    /// For `quorate-postgres`, to tell the topics of its schemas apart.
+    #[doc(hidden)]
+    fn postgres_schema(&self) -> Option<&str> {
+        None
+    }
 }
 
 /// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next, and may repeat

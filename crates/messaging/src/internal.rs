@@ -57,3 +57,7 @@ pub fn decode_group(json: &str) -> Result<GroupConfig> {
 }
 
 pub const EXHAUSTED: &str = DeadLetter::EXHAUSTED;
+
+pub fn postgres_schema<T>(topic: &crate::Topic<T>) -> Option<&str> {
+    topic.broker.postgres_schema()
+}

@@ -95,7 +95,8 @@ CREATE TABLE message_ids (
 CREATE INDEX message_ids_by_expiry ON message_ids (expires_at);
 
 -- Losses to retention. Adding rows, instead of updating a counter, makes no transaction wait for another.
-CREATE TABLE drops (group_id integer NOT NULL, count bigint NOT NULL);
+-- Logical replication needs the primary key.
+CREATE TABLE drops (group_id integer NOT NULL, count bigint NOT NULL, id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY);
 CREATE INDEX drops_by_group ON drops (group_id);
 
 CREATE TABLE commits (

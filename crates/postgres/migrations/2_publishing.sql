@@ -130,7 +130,8 @@ BEGIN
       -- A sixty-fourth more, so that the next publishes need not count again.
       SELECT used_count - e.count, used_bytes - e.bytes INTO used_count, used_bytes
       FROM evict(t, used_count + 1 - t.messages_max + t.messages_max / 64, used_bytes + sizes[i] - t.bytes_max + t.bytes_max / 64) e;
-      number := CASE WHEN used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max THEN 0 END;
+      -- Another transaction may be evicting the same messages, so a topic that drops them accepts this one regardless.
+      number := CASE WHEN NOT t.drops_oldest AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN 0 END;
     END IF;
     number := coalesce(number, nextval(numbers));
     IF number > 0 AND ids[i] IS NOT NULL AND only_group IS NULL THEN
@@ -172,5 +173,5 @@ BEGIN
   WITH parts AS (
     DELETE FROM drops WHERE group_id IN (SELECT group_id FROM drops GROUP BY group_id HAVING count(*) > 1) RETURNING *)
   INSERT INTO drops SELECT group_id, sum(count) FROM parts GROUP BY group_id;
-  RETURN greatest(forgotten, (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL)) >= 10000;
+  RETURN greatest(forgotten, (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL), number_some_commits()) >= 10000;
 END $$;

@@ -21,20 +21,33 @@ END $$;
 
 -- Gives positions to the commits that this transaction can see, one transaction at a time. A sequence would number them
 -- before they commit, and a reader could then pass one that commits late.
-CREATE FUNCTION number_commits() RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION number_some_commits() RETURNS integer LANGUAGE plpgsql AS $$
 DECLARE
   head bigint;
+  numbered integer := 0;
   c record;
 BEGIN
   IF (SELECT arrival FROM commits WHERE position IS NULL ORDER BY arrival LIMIT 1) IS NULL THEN
-    RETURN;
+    RETURN 0;
   END IF;
   PERFORM pg_advisory_xact_lock('commits'::regclass::oid::integer, 0);
   head := coalesce((SELECT max(position) FROM commits), 0);
-  FOR c IN SELECT arrival FROM commits WHERE position IS NULL ORDER BY arrival LOOP
-    head := head + 1;
-    UPDATE commits SET position = head WHERE position IS NULL AND arrival = c.arrival;
+  FOR c IN SELECT arrival FROM commits WHERE position IS NULL ORDER BY arrival LIMIT 10000 LOOP
+    numbered := numbered + 1;
+    UPDATE commits SET position = head + numbered WHERE position IS NULL AND arrival = c.arrival;
   END LOOP;
+  RETURN numbered;
+END $$;
+
+-- Numbers all of them. If they are too many for one transaction, it fails until `clean` has numbered enough.
+CREATE FUNCTION number_commits() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  IF (SELECT arrival FROM commits WHERE position IS NULL ORDER BY arrival OFFSET 9999 LIMIT 1) IS NULL THEN
+    IF number_some_commits() < 10000 THEN
+      RETURN;
+    END IF;
+  END IF;
+  RAISE 'many new commits are still being numbered' USING ERRCODE = 'serialization_failure';
 END $$;
 
 -- The functions find their tables whatever the caller's search path is. A queue's tables grow and shrink faster than their

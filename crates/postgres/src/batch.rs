@@ -94,7 +94,7 @@ async fn drain<C: Batched>(database: Arc<Database>, queues: Arc<Queues<C>>, key:
                 for (call, (reply, permit)) in calls.into_iter().zip(replies) {
                     let (database, key) = (database.clone(), key.clone());
                     tokio::spawn(async move {
-                        let output = C::run(&database, &key, &[call], Retry::IfNotDone)
+                        let output = C::run(&database, &key, &[call], Retry::Politely)
                             .await
                             .map(|mut outputs| outputs.remove(0));
                         drop((reply.send(output), permit));

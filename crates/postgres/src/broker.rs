@@ -144,6 +144,10 @@ impl Broker for PgBroker {
         backlog::purge(self.database(), topic, group).await
     }
 
+    fn postgres_schema(&self) -> Option<&str> {
+        Some(&self.database().config.schema)
+    }
+
     fn availability(&self, _: &str) -> Availability {
         self.0.availability()
     }

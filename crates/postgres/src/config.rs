@@ -16,7 +16,7 @@ pub struct Config {
     /// The schema for the tables, which holds nothing else: 1 to 63 ASCII letters, digits, `-` and `_`. Default `quorate`.
     pub schema: String,
     /// How long a call may take, with its waits for a connection, a lock or a restarting server: 100 ms to an hour.
-    /// Default 30 s.
+    /// A call that was queued behind a batch can take twice as long. Default 30 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub timeout: Duration,
     /// How often an idle consumer looks for messages: 10 ms to a minute. Retries and delayed messages are up to this late,

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use quorate_core::{Backoff, Jitter, Outcome, Rng};
 use sqlx::postgres::PgArguments;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{Config, Error};
@@ -25,6 +25,8 @@ pub(crate) struct Database {
     pub(crate) pool: PgPool,
     pub(crate) config: Config,
     is_closed: AtomicBool,
+    /// Keeps the transactions that wait for a lock to a quarter of the pool.
+    waiters: Semaphore,
     /// Wakes the waiting readers of each topic, and of the event store.
     signals: Mutex<BTreeMap<i32, watch::Sender<()>>>,
 }
@@ -81,7 +83,8 @@ aborts!(Error, quorate_messaging::Error, quorate_cqrs::Error);
 
 impl Database {
     pub(crate) fn new(pool: PgPool, config: Config) -> Self {
-        Self { pool, config, is_closed: false.into(), signals: Mutex::default() }
+        let waiters = Semaphore::new((pool.options().get_max_connections() as usize / 4).max(1));
+        Self { pool, config, waiters, is_closed: false.into(), signals: Mutex::default() }
     }
 
     /// A statement in which `@.` stands for the schema. Only its checked name is ever put into SQL text.
@@ -152,6 +155,12 @@ impl Database {
         } else {
             self.config.timeout
         };
+        let _turn = match retry {
+            Retry::Politely => Some(timeout_at(deadline, self.waiters.acquire()).await.map_err(|_| {
+                Error::timed_out(Outcome::NotDone, "behind other calls that wait for a lock")
+            })?),
+            _ => None,
+        };
         let mut scope =
             Scope(self.begin("ISOLATION LEVEL READ COMMITTED", deadline, lock_timeout).await?, PhantomData);
         let worked = timeout_at(deadline, work(&mut scope)).await;
@@ -190,6 +199,9 @@ impl Database {
         &self,
         work: impl Future<Output = Result<T, Abort<E>>>,
     ) -> Result<T, E> {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(Error::Closed.into());
+        }
         match timeout(self.config.timeout, work).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(Abort::Other(error))) => Err(error),

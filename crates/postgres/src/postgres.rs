@@ -83,7 +83,7 @@ impl Postgres {
     ///
     /// # Errors
     ///
-    /// As for `Topic::publish`. The topic must belong to this schema.
+    /// As for `Topic::publish`. `Invalid` for a topic of another schema.
     #[doc(alias("outbox", "enqueue"))]
     pub async fn publish<T: Payload>(
         &self,
@@ -91,7 +91,7 @@ impl Postgres {
         topic: &Topic<T>,
         message: Message<T>,
     ) -> Result<Published, messaging::Error> {
-        broker::publish_in(self, transaction, topic.name(), encode(message)?, None).await
+        broker::publish_in(self, transaction, self.own(topic)?, encode(message)?, None).await
     }
 
     /// Like [`publish`](Self::publish), with a delay from now.
@@ -106,11 +106,14 @@ impl Postgres {
         message: Message<T>,
         delay: Duration,
     ) -> Result<Published, messaging::Error> {
-        broker::publish_in(self, transaction, topic.name(), encode(message)?, Some(Due::After(delay))).await
+        broker::publish_in(self, transaction, self.own(topic)?, encode(message)?, Some(Due::After(delay)))
+            .await
     }
 
     /// Acknowledges a delivery in your transaction, so that its effects there happen exactly once. No other consumer gets the
     /// message while the transaction is open. After a rollback, nack the delivery or let its lease end.
+    ///
+    /// Above `READ COMMITTED`, it fails with a serialization error if the lease was extended after the transaction began.
     ///
     /// # Errors
     ///
@@ -140,7 +143,8 @@ impl Postgres {
         store::append_in(self.database(), transaction, &commit).await.map(|()| commit.version())
     }
 
-    /// Commits your transaction within the timeout. Unlike sqlx's error, this one says whether it may have committed.
+    /// Commits your transaction within the timeout. Unlike sqlx's error, this one says whether it may have committed. For a
+    /// nested transaction, it only releases the savepoint.
     ///
     /// # Errors
     ///
@@ -158,6 +162,18 @@ impl Postgres {
             database.wake(None);
         }
         Ok(())
+    }
+
+    fn own<'a, T: Payload>(&self, topic: &'a Topic<T>) -> Result<&'a str, messaging::Error> {
+        match messaging::internal::postgres_schema(topic)
+            .filter(|other| *other != self.database().config.schema)
+        {
+            Some(other) => Err(messaging::Error::Invalid {
+                field: "topic",
+                reason: format!("it is in the schema {other:?}"),
+            }),
+            None => Ok(topic.name()),
+        }
     }
 
     pub(crate) fn database(&self) -> &Arc<Database> {

@@ -119,7 +119,8 @@ impl View {
 
     /// Waits until the view includes the commit at `position`, and returns a read-only transaction on a snapshot that does.
     /// Position 0 accepts any state. The projector may be in another process. Drop the transaction after your queries:
-    /// the server ends it if it is idle, or one query runs, for [`Config::timeout`](crate::Config::timeout).
+    /// the server ends it if it is idle, or one query runs, for [`Config::timeout`](crate::Config::timeout). A rebuild of any
+    /// view waits for it.
     ///
     /// # Errors
     ///
@@ -136,8 +137,12 @@ impl View {
             let mut snapshot = database
                 .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", Instant::now() + limit, limit)
                 .await?;
-            let reached =
-                database.in_transaction(self.load(&mut snapshot, "")).await?.map(Checkpoint::position);
+            // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before that is taken.
+            let load = async {
+                database.query("LOCK @.checkpoints IN ACCESS SHARE MODE").execute(&mut *snapshot).await?;
+                self.load(&mut snapshot, "").await
+            };
+            let reached = database.in_transaction(load).await?.map(Checkpoint::position);
             if reached >= Some(position) {
                 return Ok(snapshot);
             }
@@ -229,7 +234,13 @@ impl Projection for View {
 
     async fn reset(&mut self) -> Result<(), Error> {
         let view = &*self;
-        view.database().transact(Retry::Always, |scope| Box::pin(view.create(scope.sql(), true))).await
+        let reset = view.database().transact(Retry::Politely, |scope| {
+            Box::pin(async move {
+                view.database().query("LOCK @.checkpoints").execute(scope.sql()).await?;
+                view.create(scope.sql(), true).await
+            })
+        });
+        reset.await
     }
 
     fn availability(&self) -> Availability {

@@ -196,3 +196,35 @@ async fn one_batch_is_held_to_the_limits_message_by_message() {
         assert_eq!((results.iter().flatten().count(), stats.lag, stats.dropped), (stored, 3, dropped));
     }
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn calls_that_wait_for_an_open_transaction_leave_the_pool_to_others() {
+    let (_server, pool, postgres) = start().await;
+    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let mut open = pool.begin().await.unwrap();
+    postgres.publish(&mut open, queue.topic(), Message::new(1).with_id("same")).await.unwrap();
+    let mut repeats =
+        std::pin::pin!(try_join_all((0..12).map(|_| queue.publish(Message::new(1).with_id("same")))));
+    assert!(timeout(MOMENT, &mut repeats).await.is_err());
+    queue.send(2).await.unwrap();
+    postgres.commit(open).await.unwrap();
+    assert!(repeats.await.unwrap().iter().all(|published| published.duplicate));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_transaction_takes_no_topic_of_another_schema_and_does_not_fill_one_that_drops() {
+    let (_server, pool, postgres) = start().await;
+    let mut storage = TopicConfig::default();
+    (storage.messages_max, storage.overflow) = (2, Overflow::DropOldest);
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap();
+    let other = Postgres::open_with(&pool, config(|it| it.schema = "other".into())).await.unwrap();
+    try_join_all([1, 2].map(|body| topic.publish(Message::new(body)))).await.unwrap();
+    let mut open = pool.begin().await.unwrap();
+    assert!(matches!(other.publish(&mut open, &topic, Message::new(0)).await, Err(Error::Invalid { .. })));
+    for body in [3, 4] {
+        postgres.publish(&mut open, &topic, Message::new(body)).await.unwrap();
+    }
+    topic.publish(Message::new(5)).await.unwrap();
+}

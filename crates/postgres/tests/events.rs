@@ -153,3 +153,28 @@ async fn an_inbox_admits_an_id_once_unless_its_transaction_rolls_back_or_it_is_p
     );
     assert_eq!(claim(0).await, 1);
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_snapshot_keeps_its_rows_through_a_rebuild() {
+    let (_server, _, postgres) = start().await;
+    let (store, view) = (postgres.event_store(), notes(&postgres));
+    let projector = Projector::start(&store, view.clone());
+    let position = store.append(&diary("a"), 0, &[Noted("kept".into())]).await.unwrap();
+    let mut snapshot = view.read(position, PATIENCE).await.unwrap();
+    let mut rebuild = std::pin::pin!(projector.rebuild());
+    assert!(tokio::time::timeout(crate::MOMENT, &mut rebuild).await.is_err());
+    assert_eq!(sqlx::query("SELECT FROM notes").fetch_all(&mut *snapshot).await.unwrap().len(), 1);
+    drop(snapshot);
+    rebuild.await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_large_transaction_is_numbered_in_parts_also_under_a_publication() {
+    let (_server, pool, postgres) = start().await;
+    let setup = "CREATE PUBLICATION changes FOR ALL TABLES; \
+        SELECT quorate.append('bulk', number::text::bytea, 0, 1, number, '') FROM generate_series(1, 21000) number";
+    crate::execute(&pool, setup).await;
+    assert_eq!(postgres.event_store().head().await.unwrap(), 21_000);
+}

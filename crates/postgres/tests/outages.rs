@@ -112,7 +112,7 @@ async fn crash_between_commits(server: &Arc<Server>) {
     // It can lose a deadlock.
     let _barrier = loop {
         let mut barrier = pool.begin().await.unwrap();
-        let lock = "SET LOCAL lock_timeout = 200; LOCK quorate.groups, quorate.topics";
+        let lock = "SET LOCAL lock_timeout = 200; LOCK quorate.topics, quorate.groups";
         if sqlx::raw_sql(lock).execute(&mut *barrier).await.is_ok() {
             break barrier;
         }
@@ -120,6 +120,8 @@ async fn crash_between_commits(server: &Arc<Server>) {
     let committing = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'COMMIT'";
     let blocked = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     while count(&pool, committing).await > 0 || count(&pool, blocked).await == 0 {}
+    // Sequences skip ahead in a crash unless they were checkpointed, and the suite expects consecutive numbers.
+    execute(&pool, "CHECKPOINT").await;
     crash(server).await;
 }
 
