@@ -11,7 +11,7 @@ fn main() -> Result<(), quorate_harness::Error> {
     let mut rates = Vec::new();
     for turn in 0..5 {
         let start = Instant::now();
-        let summary = bank::direct::<0>().seeds(turn * 200..(turn + 1) * 200).run()?;
+        let summary = bank::direct::<0>().seeds(turn * 40..(turn + 1) * 40).run()?;
         rates.push(summary.seeds as f64 / start.elapsed().as_secs_f64());
     }
     rates.sort_by(f64::total_cmp);

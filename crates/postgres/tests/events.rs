@@ -160,7 +160,7 @@ async fn a_snapshot_keeps_its_rows_through_a_rebuild() {
     let (_server, _, postgres) = start().await;
     let (store, view) = (postgres.event_store(), notes(&postgres));
     let projector = Projector::start(&store, view.clone());
-    let position = store.append(&diary("a"), 0, &[Noted("kept".into())]).await.unwrap();
+    let position = store.append(&diary("a"), 0, &[Noted("kept".into())]).await.unwrap().position();
     let mut snapshot = view.read(position, PATIENCE).await.unwrap();
     let mut rebuild = std::pin::pin!(projector.rebuild());
     assert!(tokio::time::timeout(crate::MOMENT, &mut rebuild).await.is_err());
