@@ -62,8 +62,22 @@ pub(crate) struct Shared<S: Shard> {
 
 /// Why a server stopped.
 #[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-struct Failure(BoxError);
+enum Failure {
+    #[error("the transport has shut down")]
+    TransportClosed,
+    #[error(transparent)]
+    Other(BoxError),
+}
+
+/// Gives a closed transport the reason that other handles give it.
+fn reason(stop: Stop) -> Stop {
+    match &stop {
+        Stop::Failed(error) if matches!(error.downcast_ref(), Some(Failure::TransportClosed)) => {
+            Stop::TransportClosed
+        }
+        _ => stop,
+    }
+}
 
 impl<S: Shard> Server<S> {
     /// Starts a server, which then forms or joins its cluster in the background. See the [example](crate#example).
@@ -130,15 +144,17 @@ impl<S: Shard> Server<S> {
             let result = tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok(()),
-                Err(error) = shared.run(launcher) => Err(Failure(error)),
+                Err(error) = shared.run(launcher) => Err(Failure::Other(error)),
             };
             let replicas = std::mem::take(&mut *crate::client::lock(&shared.replicas));
-            tokio::join!(
+            let (_, stop) = tokio::join!(
                 join_all(replicas.values().map(|replica| replica.node.shutdown())),
-                shared.metadata.shutdown()
+                Handle::shutdown(&shared.metadata)
             );
             drop(registration);
-            result
+            result.map_err(|error| {
+                if matches!(stop, Stop::TransportClosed) { Failure::TransportClosed } else { error }
+            })
         });
         Ok(Self { shared: weak, client, observer, task })
     }
@@ -289,11 +305,11 @@ impl<S: Shard> Handle for Server<S> {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.task.shutdown().await
+        reason(self.task.shutdown().await)
     }
 
     async fn stopped(&self) -> Stop {
-        self.task.stopped().await
+        reason(self.task.stopped().await)
     }
 }
 
