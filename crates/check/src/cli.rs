@@ -137,7 +137,8 @@ fn run(options: &Options, progress: Progress<'_>) -> Result<Outcome, CheckError>
 }
 
 fn recording<'a>(options: &Options, bytes: &'a [u8]) -> Result<Recording<'a>, ReadError> {
-    let mut recording = read::parse(bytes, options.format)?;
+    let parse = if options.strict { read::parse_strict } else { read::parse };
+    let mut recording = parse(bytes, options.format)?;
     if recording.events().is_empty() {
         return Err(ReadError { line: 1, column: 1, kind: ReadErrorKind::NoEvents });
     }

@@ -1,6 +1,6 @@
 //! Parsers for history files: Jepsen EDN and text logs, Porcupine key-value logs, and JSON lines.
 //!
-//! Call [`parse`], then [`Recording::history`] or [`Recording::transactions`].
+//! Call [`parse_strict`] or [`parse`], then [`Recording::history`] or [`Recording::transactions`].
 //!
 //! ```
 //! use quorate_check::read::{self, ModelName};
@@ -11,7 +11,7 @@
 //!     {:process 0, :type :ok, :f :write, :value 3}
 //!     {:process 1, :type :invoke, :f :read, :value nil}
 //!     {:process 1, :type :ok, :f :read, :value 3}";
-//! let recorded = read::parse(file, None)?.history(ModelName::Register)?;
+//! let recorded = read::parse_strict(file, None)?.history(ModelName::Register)?;
 //! assert!(linearizable(&Register::default(), &recorded.history, &Budget::default()).holds());
 //! # Ok::<(), read::ReadError>(())
 //! ```
@@ -33,11 +33,13 @@
 //!
 //! # What is skipped
 //!
-//! Nemesis events, other records and lines of other text are skipped, and [`Recording::counts`] counts them. Other
-//! fields may hold anything with matching brackets. Whatever looks like a client's event but cannot be understood is an
-//! error. So is a malformed number such as `1x`, a write without a value, an event with two values, and a response that
-//! has an unrecognized field in place of its value. Spellings with only one reading are accepted: `007`, `1.` and a trailing
-//! comma.
+//! Nemesis events and other records are skipped, and [`Recording::counts`] counts them. Whatever looks like a client's
+//! event but cannot be understood is an error. So is a malformed number such as `1x`, a write without a value, an event
+//! with two values, and a response that has an unrecognized field in place of its value.
+//!
+//! [`parse_strict`] also rejects whatever is not valid in the format. [`parse`] is for histories that are mixed with
+//! other output: it skips and counts lines of other text, lets other fields hold anything with matching brackets, and
+//! accepts `007`, `1.` and a trailing comma.
 //!
 //! # Order
 //!
@@ -76,6 +78,7 @@ mod name;
 mod number;
 mod pairing;
 mod recording;
+mod syntax;
 mod texts;
 mod time;
 mod transactions;
@@ -92,6 +95,25 @@ use std::borrow::Cow;
 use super::value::Value;
 use cursor::{Cursor, OffsetError};
 use event::Events;
+
+/// Like [`parse`], but the whole file must be valid in its format.
+///
+/// JSON is as in RFC 8259. EDN may also have the forms that Clojure prints: ratios, `0x1F`, `##Inf` and namespaced maps.
+/// A text log may have any other lines, and the values of its invocations and successes must be EDN.
+///
+/// # Errors
+///
+/// Fails as [`parse`] does, or at the first invalid text.
+pub fn parse_strict(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, ReadError> {
+    let (recording, text) = (parse(bytes, format)?, encoding::decode(bytes));
+    // UTF-16 and UTF-32 have zero bytes.
+    if let (Err(error), false) = (std::str::from_utf8(bytes), bytes.contains(&0)) {
+        let at = error.valid_up_to();
+        return Err(OffsetError { at, kind: ReadErrorKind::NotUtf8 }.locate(&String::from_utf8_lossy(bytes)));
+    }
+    syntax::check(&text, recording.format()).map_err(|error| error.locate(&text))?;
+    Ok(recording)
+}
 
 /// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first events.
 ///

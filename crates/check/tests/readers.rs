@@ -1,7 +1,7 @@
 //! The log readers, on realistic files and on malformed ones.
 
 use proptest::prelude::*;
-use quorate_check::read::{FailedCas, Format, ModelName, ReadError, ReadErrorKind, parse};
+use quorate_check::read::{FailedCas, Format, ModelName, ReadError, ReadErrorKind, parse, parse_strict};
 use quorate_check::txn::Workload;
 use quorate_check::{Budget, Call, CasRegister, History, Queue, Reply, Value, linearizable};
 use quorate_core::Rng;
@@ -391,5 +391,67 @@ proptest! {
         let file = format!("{{:process 1 :type :invoke :f :write :value {text}}}");
         let is_read = parse(file.as_bytes(), None).is_ok();
         prop_assert!(is_read || text.parse::<f64>().is_err());
+    }
+}
+
+#[test]
+fn strict_parsing_rejects_what_is_not_valid_in_the_format() {
+    let json = |text: &str| format!(r#"{{"process":1,"type":"invoke","f":"write","value":{text}"#);
+    let edn = |text: &str| format!("{{:process 1 :type :invoke :f :write :value {text}");
+    let log = |text: &str| format!("1 :invoke :write {text}");
+    let in_json = ["007}", "1.}", "1,}", "1},", r#"1,"x":1x}"#, r#"1,"x":NaN}"#, "\"\t\"}", "1} // note"];
+    let in_edn = [
+        "01}",
+        "1.}",
+        "1/0}",
+        "1 :x 1x}",
+        "1 :x 1 :x 2}",
+        "#{1 1}}",
+        "::a}",
+        ":}",
+        "a@b}",
+        r"\ab}",
+        r#""\/"}"#,
+        "1 #_ 1x}",
+        "1 :x #<Socket>}",
+    ];
+    let files = (in_json.map(|text| [json("0}"), json(text)]).into_iter())
+        .chain(in_edn.map(|text| [edn("0}"), edn(text)]))
+        .chain(["007", "[1.]"].map(|text| [log("0"), log(text)]));
+    for lines in files {
+        let file = lines.join("\n");
+        assert!(parse(file.as_bytes(), None).is_ok(), "{file}");
+        assert!(parse_strict(lines[0].as_bytes(), None).is_ok(), "{file}");
+        assert_eq!(parse_strict(file.as_bytes(), None).err().map(|error| error.line), Some(2), "{file}");
+    }
+    for line in [json("1}\n}"), edn("1}\n}")] {
+        assert_eq!(parse_strict(line.as_bytes(), None).unwrap_err().line, 2);
+    }
+    let latin = [json("\"").as_bytes(), b"\xe9\"}"].concat();
+    assert_eq!(parse_strict(&latin, None).unwrap_err().kind, ReadErrorKind::NotUtf8);
+}
+
+#[test]
+fn strict_parsing_accepts_what_clojure_prints() {
+    let file = r#"; comment
+        [#jepsen.history.Op{:process 1, :type :invoke, :f :write, :value [0 -0.5 1e3 1/3 7N 1.5M ##Inf \a \newline]}
+         {:process :nemesis :type :info :f :start :error #object[java.net.Socket 0x1f "a\\/\n"] #_ #_ :x 1
+          :a/b #:c{:d #{a.b$c/e-f? / nil}} :1 ()}]"#;
+    assert_eq!(parse_strict(file.as_bytes(), None).unwrap().events().len(), 1);
+}
+
+proptest! {
+    #[test]
+    fn strict_parsing_agrees_with_serde_json(text in r#"[-+.0-9e\[\]{}",:a\\ ]{1,6}"#) {
+        let file = format!(r#"{{"process":1,"type":"invoke","f":"write","value":1,"x":[{text}]}}"#);
+        let is_json = serde_json::from_str::<serde::de::IgnoredAny>(&file).is_ok();
+        prop_assert_eq!(parse_strict(file.as_bytes(), None).is_ok(), is_json);
+    }
+
+    #[test]
+    fn strict_parsing_only_adds_errors(text in r##"[-#_^\\"{}\[\]:0-9aé/. ]{0,12}"##) {
+        let file = format!("{{:process 1 :type :invoke :f :write :value 1 :x {text}}}");
+        let (strict, lenient) = (parse_strict(file.as_bytes(), None), parse(file.as_bytes(), None));
+        prop_assert!(strict.is_err() || lenient.is_ok());
     }
 }

@@ -22,6 +22,9 @@ pub(super) struct Options {
     /// The file's format [default: detected]
     #[arg(long, value_parser = one_of(Format::ALL.map(|format| (format.name(), format))))]
     pub(super) format: Option<Format>,
+    /// Reject a file that is not valid in its format, instead of skipping other text
+    #[arg(long)]
+    pub(super) strict: bool,
     /// Write a diagram of the history or its counterexample
     #[arg(long, value_name = "OUT.SVG", allow_hyphen_values = true, value_parser = PathBuf::from_str)]
     pub(super) picture: Option<PathBuf>,

@@ -299,7 +299,7 @@ fn four_digits(cursor: &mut Cursor<'_>) -> Result<u32, OffsetError> {
     Ok(number)
 }
 
-fn word<'a>(cursor: &mut Cursor<'a>) -> &'a str {
+pub(super) fn word<'a>(cursor: &mut Cursor<'a>) -> &'a str {
     cursor.take_while(is_word)
 }
 

@@ -12,13 +12,8 @@ use super::event::{Event, EventKind, Events, is_nemesis};
 /// Parses a log. Lines without an event are skipped.
 pub(super) fn events(text: &str) -> Result<Events<'_>, OffsetError> {
     let mut events = Events { list: Vec::with_capacity(text.len() / 32), skipped: 0 };
-    let (mut start, mut names) = (0, BTreeSet::new());
-    for raw in text.split('\n') {
-        let line = Line { text: &text[..start + raw.trim_end().len()], start };
-        start += raw.len() + 1;
-        if line.is_blank() {
-            continue;
-        }
+    let mut names = BTreeSet::new();
+    for line in lines(text) {
         match line.find(&names) {
             Some((name, kind, rest)) => {
                 let process = name.parse().map_or_else(|_| Value::Word(name.into()), Value::Int);
@@ -41,6 +36,27 @@ pub(super) fn events(text: &str) -> Result<Events<'_>, OffsetError> {
         return Err(OffsetError { at: 0, kind: ReadErrorKind::NoEvents });
     }
     Ok(events)
+}
+
+/// Where the value of each invocation and success starts. A failure may have free text in its place.
+pub(super) fn values(text: &str) -> impl Iterator<Item = Cursor<'_>> {
+    let mut names = BTreeSet::new();
+    lines(text).filter_map(move |line| {
+        let (name, kind, rest) = line.find(&names)?;
+        names.insert(name);
+        let (value, mut cursor) = (word(rest).1, Cursor::new(line.text));
+        cursor.skip(line.text.len() - value.len());
+        (matches!(kind, EventKind::Invoke | EventKind::Ok) && !value.is_empty()).then_some(cursor)
+    })
+}
+
+/// The lines that are not blank or comments.
+fn lines(text: &str) -> impl Iterator<Item = Line<'_>> {
+    let lines = text.split('\n').scan(0, |next, raw| {
+        let start = std::mem::replace(next, *next + raw.len() + 1);
+        Some(Line { text: &text[..start + raw.trim_end().len()], start })
+    });
+    lines.filter(|line| !line.is_blank())
 }
 
 /// Whether a line of `text` is an event.
