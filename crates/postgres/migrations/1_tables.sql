@@ -26,8 +26,12 @@ CREATE TABLE topics (
 CREATE TABLE groups (
   id integer GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
   topic integer NOT NULL,
+  -- Empty for a placeholder, which collects a queue's deliveries until its group is created.
   name text NOT NULL,
   settings jsonb NOT NULL,
+  -- The messages above `copied`, up to `backlog_end`, are older than the group and have no deliveries yet.
+  copied bigint NOT NULL,
+  backlog_end bigint NOT NULL,
   filter text GENERATED ALWAYS AS (settings ->> 'filter') STORED,
   is_ordered boolean GENERATED ALWAYS AS (settings ->> 'order' = 'PerKey') STORED,
   timeout bigint GENERATED ALWAYS AS (micros(settings -> 'visibility_timeout')) STORED,

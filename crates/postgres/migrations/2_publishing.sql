@@ -21,6 +21,20 @@ CREATE FUNCTION matches(filter text, subject text) RETURNS boolean LANGUAGE sql 
   FROM unnest(string_to_array(filter, '.'), string_to_array(subject, '.')) AS pair (wanted, token)
 $$;
 
+-- Gives a new group the next 20,000 messages of its backlog. The caller holds the topic's lock alone.
+CREATE FUNCTION copy_backlog(group_number integer) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  g groups := (SELECT groups FROM groups WHERE id = group_number);
+  is_queue boolean := (SELECT is_queue FROM topics WHERE id = g.topic);
+  last bigint := least(g.backlog_end, (SELECT seq FROM messages WHERE topic = g.topic AND seq > g.copied ORDER BY seq OFFSET 19999 LIMIT 1));
+BEGIN
+  INSERT INTO deliveries (group_id, seq, visible_at, key)
+  SELECT g.id, seq, coalesce(due_at, published_at), CASE WHEN g.is_ordered THEN key END FROM messages
+  WHERE topic = g.topic AND seq > g.copied AND seq <= last AND (only_group IS NULL OR is_queue)
+    AND (g.filter = '>' OR matches(g.filter, subject));
+  UPDATE groups SET copied = last WHERE id = g.id;
+END $$;
+
 -- Removes messages for retention, except those that another transaction is working on.
 CREATE FUNCTION remove_messages(t topics, seqs bigint[], OUT count bigint, OUT bytes bigint) LANGUAGE plpgsql AS $$
 DECLARE

@@ -228,3 +228,47 @@ async fn a_transaction_takes_no_topic_of_another_schema_and_does_not_fill_one_th
     }
     topic.publish(Message::new(5)).await.unwrap();
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_first_consumer_of_a_queue_does_not_wait_for_an_open_transaction() {
+    let (_server, pool, postgres) = start().await;
+    let producer = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    for body in 1..=2 {
+        producer.publish(Message::new(body).with_key("k")).await.unwrap();
+    }
+    let mut open = pool.begin().await.unwrap();
+    postgres.publish(&mut open, producer.topic(), Message::new(3)).await.unwrap();
+
+    let queue = soon(ordered(&postgres)).await;
+    let first = soon(queue.consumer().receive()).await.unwrap();
+    let mut consumer = queue.consumer();
+    assert!(timeout(MOMENT, consumer.receive()).await.is_err(), "the key is still in use");
+    first.ack().await.unwrap();
+    assert_eq!(take(&mut consumer).await, 2);
+    postgres.commit(open).await.unwrap();
+    assert_eq!(take(&mut consumer).await, 3);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished() {
+    let (_server, pool, postgres) = start().await;
+    let (broker, queue) = (postgres.broker(), ordered(&postgres).await);
+    let topic = Topic::<u32>::open(postgres.broker(), "log").await.unwrap();
+    let fill = "
+        INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
+        SELECT nextval('quorate.numbers_' || id), 0, id, 1, name, '7' FROM quorate.topics, generate_series(1, 50000)";
+    execute(&pool, fill).await;
+
+    let default = GroupConfig::default();
+    tokio::try_join!(broker.create_group("log", "all", &default), topic.publish(Message::new(8))).unwrap();
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 50_001);
+    assert!(count(&pool, "SELECT count(DISTINCT xmin::text) FROM quorate.deliveries").await >= 3);
+
+    // The placeholder gets only the first part.
+    broker.delete_group("jobs", queue.group().name()).await.unwrap();
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 70_001);
+    queue.send(8).await.unwrap();
+    assert_eq!(ordered(&postgres).await.group().stats().await.unwrap().lag, 50_001);
+}

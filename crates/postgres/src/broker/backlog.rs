@@ -7,7 +7,7 @@ use quorate_messaging::{Message, internal};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::catalog::require_group;
+use super::catalog::{self, require_group};
 use super::publish::{Publish, store};
 use super::{Result, Work, duration, message, text};
 use crate::database::{Database, Retry, signed};
@@ -21,9 +21,9 @@ async fn select<T>(
     numbers: &[i64],
     read: fn(&PgRow) -> Work<T>,
 ) -> Result<Vec<T>> {
+    let id = catalog::group(database, topic, group).await?.id;
     let selected = database.transact(retry, |scope| {
         Box::pin(async move {
-            let id = require_group(database, scope.sql(), topic, group).await?.id;
             database
                 .query("SELECT @.sweep(g) FROM @.groups g WHERE id = $1")
                 .bind(id)

@@ -1,6 +1,6 @@
 //! Creates, changes and deletes topics and groups.
 
-use quorate_messaging::settings::{GroupConfig, Start, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, Retention, Start, TopicConfig};
 use quorate_messaging::{Error, internal};
 use sqlx::{PgConnection, Row};
 
@@ -13,6 +13,7 @@ pub(super) struct Group {
     /// Tells this schema from others.
     pub(super) schema: i32,
     pub(super) config: GroupConfig,
+    has_backlog_to_copy: bool,
 }
 
 pub(super) fn missing_topic(topic: &str) -> Error {
@@ -41,12 +42,17 @@ async fn find_group(
     group: &str,
 ) -> Work<Option<Group>> {
     internal::check_name("topic", topic).and(internal::check_name("group", group))?;
-    let query = "SELECT g.id, t.id, @.topic_locks(), g.settings::text FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE t.name = $1 AND g.name = $2";
+    let query = "SELECT g.id, t.id, @.topic_locks(), g.settings::text, g.copied < g.backlog_end FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE t.name = $1 AND g.name = $2";
     let Some(row) = database.query(query).bind(topic).bind(group).fetch_optional(sql).await? else {
         return Ok(None);
     };
-    let config = internal::decode_group(row.try_get(3)?)?;
-    Ok(Some(Group { id: row.try_get(0)?, topic: row.try_get(1)?, schema: row.try_get(2)?, config }))
+    Ok(Some(Group {
+        id: row.try_get(0)?,
+        topic: row.try_get(1)?,
+        schema: row.try_get(2)?,
+        config: internal::decode_group(row.try_get(3)?)?,
+        has_backlog_to_copy: row.try_get(4)?,
+    }))
 }
 
 pub(super) async fn require_group(
@@ -58,10 +64,25 @@ pub(super) async fn require_group(
     Ok(find_group(database, sql, topic, group).await?.ok_or_else(|| missing_group(topic, group))?)
 }
 
+/// Returns a group that has its whole backlog. That is copied in parts, so that publishers go on in between.
 pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Result<Group> {
-    database
-        .transact(Retry::Always, |scope| Box::pin(require_group(database, scope.sql(), topic, group)))
-        .await
+    loop {
+        let found = database
+            .transact(Retry::Always, |scope| Box::pin(require_group(database, scope.sql(), topic, group)));
+        let found = found.await?;
+        if !found.has_backlog_to_copy {
+            return Ok(found);
+        }
+        let copied = database.transact(Retry::Politely, |scope| {
+            Box::pin(async move {
+                lock_topic(database, scope.sql(), found.topic).await?;
+                Work::Ok(
+                    database.query("SELECT @.copy_backlog($1)").bind(found.id).execute(scope.sql()).await?,
+                )
+            })
+        });
+        copied.await?;
+    }
 }
 
 pub(super) async fn topic_config(database: &Database, topic: &str) -> Result<TopicConfig> {
@@ -90,6 +111,9 @@ pub(super) async fn save_topic(
                     let id: i32 = row.try_get(0)?;
                     for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START 0", i64::MAX)] {
                         database.query(&format!("CREATE SEQUENCE @.{sequence}")).execute(scope.sql()).await?;
+                    }
+                    if config.retention == Retention::UntilAcked {
+                        insert_placeholder(database, scope.sql(), id).await?;
                     }
                 }
             };
@@ -132,15 +156,19 @@ pub(super) async fn save_group(
             let mut new = config.clone();
             new.start = found.config.start;
             if !update || new == found.config {
-                return Ok(found.config);
+                return Ok((found.config, found.has_backlog_to_copy));
             }
             internal::check_group_update(config, &found.config, topic, group)?;
             let change = database.query("UPDATE @.groups SET settings = $2::jsonb WHERE id = $1");
             change.bind(found.id).bind(internal::encode_group(&new)).execute(scope.sql()).await?;
-            Ok(new)
+            Ok((new, found.has_backlog_to_copy))
         })
     });
-    saved.await
+    let (saved, has_backlog_to_copy) = saved.await?;
+    if has_backlog_to_copy {
+        self::group(database, topic, group).await?;
+    }
+    Ok(saved)
 }
 
 /// Returns the group, which another process may have created first.
@@ -152,39 +180,59 @@ async fn create_group(
     config: &GroupConfig,
 ) -> Work<Group> {
     let (id, storage) = find_topic(database, sql, topic).await?.ok_or_else(|| missing_topic(topic))?;
-    lock_topic(database, sql, id).await?;
-    let others =
-        database.query("SELECT count(*) FROM @.groups WHERE topic = $1 AND name <> $2").bind(id).bind(group);
-    let others: i64 = others.fetch_one(&mut *sql).await?.try_get(0)?;
-    internal::check_group(&storage, config, others as usize)?;
-    let first = match config.start {
+    internal::check_group(&storage, config, 0)?;
+    let claim = "
+        WITH g AS (UPDATE @.groups SET name = $2, settings = $3::jsonb WHERE topic = $1 AND name = '' RETURNING id),
+        earlier AS (DELETE FROM @.drops WHERE group_id = (SELECT id FROM g))
+        SELECT FROM g";
+    let claim = database.query(claim).bind(id).bind(group).bind(internal::encode_group(config));
+    if claim.fetch_optional(&mut *sql).await?.is_none() {
+        lock_topic(database, sql, id).await?;
+        let others = database.query("SELECT count(*) FROM @.groups WHERE topic = $1 AND name <> $2");
+        let others: i64 = others.bind(id).bind(group).fetch_one(&mut *sql).await?.try_get(0)?;
+        internal::check_group(&storage, config, others as usize)?;
+        insert_group(database, sql, id, group, config).await?;
+    }
+    require_group(database, sql, topic, group).await
+}
+
+/// Adds a group with the first part of its backlog. The topic must be new or locked.
+async fn insert_group(
+    database: &Database,
+    sql: &mut PgConnection,
+    topic: i32,
+    group: &str,
+    config: &GroupConfig,
+) -> Work<()> {
+    let after = match config.start {
         Start::Earliest => 0,
-        Start::Sequence(sequence) => signed(sequence),
+        Start::Sequence(sequence) => signed(sequence) - 1,
         _ => i64::MAX,
     };
-    let create = "
-        WITH g AS (
-          INSERT INTO @.groups (topic, name, settings) SELECT id, $2, $3::jsonb FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING RETURNING *)
-        INSERT INTO @.deliveries (group_id, seq, visible_at, key)
-        SELECT g.id, m.seq, coalesce(m.due_at, m.published_at), CASE WHEN g.is_ordered THEN m.key END
-        FROM g JOIN @.topics t ON t.id = g.topic JOIN @.messages m ON m.topic = $1
-        WHERE m.seq >= $4 AND (m.only_group IS NULL OR t.is_queue) AND (g.filter = '>' OR @.matches(g.filter, m.subject))";
-    database
-        .query(create)
-        .bind(id)
-        .bind(group)
-        .bind(internal::encode_group(config))
-        .bind(first)
-        .execute(&mut *sql)
-        .await?;
-    require_group(database, sql, topic, group).await
+    let insert = "
+        INSERT INTO @.groups (topic, name, settings, copied, backlog_end)
+        SELECT id, $2, $3::jsonb, $4, (SELECT coalesce(max(seq), 0) FROM @.messages WHERE topic = $1)
+        FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING RETURNING id";
+    let insert = database.query(insert).bind(topic).bind(group).bind(internal::encode_group(config));
+    if let Some(row) = insert.bind(after).fetch_optional(&mut *sql).await? {
+        database.query("SELECT @.copy_backlog($1)").bind(row.try_get::<i32, _>(0)?).execute(sql).await?;
+    }
+    Ok(())
+}
+
+/// With a placeholder, the creation of a queue's group neither waits for publishers nor copies messages. It keeps the
+/// keys, in case that group is ordered.
+async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
+    let mut config = GroupConfig::default();
+    config.order = Order::PerKey;
+    insert_group(database, sql, topic, "", &config).await
 }
 
 /// Deletes one group, or a topic with all its groups.
 pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>) -> Result<()> {
     let deleted = database.transact(Retry::Politely, |scope| {
         Box::pin(async move {
-            let (id, _) =
+            let (id, storage) =
                 find_topic(database, scope.sql(), topic).await?.ok_or_else(|| missing_topic(topic))?;
             lock_topic(database, scope.sql(), id).await?;
             if let Some(group) = group {
@@ -212,6 +260,8 @@ pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>
                     .query(&format!("DROP SEQUENCE IF EXISTS @.numbers_{id}, @.credit_{id}"))
                     .execute(scope.sql())
                     .await?;
+            } else if storage.retention == Retention::UntilAcked {
+                insert_placeholder(database, scope.sql(), id).await?;
             }
             Ok(id)
         })
