@@ -216,7 +216,7 @@ impl<S: Shard> Client<S> {
         Ok(status)
     }
 
-    /// Moves all replicas off a node, which may be dead, and removes it for good. It returns when the node can be stopped,
+    /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node can be stopped,
     /// however long the moves take. Repeating it is safe. A remote client needs [`remote_admin`](crate::Config::remote_admin).
     ///
     /// # Errors

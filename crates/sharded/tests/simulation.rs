@@ -1,7 +1,7 @@
 //! The crate's own code, on a paused clock, a faulty network and disks that lose unsynced writes.
 //!
 //! Each seed grows the data until ranges split, adds a node, and shrinks the data until ranges merge. Most seeds kill one or
-//! two nodes for good during those steps. Some drain a node, wipe a disk, or declare live nodes dead.
+//! two nodes permanently during those steps. Some drain a node, wipe a disk, or declare live nodes dead.
 
 mod faults;
 mod users;
@@ -160,7 +160,7 @@ impl Script {
     }
 }
 
-/// Whether half of the range's nodes have died for good. During a move, the new node may already vote.
+/// Whether half of the range's nodes have died permanently. During a move, the new node may already vote.
 fn is_lost(world: &World, status: &Status, range: &RangeStatus) -> bool {
     let added = status.steps.iter().filter_map(|step| match step {
         Step::AddReplica { partition, node } | Step::RemoveReplica { partition, node } => {

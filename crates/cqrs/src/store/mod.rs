@@ -98,7 +98,7 @@ impl EventStore {
         self.append_commit(Commit::new(stream, expected_version, events, None, BTreeMap::new())?.0).await
     }
 
-    /// Deletes a stream's events, metadata, command IDs and snapshot for good, and appends a commit that
+    /// Deletes a stream's events, metadata, command IDs and snapshot permanently, and appends a commit that
     /// [tells projections](Commit::is_erasure). Returns that commit's position, or `None` for a stream without events.
     ///
     /// The stream's name and version stay, so put no personal data in an ID. The aggregate loads as its default, and can

@@ -37,7 +37,7 @@ async fn next_step(cluster: &Cluster<Service>, rng: &mut Rng, chance: u32) -> (&
     }
 }
 
-/// Kills a node of a running step for good, in a step of each of the given kinds.
+/// Kills a node of a running step permanently, in a step of each of the given kinds.
 pub(super) async fn kill(cluster: &Cluster<Service>, mut kinds: Vec<&'static str>, coverage: &Coverage) {
     let (world, mut rng) = (&cluster.program().0, cluster.rng());
     while !kinds.is_empty() {

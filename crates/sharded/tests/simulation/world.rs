@@ -23,7 +23,7 @@ pub(super) struct World {
     pub(super) failing: Mutex<BTreeSet<NodeId>>,
     /// The nodes that are not to run yet, or any more.
     pub(super) off: watch::Sender<BTreeSet<NodeId>>,
-    /// The nodes that have died for good.
+    /// The nodes that have died permanently.
     pub(super) dead: watch::Sender<BTreeSet<NodeId>>,
     /// The status that a node has published last, unless it is of an earlier map.
     pub(super) status: watch::Sender<Status>,
