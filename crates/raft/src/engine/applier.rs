@@ -16,7 +16,7 @@ use quorate_core::StoreId;
 pub use self::checkpoint::Checkpoint;
 use self::session_file::SessionFile;
 use super::io::Committed;
-use super::stamped::{Proposal, is_stamped};
+use super::stamped::{Proposal, is_stamped, split_stamped};
 use super::tasks::{Completion, SnapshotDone};
 use super::{EngineInput, SnapshotReader};
 use crate::entry::{EntryId, EntryPayload, Membership};
@@ -195,10 +195,14 @@ impl<S: StateMachine> Applier<S> {
     }
 
     fn stamped(&mut self, id: EntryId, bytes: Bytes, pending: &mut Pending<S>) -> Result<(), ApplyError> {
+        if let Some((stamp, command)) = split_stamped(&bytes) {
+            self.checkpoint.ledger.advance(id.term, stamp);
+            return self.collect(id, command, pending);
+        }
         let (stamp, proposal) = Proposal::decode(bytes).map_err(|error| at(id, error))?;
         let ledger = &mut self.checkpoint.ledger;
         ledger.advance(id.term, stamp);
-        self.session_file.requests += usize::from(!matches!(proposal, Proposal::Stamped(_)));
+        self.session_file.requests += 1;
         let retried = match proposal {
             Proposal::Command(command) | Proposal::Stamped(command) => {
                 return self.collect(id, &command, pending);

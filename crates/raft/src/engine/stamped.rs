@@ -70,16 +70,17 @@ impl Proposal {
             Self::CloseSession(session) => (3, Some(session), &[], Bytes::new()),
             Self::ResetTime => (4, None, &[], Bytes::new()),
         };
-        let mut bytes = BytesMut::with_capacity(KIND_AT + 33 + command.len());
-        bytes.put_slice(MAGIC);
-        bytes.put_bytes(0, KIND_AT - MAGIC.len());
-        bytes.put_u8(kind);
+        let mut header = [0; HEADER_BYTES_MAX];
+        let mut rest = &mut header[..];
+        rest.put_slice(MAGIC);
+        rest.put_bytes(0, KIND_AT - MAGIC.len());
+        rest.put_u8(kind);
         if let Some(session) = session {
-            bytes.put_u128_le(session.into());
+            rest.put_u128_le(session.into());
         }
-        numbers.iter().for_each(|number| bytes.put_u64_le(*number));
-        bytes.put_slice(&command);
-        bytes.freeze()
+        numbers.iter().for_each(|number| rest.put_u64_le(*number));
+        let len = HEADER_BYTES_MAX - rest.len();
+        prepend(&header[..len], command)
     }
 
     /// Decodes bytes for which [`is_stamped`] holds.
@@ -104,6 +105,27 @@ impl Proposal {
         reader.finish()?;
         Ok((stamp, proposal))
     }
+}
+
+/// Reuses the command's buffer if the header fits and little is wasted, because the log retains it.
+fn prepend(header: &[u8], command: Bytes) -> Bytes {
+    let len = command.len();
+    match command.try_into_mut() {
+        Ok(mut bytes) if (header.len()..=SPARE_BYTES_MAX).contains(&(bytes.capacity() - len)) => {
+            bytes.put_slice(header);
+            bytes.copy_within(..len, header.len());
+            bytes[..header.len()].copy_from_slice(header);
+            bytes.freeze()
+        }
+        other => [header, other.as_deref().unwrap_or_else(|shared| shared)].concat().into(),
+    }
+}
+
+/// The fast path of [`Proposal::decode`] for a command without a session.
+pub(super) fn split_stamped(bytes: &[u8]) -> Option<(Stamp, &[u8])> {
+    let (wall, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    let (monotonic, [0, command @ ..]) = rest.split_first_chunk()? else { return None };
+    Some((Stamp { wall: u64::from_le_bytes(*wall), monotonic: u64::from_le_bytes(*monotonic) }, command))
 }
 
 pub(super) fn is_stamped(command: &[u8]) -> bool {
@@ -133,3 +155,38 @@ pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
 
 const MAGIC: &[u8; 8] = b"\xff\xc1qr\x00\x9dE\x02";
 const KIND_AT: usize = MAGIC.len() + 16;
+const HEADER_BYTES_MAX: usize = KIND_AT + 33;
+const SPARE_BYTES_MAX: usize = 128;
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_command_encodes_the_same_in_its_own_buffer(command: Vec<u8>, spare in 0..200_usize, has_session: bool) {
+            let wrap = |command| match has_session {
+                true => Proposal::Once { session: 7.into(), sequence: 9, command },
+                false => Proposal::Stamped(command),
+            };
+            let (shared, mut own) = (Bytes::from(command.clone()), Vec::with_capacity(command.len() + spare));
+            own.extend(&command);
+            let encoded = wrap(own.into()).encode();
+            prop_assert_eq!(&encoded, &wrap(shared.clone()).encode());
+            prop_assert_eq!(Proposal::decode(encoded).unwrap().1, wrap(shared));
+        }
+
+        #[test]
+        fn the_fast_path_agrees_with_the_decoder(clocks: [u8; 16], kind in 0..3_u8, rest: Vec<u8>) {
+            let bytes = [MAGIC, &clocks[..], &[kind], &rest].concat();
+            let expected = match Proposal::decode(bytes.clone().into()) {
+                Ok((stamp, Proposal::Stamped(command))) => Some((stamp.wall, stamp.monotonic, command.to_vec())),
+                _ => None,
+            };
+            let found = split_stamped(&bytes).map(|(stamp, command)| (stamp.wall, stamp.monotonic, command.to_vec()));
+            prop_assert_eq!(found, expected);
+        }
+    }
+}

@@ -167,6 +167,10 @@ impl Writer {
     fn counted(&mut self, tag: u8, bytes: &[u8]) {
         self.tag(tag);
         self.unsigned(bytes.len() as u128);
+        if bytes.len() > self.out.capacity() - self.out.len() {
+            // A long value would otherwise fill the buffer exactly, and the next byte would double it.
+            self.out.reserve(bytes.len() + 64);
+        }
         self.out.extend_from_slice(bytes);
     }
 
