@@ -99,18 +99,14 @@ use event::Events;
 /// Like [`parse`], but the whole file must be valid in its format.
 ///
 /// JSON is as in RFC 8259. EDN may also have the forms that Clojure prints: ratios, `0x1F`, `##Inf` and namespaced maps.
-/// A text log may have any other lines, and the values of its invocations and successes must be EDN.
+/// It may nest 64 levels. A text log may have any other lines. Each of its invocations and successes needs a value in EDN,
+/// and its last line a line ending.
 ///
 /// # Errors
 ///
 /// Fails as [`parse`] does, or at the first invalid text.
 pub fn parse_strict(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_>, ReadError> {
-    let (recording, text) = (parse(bytes, format)?, encoding::decode(bytes));
-    // UTF-16 and UTF-32 have zero bytes.
-    if let (Err(error), false) = (std::str::from_utf8(bytes), bytes.contains(&0)) {
-        let at = error.valid_up_to();
-        return Err(OffsetError { at, kind: ReadErrorKind::NotUtf8 }.locate(&String::from_utf8_lossy(bytes)));
-    }
+    let (recording, text) = (parse(bytes, format)?, encoding::decode_strictly(bytes)?);
     syntax::check(&text, recording.format()).map_err(|error| error.locate(&text))?;
     Ok(recording)
 }

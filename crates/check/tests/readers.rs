@@ -398,7 +398,7 @@ proptest! {
 fn strict_parsing_rejects_what_is_not_valid_in_the_format() {
     let json = |text: &str| format!(r#"{{"process":1,"type":"invoke","f":"write","value":{text}"#);
     let edn = |text: &str| format!("{{:process 1 :type :invoke :f :write :value {text}");
-    let log = |text: &str| format!("1 :invoke :write {text}");
+    let log = |text: &str| format!("1 :invoke :write {text}\n");
     let in_json = ["007}", "1.}", "1,}", "1},", r#"1,"x":1x}"#, r#"1,"x":NaN}"#, "\"\t\"}", "1} // note"];
     let in_edn = [
         "01}",
@@ -419,7 +419,7 @@ fn strict_parsing_rejects_what_is_not_valid_in_the_format() {
         .chain(in_edn.map(|text| [edn("0}"), edn(text)]))
         .chain(["007", "[1.]"].map(|text| [log("0"), log(text)]));
     for lines in files {
-        let file = lines.join("\n");
+        let file = format!("{}\n{}", lines[0].trim_end(), lines[1]);
         assert!(parse(file.as_bytes(), None).is_ok(), "{file}");
         assert!(parse_strict(lines[0].as_bytes(), None).is_ok(), "{file}");
         assert_eq!(parse_strict(file.as_bytes(), None).err().map(|error| error.line), Some(2), "{file}");
@@ -427,8 +427,41 @@ fn strict_parsing_rejects_what_is_not_valid_in_the_format() {
     for line in [json("1}\n}"), edn("1}\n}")] {
         assert_eq!(parse_strict(line.as_bytes(), None).unwrap_err().line, 2);
     }
-    let latin = [json("\"").as_bytes(), b"\xe9\"}"].concat();
-    assert_eq!(parse_strict(&latin, None).unwrap_err().kind, ReadErrorKind::NotUtf8);
+}
+
+#[test]
+fn strict_parsing_rejects_damaged_and_cut_off_files() {
+    let json = "{\"process\":1,\"type\":\"invoke\",\"f\":\"write\",\"value\":\"a\"}\n";
+    let edn = "{:process 1 :type :invoke :f :write :value \"a\"}\n";
+    let log = "1 :invoke :read \"a\"\n";
+    let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let mut files = Vec::from(
+        ["1 :ok :read", "1 :ok :read\n", "1 :ok :read 1"].map(|cut| [log, cut].concat().into_bytes()),
+    );
+    files.push([json, "\u{feff}", json].concat().into());
+    for line in [json, edn, log] {
+        assert!(parse_strict(&wide(&format!("\u{feff}{}", line.replace('\n', "\r\n"))), None).is_ok());
+        let (before, after) = line.split_once("\"a").unwrap();
+        files.extend([
+            [line, "\0\0\0"].concat().into(),
+            [&wide(line)[..], b"{"].concat(),
+            [&wide(&[line, before, "\""].concat())[..], b"\x00\xd8", &wide(after)].concat(),
+            [[line, before, "\""].concat().as_bytes(), b"\xe9", after.as_bytes()].concat(),
+        ]);
+    }
+    for file in files {
+        assert_eq!(
+            parse_strict(&file, None).err().map(|error| error.line),
+            Some(2),
+            "{}",
+            file.escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn a_log_that_is_cut_off_before_the_value_of_a_read_is_an_error() {
+    assert_eq!(error("1 :invoke :read nil\n1 :ok :read\t", ModelName::Register).0, 2);
 }
 
 #[test]

@@ -24,7 +24,13 @@ pub(super) fn events(text: &str) -> Result<Events<'_>, OffsetError> {
                 if !matches!(process, Value::Int(_)) {
                     names.insert(name);
                 }
-                events.list.push(line.event(process, kind, rest)?);
+                let event = line.event(process, kind, rest)?;
+                // A read that was cut off before its value must not count as a read of nil.
+                let is_empty_read = kind == EventKind::Ok && event.function == "read" && !event.has_value;
+                if is_empty_read && !text[line.start..].contains('\n') {
+                    return Err(line.expected("", "a value"));
+                }
+                events.list.push(event);
             }
             None => {
                 line.reject_malformed(&names)?;
@@ -46,7 +52,7 @@ pub(super) fn values(text: &str) -> impl Iterator<Item = Cursor<'_>> {
         names.insert(name);
         let (value, mut cursor) = (word(rest).1, Cursor::new(line.text));
         cursor.skip(line.text.len() - value.len());
-        (matches!(kind, EventKind::Invoke | EventKind::Ok) && !value.is_empty()).then_some(cursor)
+        matches!(kind, EventKind::Invoke | EventKind::Ok).then_some(cursor)
     })
 }
 

@@ -19,6 +19,8 @@ pub(super) fn check(text: &str, format: Format) -> Result<(), OffsetError> {
             }
             Ok(())
         }
+        // Nothing else tells a value from the start of a longer one.
+        Format::JepsenLog if !text.ends_with('\n') => Err(unfinished(text.len(), "line")),
         Format::JepsenLog => log::values(text).try_for_each(|mut cursor| element(&mut cursor, 1)),
     }
 }
