@@ -9,7 +9,8 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut open: BTreeMap<OperationId, NodeId> = BTreeMap::new();
     move |world, step| {
         let Some(node) = step.node else { return Ok(()) };
-        if step.kind == StepKind::Crashed {
+        // Not at the crash: that of a node which crashes itself is reported before its last answers.
+        if step.kind == StepKind::Started {
             open.retain(|_, asked| *asked != node);
         }
         for seen in seen(world, step) {
