@@ -56,6 +56,8 @@ const EXPECTED: &[&str] = &[
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn raft_keeps_its_invariants_under_faults() {
     check(REPLAY, |run, invariants| simulate(run, invariants), EXPECTED);
+    // A node crashes during dozens of snapshots in a row.
+    Seeds::exactly(58_190..58_191, REPLAY).check(scenario);
 }
 
 #[test]
@@ -64,8 +66,8 @@ fn raft_survives_operator_actions() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     check(replay, |run, invariants| operate(run, invariants), EXPECTED);
     // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade;
-    // the address of a refused change shows in the member list.
-    for seed in [748, 34_351, 22_591] {
+    // the address of a refused change shows in the member list; a node answers in the step in which it crashes.
+    for seed in [748, 34_351, 22_591, 71_168] {
         Seeds::exactly(seed..seed + 1, replay).check(|run| operate(run, invariants::register));
     }
 }

@@ -259,6 +259,9 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
     state.download.take_if(|(last, _)| last.index <= floor);
     let used = state.in_use.iter().chain(state.download.iter().map(|(_, manifest)| &manifest.stream));
     state.garbage = files::garbage(files.store.as_ref(), names, floor, used.cloned().collect())?;
+    // A restart forgets the count. Unless removal is behind, only an old and an interrupted snapshot are left.
+    let extra = files::count_streams(&state.garbage).saturating_sub(2);
+    state.sweeps_behind = state.sweeps_behind.max(extra.try_into().unwrap_or(u32::MAX));
     Ok((!was_removing && !state.garbage.is_empty()).then(|| done(Completion::Garbage)))
 }
 

@@ -3,6 +3,8 @@
 //! A part is named `p-STREAM-START-END`, after its byte range in hexadecimal. The manifest, `m-TERM-INDEX`, is written
 //! last. It holds a version (u8, 1), the stream's name and the end of each part (u64), both with a count (u32).
 
+use std::collections::BTreeSet;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::entry::{EntryId, Index};
@@ -149,6 +151,11 @@ pub(super) fn garbage(
     garbage.retain(|name| !used.iter().any(|stream| is_part_of(name, stream)));
     garbage.extend(old);
     Ok(garbage)
+}
+
+/// The number of streams that have a part among `names`.
+pub(super) fn count_streams(names: &[String]) -> usize {
+    BTreeSet::from_iter(names.iter().filter_map(|name| name.strip_prefix("p-")?.split('-').next())).len()
 }
 
 pub(super) fn is_part_of(name: &str, stream: &str) -> bool {
