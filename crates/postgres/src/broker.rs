@@ -3,6 +3,7 @@
 mod backlog;
 mod catalog;
 mod publish;
+mod removal;
 mod session;
 
 use std::collections::BTreeMap;
@@ -78,7 +79,7 @@ impl Broker for PgBroker {
     }
 
     async fn delete_topic(&self, topic: &str) -> Result<()> {
-        catalog::delete(self.database(), topic, None)
+        removal::delete(self.database(), topic, None)
             .await
             .inspect(|()| _ = lock(&self.0.broker_state().rejected).remove(topic))
     }
@@ -96,7 +97,7 @@ impl Broker for PgBroker {
     }
 
     async fn delete_group(&self, topic: &str, group: &str) -> Result<()> {
-        catalog::delete(self.database(), topic, Some(group)).await
+        removal::delete(self.database(), topic, Some(group)).await
     }
 
     async fn publish(&self, topic: &str, message: Message) -> Result<Published> {
@@ -141,7 +142,7 @@ impl Broker for PgBroker {
     }
 
     async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
-        backlog::purge(self.database(), topic, group).await
+        removal::purge(self.database(), topic, group).await
     }
 
     fn postgres_schema(&self) -> Option<&str> {

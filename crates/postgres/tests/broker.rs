@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use quorate_core::Outcome;
 use quorate_postgres::messaging::conformance::Suite;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, Overflow, TopicConfig};
 use quorate_postgres::messaging::{Consumer, Error, Message, Queue, Topic};
 use quorate_postgres::{Handle, Postgres};
-use sqlx::PgPool;
+use sqlx::{AssertSqlSafe, PgPool};
 use tokio::time::timeout;
 
 use crate::server::Server;
@@ -271,4 +272,55 @@ async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished()
     assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 70_001);
     queue.send(8).await.unwrap();
     assert_eq!(ordered(&postgres).await.group().stats().await.unwrap().lag, 50_001);
+}
+
+/// Adds messages with one key to each topic, and their deliveries.
+async fn fill(pool: &PgPool, messages: u32) {
+    let statement = format!(
+        "WITH new AS (
+           INSERT INTO quorate.messages (seq, published_at, topic, size, subject, key, body)
+           SELECT nextval('quorate.numbers_' || id), 0, id, 1, name, 'k', '7'
+           FROM quorate.topics, generate_series(1, {messages}) RETURNING *)
+         INSERT INTO quorate.deliveries (group_id, seq, visible_at, key)
+         SELECT g.id, seq, 0, key FROM new JOIN quorate.groups g USING (topic)"
+    );
+    sqlx::raw_sql(AssertSqlSafe(statement)).execute(pool).await.unwrap();
+}
+
+const ROWS: &str =
+    "SELECT (SELECT count(*) FROM quorate.messages) + (SELECT count(*) FROM quorate.deliveries)";
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_long_backlog_of_one_key_can_be_purged_and_deleted() {
+    let (_server, pool, postgres) = start().await;
+    let (broker, queue) = (postgres.broker(), ordered(&postgres).await);
+    fill(&pool, 100_000).await;
+    assert_eq!(broker.purge("jobs", queue.group().name()).await.unwrap(), 100_000);
+    assert_eq!(count(&pool, ROWS).await, 0);
+
+    fill(&pool, 100_000).await;
+    broker.delete_topic("jobs").await.unwrap();
+    assert_eq!(count(&pool, ROWS).await, 0);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_removal_that_fails_midway_has_an_unknown_outcome_and_can_be_repeated() {
+    let (_server, pool, postgres) = start().await;
+    let (broker, queue) = (postgres.broker(), ordered(&postgres).await);
+    fill(&pool, 2_500).await;
+    let fail = "
+        CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'injected'; END $$;
+        CREATE TRIGGER fail BEFORE DELETE ON quorate.deliveries FOR EACH ROW WHEN (old.seq = 1) EXECUTE FUNCTION fail()";
+    execute(&pool, fail).await;
+    let purge = || broker.purge("jobs", queue.group().name());
+    assert_eq!(purge().await.unwrap_err().outcome(), Outcome::Unknown);
+    assert_eq!(purge().await.unwrap_err().outcome(), Outcome::NotDone, "one part was left");
+    fill(&pool, 2_000).await;
+    assert_eq!(broker.delete_topic("jobs").await.unwrap_err().outcome(), Outcome::Unknown);
+
+    execute(&pool, "DROP FUNCTION fail CASCADE").await;
+    broker.delete_topic("jobs").await.unwrap();
+    assert_eq!(count(&pool, ROWS).await, 0);
 }

@@ -1,4 +1,4 @@
-//! Inspects and clears a group's backlog and dead letters.
+//! Inspects a group's backlog, and resolves its dead letters.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::{Result, Work, duration, message, text};
 use crate::database::{Database, Retry, signed};
 
 /// Runs a statement whose parameters are the group's ID and `numbers`, after doing what is due in the group.
-async fn select<T>(
+pub(super) async fn select<T>(
     database: &Database,
     (topic, group): (&str, &str),
     retry: Retry,
@@ -86,18 +86,6 @@ pub(super) async fn oldest_age(database: &Database, topic: &str, group: &str) ->
           UNION ALL SELECT min(seq) FROM @.deliveries WHERE group_id = $1))";
     let read = |row: &PgRow| Ok(row.try_get::<Option<i64>, _>(0)?.filter(|age| *age >= 0).map(duration));
     Ok(select(database, (topic, group), Retry::Always, statement, &[], read).await?.remove(0))
-}
-
-pub(super) async fn purge(database: &Database, topic: &str, group: &str) -> Result<u64> {
-    let statement = "
-        WITH purged AS (DELETE FROM @.deliveries WHERE group_id = $1 RETURNING seq),
-        removed AS (
-          DELETE FROM @.messages WHERE seq IN (SELECT seq FROM purged)
-            AND topic = (SELECT t.id FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE g.id = $1 AND t.is_queue))
-        SELECT count(*) FROM purged";
-    Ok(select(database, (topic, group), Retry::IfNotDone, statement, &[], |row| count(row, 0))
-        .await?
-        .remove(0))
 }
 
 pub(super) async fn dead_letters(

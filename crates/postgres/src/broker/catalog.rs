@@ -1,4 +1,4 @@
-//! Creates, changes and deletes topics and groups.
+//! Creates and changes topics and groups.
 
 use quorate_messaging::settings::{GroupConfig, Order, Retention, Start, TopicConfig};
 use quorate_messaging::{Error, internal};
@@ -24,7 +24,7 @@ pub(super) fn missing_group(topic: &str, group: &str) -> Error {
     Error::NotFound { what: internal::group_label(topic, group) }
 }
 
-async fn find_topic(
+pub(super) async fn find_topic(
     database: &Database,
     sql: &mut PgConnection,
     topic: &str,
@@ -132,7 +132,7 @@ pub(super) async fn save_topic(
 }
 
 /// Waits for the topic's publishers and keeps new ones out. The update fails those whose snapshot is older.
-async fn lock_topic(database: &Database, sql: &mut PgConnection, id: i32) -> Work<()> {
+pub(super) async fn lock_topic(database: &Database, sql: &mut PgConnection, id: i32) -> Work<()> {
     database.query("SELECT pg_advisory_xact_lock(@.topic_locks(), $1)").bind(id).execute(&mut *sql).await?;
     database.query("UPDATE @.topics SET settings = settings WHERE id = $1").bind(id).execute(sql).await?;
     Ok(())
@@ -222,49 +222,8 @@ async fn insert_group(
 
 /// With a placeholder, the creation of a queue's group neither waits for publishers nor copies messages. It keeps the
 /// keys, in case that group is ordered.
-async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
+pub(super) async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
     let mut config = GroupConfig::default();
     config.order = Order::PerKey;
     insert_group(database, sql, topic, "", &config).await
-}
-
-/// Deletes one group, or a topic with all its groups.
-pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>) -> Result<()> {
-    let deleted = database.transact(Retry::Politely, |scope| {
-        Box::pin(async move {
-            let (id, storage) =
-                find_topic(database, scope.sql(), topic).await?.ok_or_else(|| missing_topic(topic))?;
-            lock_topic(database, scope.sql(), id).await?;
-            if let Some(group) = group {
-                require_group(database, scope.sql(), topic, group).await?;
-            }
-            let chosen = "(SELECT id FROM @.groups WHERE topic = $1 AND name = coalesce($2, name))";
-            for (table, column) in [
-                ("deliveries", "group_id"),
-                ("dead_letters", "group_id"),
-                ("drops", "group_id"),
-                ("groups", "id"),
-            ] {
-                let query = database.query(&format!("DELETE FROM @.{table} WHERE {column} IN {chosen}"));
-                query.bind(id).bind(group).execute(scope.sql()).await?;
-            }
-            if group.is_none() {
-                for (table, column) in [("messages", "topic"), ("message_ids", "topic"), ("topics", "id")] {
-                    database
-                        .query(&format!("DELETE FROM @.{table} WHERE {column} = $1"))
-                        .bind(id)
-                        .execute(scope.sql())
-                        .await?;
-                }
-                database
-                    .query(&format!("DROP SEQUENCE IF EXISTS @.numbers_{id}, @.credit_{id}"))
-                    .execute(scope.sql())
-                    .await?;
-            } else if storage.retention == Retention::UntilAcked {
-                insert_placeholder(database, scope.sql(), id).await?;
-            }
-            Ok(id)
-        })
-    });
-    deleted.await.map(|id| database.wake(Some(id)))
 }
