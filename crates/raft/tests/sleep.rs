@@ -58,13 +58,18 @@ struct Hosts {
     disks: BTreeMap<(u64, u64), Memory>,
     nodes: BTreeMap<(u64, u64), Node<Journal>>,
     boots: u64,
+    sleep_after: Duration,
 }
 
 impl Hosts {
     async fn asleep() -> Self {
+        Self::asleep_after(Duration::from_secs(2)).await
+    }
+
+    async fn asleep_after(sleep_after: Duration) -> Self {
         let (sent, has_duplicate, disks, nodes) = Default::default();
-        let mut hosts =
-            Self { sent, has_duplicate, network: MemoryNetwork::new(1.into()), disks, nodes, boots: 0 };
+        let network = MemoryNetwork::new(1.into());
+        let mut hosts = Self { sent, has_duplicate, network, disks, nodes, boots: 0, sleep_after };
         for id in 1..=3 {
             hosts.start(id).await;
         }
@@ -81,7 +86,9 @@ impl Hosts {
             *disk = disk.crash();
             let (links, draws) =
                 (Arc::new(groups.links(group)), Draws { boot: BootId::new(self.boots), seed: self.boots });
-            let node = Node::start_with(config(id, group), disk.clone(), Journal::default(), links, draws);
+            let mut config = config(id, group);
+            config.sleep_after = Some(self.sleep_after);
+            let node = Node::start_with(config, disk.clone(), Journal::default(), links, draws);
             self.nodes.insert((id, group), node.await.expect("the node starts"));
         }
     }
@@ -151,12 +158,14 @@ async fn sleeping_groups_replace_a_failed_leader_and_update_a_returning_node() {
 
 #[tokio::test(start_paused = true)]
 async fn a_sleeping_leader_without_a_quorum_steps_down() {
-    let mut hosts = Hosts::asleep().await;
-    hosts.kill(2);
-    hosts.kill(3);
-    assert!(hosts.leaders() > 0);
-    pass(3).await;
-    assert_eq!(hosts.leaders(), 0);
+    for millis in [2_000, 500, 100, 1] {
+        let mut hosts = Hosts::asleep_after(Duration::from_millis(millis)).await;
+        hosts.kill(2);
+        hosts.kill(3);
+        assert!(hosts.leaders() > 0);
+        pass(3).await;
+        assert_eq!(hosts.leaders(), 0, "sleep_after of {millis} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -59,10 +59,16 @@ impl Sleep {
             let is_current = peer.matched == state.log.commit() && peer.is_reachable(state);
             state.is_member(*node) && (is_current || !self.is_up(*node))
         };
+        // A peer that has just gone down still counts as reachable, so it must not complete the quorum.
+        let store_if_up = |node| match leadership.peer(node) {
+            Some(peer) => peer.store.filter(|_| self.is_up(node)),
+            None => Some(state.store()).filter(|_| node == state.node()),
+        };
         let sleeps = self.is_idle(state)
             && !state.configuration().is_format_1()
             && leadership.peers().iter().all(is_done)
-            && leadership.reaches_quorum(state);
+            && leadership.reaches_quorum(state)
+            && state.configuration().has_quorum(store_if_up);
         self.since = sleeps.then_some(state.now);
         sleeps
     }
