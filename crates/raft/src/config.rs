@@ -130,7 +130,7 @@ pub struct Config {
     pub lease_drift_ppm: Option<u32>,
 
     /// With [`check_quorum`](Config::check_quorum), a leader steps down when none of its pending writes
-    /// becomes durable for this long. Default 3 s.
+    /// becomes durable for this long. It must be at least `election_timeout_max`. Default 3 s.
     pub disk_stall_max: Duration,
 
     /// How long a proposal waits to be committed and applied. Default 5 s.
@@ -185,6 +185,8 @@ pub struct Config {
 
     /// Whether `apply` runs on a thread of Tokio's blocking pool, so that a slow batch delays neither heartbeats nor
     /// timeouts. It costs two thread switches for each batch. Off by default; always on for an on-disk state machine.
+    ///
+    /// Without it, a slow batch delays the heartbeats of all groups only on a runtime with one thread.
     pub apply_on_thread: bool,
     /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a simulation,
     /// which a second thread would keep from replaying. It is always off under `quorate_sim::driver`.
@@ -201,7 +203,7 @@ pub struct Config {
     #[doc(alias("corruption check", "consistency check"))]
     pub divergence_check_interval: Option<Duration>,
     /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
-    /// with many groups; set it on all of them. It needs format 2. Default `None`.
+    /// with many groups; set it on all of them. It needs format 2, and rules out a [`seed`](Config::seed()). Default `None`.
     ///
     /// `TransportGroups` then sends one heartbeat to each peer for all groups, and wakes the
     /// groups if a peer fails. On other links, a failed leader is noticed at the next call.

@@ -90,17 +90,25 @@ impl<S: StateMachine> Worker<S> {
                 watchdog.release_woken_task();
             }
             woke_engine = !matches!(job, Some(Job::Read(..)));
+            let on_pool = match &job {
+                Some(Job::Apply(..)) => self.on_thread,
+                Some(Job::Read(..)) => applier.is_on_disk(),
+                _ => true,
+            };
+            let reservation = if on_pool { None } else { watchdog.reserve() };
+            let on_pool = on_pool || (reservation.is_none() && !self.inline);
             match job {
                 None => return Ok(()),
                 Some(Job::Apply(batch, mut replies)) => {
                     let (answers, events);
                     let apply = |applier: &mut Applier<S>| buffer::collect(|| applier.apply(batch));
-                    if self.on_thread {
+                    if on_pool {
                         (applier, (answers, events)) =
                             Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
                         (answers, events) = watchdog.run(|| guarded(|| apply(&mut applier)))?;
                     }
+                    drop(reservation);
                     let applied = applier.applied().index;
                     self.publish_applied(applied);
                     self.quota.release(replies.iter().flatten());
@@ -108,8 +116,9 @@ impl<S: StateMachine> Worker<S> {
                     self.feed.publish(events, applied);
                     self.inbox.complete(Input::Applied(applied).into());
                 }
-                Some(Job::Read(read, _)) if !applier.is_on_disk() => {
-                    watchdog.run(|| read(Ok(applier.machine())))
+                Some(Job::Read(read, _)) if !on_pool => {
+                    watchdog.run(|| read(Ok(applier.machine())));
+                    drop(reservation);
                 }
                 // Boxed, to keep the task of an idle group small.
                 Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,

@@ -3,9 +3,11 @@
 //! Tokio wakes a second worker only if several tasks are runnable. So the worker that runs `apply` may be the only one
 //! awake, and then none polls timers and sockets. Waking another before each batch would cost a system call. Instead,
 //! one thread for the whole process wakes one when it finds the state machine busy.
+//!
+//! That needs a free worker, so the state machines of a process never occupy all the workers of a runtime.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -18,15 +20,52 @@ struct Watched {
     is_busy: AtomicBool,
     is_queued: AtomicBool,
     runtime: Handle,
+    workers: usize,
     wake_engine: Box<dyn Fn() + Send + Sync>,
 }
+
+/// A worker's share of [`RESERVED`], given back on drop.
+pub(super) struct Reservation(Option<&'static AtomicUsize>);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.inspect(|reserved| _ = reserved.fetch_sub(1, Relaxed));
+    }
+}
+
+/// The workers that run application code, in all runtimes: Tokio identifies a runtime only from version 1.49. The count
+/// protects no other memory.
+static RESERVED: AtomicUsize = AtomicUsize::new(0);
 
 impl Watchdog {
     pub(super) fn new(wake_engine: impl Fn() + Send + Sync + 'static) -> Self {
         let (runtime, wake_engine) = (Handle::current(), Box::new(wake_engine));
         Self((runtime.runtime_flavor() != RuntimeFlavor::CurrentThread).then(|| {
-            Arc::new(Watched { is_busy: false.into(), is_queued: false.into(), runtime, wake_engine })
+            let workers = runtime.metrics().num_workers();
+            Arc::new(Watched {
+                is_busy: false.into(),
+                is_queued: false.into(),
+                runtime,
+                workers,
+                wake_engine,
+            })
         }))
+    }
+
+    /// Reserves this worker for application code, unless that could leave the runtime without a free one. A runtime with
+    /// one worker has none to spare, and is not protected.
+    pub(super) fn reserve(&self) -> Option<Reservation> {
+        let Some(watched) = self.0.as_ref().filter(|watched| watched.workers > 1) else {
+            return Some(Reservation(None));
+        };
+        let add = |others: usize| Some(others + 1).filter(|count| *count < watched.workers);
+        for _ in 0..RESERVE_ATTEMPTS {
+            if RESERVED.fetch_update(Relaxed, Relaxed, add).is_ok() {
+                return Some(Reservation(Some(&RESERVED)));
+            }
+            std::hint::spin_loop();
+        }
+        None
     }
 
     /// Runs application code that may block.
@@ -105,6 +144,8 @@ fn watch() {
     }
 }
 
+/// These take a few microseconds, which is longer than most batches and shorter than a trip to the blocking pool.
+const RESERVE_ATTEMPTS: u32 = 256;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The thread ends after this many checks without work.
 const IDLE_CHECKS_MAX: u32 = 100;

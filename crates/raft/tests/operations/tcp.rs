@@ -75,6 +75,28 @@ fn a_slow_apply_does_not_unseat_the_leader() {
     });
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn more_slow_applies_than_workers_unseat_no_leader() {
+    let (endpoints, mut nodes) = ([bind(1).await, bind(2).await, bind(3).await], Vec::new());
+    for group in 0..4 {
+        for (id, endpoint) in (1u64..).zip(&endpoints) {
+            nodes.push(start(config(id, &endpoints).group(group), endpoint.clone()).await);
+        }
+    }
+    for node in &nodes {
+        soon(node.propose("")).await.unwrap();
+    }
+    let terms = || Vec::from_iter(nodes.iter().map(|node| node.status().term));
+    let before = terms();
+    let slow = nodes.iter().step_by(3).skip(1).map(|node| node.propose(vec![0; 1_500]));
+    futures_util::future::try_join_all(slow).await.unwrap();
+    for node in &nodes {
+        soon(node.read(|_| ())).await.unwrap();
+    }
+    assert_eq!(terms(), before);
+}
+
 /// Short timeouts, for tests on the real clock.
 pub(super) fn quick(mut config: Config) -> Config {
     config.heartbeat_interval = Duration::from_millis(10);
