@@ -191,6 +191,7 @@ pub trait Command: Send + Sized + 'static {
     /// Decodes a committed command. Override it to save a copy if the command keeps no slice of `bytes`.
     ///
     /// The default calls [`decode`](Command::decode) on a copy, so that a command does not retain a whole message.
+    /// The proposing node also runs `decode` once, to check the encoding.
     ///
     /// # Errors
     ///

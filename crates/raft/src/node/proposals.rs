@@ -40,6 +40,11 @@ impl<S: StateMachine> Node<S> {
     /// # Cancel safety
     ///
     /// If the future is dropped, any of the commands may still be committed.
+    ///
+    /// # Errors
+    ///
+    /// As for `propose`. The commands beyond `Config::proposals_max` or `Config::uncommitted_bytes_max` fail with
+    /// [`ProposeError::Overloaded`], even on an idle node.
     #[doc(alias("client_write_many", "bulk"))]
     pub async fn propose_batch(
         &self,
