@@ -13,12 +13,12 @@ mod watchdog;
 mod work;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, Time};
 use quorate_driver::{Builder, Context, Driver, Host, handle, simulation};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -78,7 +78,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
 pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) published: handle::Observer<Status, Event>,
-    pub(crate) token: watch::Receiver<ReadToken>,
+    pub(crate) token: Arc<Mutex<ReadToken>>,
     pub(crate) quota: Arc<Quota>,
     pub(crate) feed: Arc<Buffer>,
 }
@@ -100,7 +100,7 @@ pub(crate) fn start<S: StateMachine>(
     links.configure(config);
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
-    let (published, token) = (observer.publisher.observer(), observer.token.subscribe());
+    let (published, token) = (observer.publisher.observer(), Arc::clone(&observer.token));
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
     let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
@@ -225,6 +225,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
             self.proposals.free_if_empty();
             self.reads.free_if_empty();
             self.admin.free_if_empty();
+            self.jobs.free_buffer();
             cx.core_mut().free_buffers();
             return cx.free_buffers();
         }

@@ -63,6 +63,7 @@ mod membership;
 mod message;
 #[cfg(feature = "driver")]
 mod node;
+mod node_map;
 mod read_token;
 #[cfg(feature = "typed")]
 mod typed;

@@ -10,7 +10,7 @@ mod sessions;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
@@ -86,7 +86,7 @@ struct Shared<S: StateMachine> {
     driver: Arc<Driver<RaftHost<S>>>,
     seeding: Option<Seeding>,
     published: Observer<Status, Event>,
-    token: watch::Receiver<ReadToken>,
+    token: Arc<Mutex<ReadToken>>,
     command_bytes_max: usize,
     proposal_timeout: Duration,
     change_timeout: Duration,

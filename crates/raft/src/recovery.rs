@@ -20,6 +20,7 @@ use crate::entry::{Entry, EntryId, EntryPayload, Membership};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
 use crate::membership::{Configuration, MemberRecord, Revision};
+use crate::node_map::NodeMap;
 use crate::storage::{HardState, Storage, StorageError, Write};
 
 /// Makes a stopped node the only voter of a new cluster, after the permanent loss of a majority. Returns the
@@ -60,7 +61,7 @@ pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Resu
     // A node that is still catching up belongs to a newer instance than its last configuration names.
     let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
     let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
-    let address = old.members.get(&node).map(|member| member.address.clone()).unwrap_or_default();
+    let address = old.members.get(node).map(|member| member.address.clone()).unwrap_or_default();
     let (hard, membership) = new_cluster(node, address, recovered.store, id, lineage, old.revision)?;
     let entries = vec![Entry { id, payload: EntryPayload::Membership(membership) }];
     storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
@@ -91,8 +92,8 @@ fn new_cluster(
     let configuration = Configuration {
         instance,
         version: at.index,
-        members: [(node, MemberRecord { address, ..MemberRecord::default() })].into(),
-        voters: [(node, Some(identity.store(disk)))].into(),
+        members: NodeMap::from_iter([(node, MemberRecord { address, ..MemberRecord::default() })]),
+        voters: NodeMap::from_iter([(node, Some(identity.store(disk)))]),
         predecessors,
         revision,
         ..Configuration::default()

@@ -1,10 +1,9 @@
 //! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::NodeId;
 use quorate_driver::handle::Publisher;
-use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 
 use crate::config::Config;
@@ -22,7 +21,7 @@ pub(super) struct Observer {
     pub(super) publisher: Arc<Publisher<Status, Event>>,
     /// The engine's latest status. The published one may have a higher applied index.
     status: Status,
-    pub(super) token: watch::Sender<ReadToken>,
+    pub(super) token: Arc<Mutex<ReadToken>>,
     published_token: ReadToken,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
@@ -36,7 +35,7 @@ impl Observer {
             has_seed: config.seed.is_some(),
             publisher: Arc::new(Publisher::new(status)),
             status,
-            token: watch::Sender::new(token),
+            token: Arc::new(Mutex::new(token)),
             published_token: token,
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(config),
@@ -58,11 +57,7 @@ impl Observer {
 
     pub(super) fn token(&mut self, token: ReadToken) {
         if std::mem::replace(&mut self.published_token, token) != token {
-            // No task waits for a change, so none is signalled.
-            self.token.send_if_modified(|published| {
-                *published = token;
-                false
-            });
+            *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         }
     }
 

@@ -30,6 +30,10 @@ impl<T> Sender<T> {
             wake(shared);
         }
     }
+
+    pub(super) fn free_buffer(&self) {
+        lock(&self.0).items.shrink_to_fit();
+    }
 }
 
 impl<T> Drop for Sender<T> {

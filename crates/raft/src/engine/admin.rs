@@ -56,7 +56,7 @@ impl Call {
             AdminRequest::TransferLeadership(target) => {
                 if self.sent.is_some() || report.is_healthy_voter(target) {
                     Ok(Step::Send(Control::Transfer(target)))
-                } else if report.configuration.members.contains_key(&target) {
+                } else if report.configuration.members.contains(target) {
                     Err(AdminError::CannotLead(target))
                 } else {
                     Err(AdminError::UnknownMember(target))
@@ -236,7 +236,7 @@ impl Admin {
                     let nodes = call.greeted.clone().unwrap_or_default().0;
                     self.calls.push(call);
                     for node in nodes {
-                        let address = next.members.get(&node).map_or("", |member| &member.address);
+                        let address = next.members.get(node).map_or("", |member| &member.address);
                         state.set_address(node, next.version, address);
                         handshake::greet_new_member(state, node);
                     }
@@ -266,8 +266,7 @@ impl Admin {
 
     /// Whether to wait for new members to answer a hello. One that is not running yet is added all the same.
     fn must_greet(&self, state: &State, call: &mut Call, report: &Report, next: &Configuration) -> bool {
-        let is_new =
-            |node: &NodeId| *node != state.node() && !report.configuration.members.contains_key(node);
+        let is_new = |node: &NodeId| *node != state.node() && !report.configuration.members.contains(*node);
         let silent =
             next.members.keys().copied().filter(|node| is_new(node) && state.recent_hello(*node).is_none());
         let until = (state.now + state.config.election_timeout_max)

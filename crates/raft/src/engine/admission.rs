@@ -45,9 +45,7 @@ pub(super) fn counts(state: &mut State, from: NodeId, store: StoreId, standing: 
     if !current.is_format_1() || state.log.last() == 0 {
         return true;
     }
-    standing != Standing::Standby
-        && current.voters.contains_key(&from)
-        && state.trust_first_store(from, store)
+    standing != Standing::Standby && current.voters.contains(from) && state.trust_first_store(from, store)
 }
 
 /// Whether the sender's log has the same origin as this node's. An empty log fits any.

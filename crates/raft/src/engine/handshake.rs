@@ -142,7 +142,7 @@ impl Handshake {
         // Only a voter's reply shows that the recovered node has taken its place. A copy that was restored
         // elsewhere, or added as a new member, must not stop the original.
         let replaced = state.identity().instance.is_some_and(|ours| hello.predecessors.contains(&ours));
-        let took_over = hello.is_reply && current.voters.contains_key(&peer);
+        let took_over = hello.is_reply && current.voters.contains(peer);
         if replaced && took_over && (hello.has_leader || state.leader().is_none()) {
             return state.fence(Misconfiguration::Fenced);
         }
@@ -249,7 +249,7 @@ fn own_hello(state: &State, to: NodeId, is_adding: bool, format_2_1: bool) -> He
     // A peer could not take back an address from an entry that is later overwritten.
     let previous =
         state.log.configuration_at(configuration.version.saturating_sub(1).max(state.log.commit()));
-    let records = configuration.members.get(&node).zip(previous.members.get(&node));
+    let records = configuration.members.get(node).zip(previous.members.get(node));
     let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
     Hello {
         is_reply: false,

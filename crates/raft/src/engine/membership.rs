@@ -150,14 +150,14 @@ fn may_promote_disks(state: &State, leadership: &Leadership) -> bool {
 fn has_unbound_voter(state: &State) -> bool {
     let voters = &state.configuration().voters;
     let mut peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().iter());
-    peers.any(|(node, peer)| voters.get(node).is_some_and(|bound| *bound != peer.store))
+    peers.any(|(node, peer)| voters.get(*node).is_some_and(|bound| *bound != peer.store))
 }
 
 /// Whether a change may need another step.
 pub(super) fn has_work(state: &State, leadership: &Leadership) -> bool {
     let current = state.configuration();
     let replaced = |(node, peer): (&NodeId, &Progress)| {
-        current.voters.get(node).is_some_and(|bound| *bound != peer.store)
+        current.voters.get(*node).is_some_and(|bound| *bound != peer.store)
             && leadership.is_caught_up(state, peer)
     };
     current.is_joint()

@@ -95,9 +95,9 @@ impl Readiness {
             self.leader_has_committed(header.acknowledged.index.saturating_add(lag));
         }
         // A leader replicates to a new node before its addition is committed.
-        let was_member = state.log.configurations().any(|known| known.members.contains_key(&node));
+        let was_member = state.log.configurations().any(|known| known.members.contains(node));
         let is_newest = state.log.last() > 0 && committed.version >= state.configuration().version;
-        if committed.members.contains_key(&node) {
+        if committed.members.contains(node) {
             self.removed.take_if(|removed| *removed < committed.version);
         } else if is_newest && (was_member || state.leader().is_none()) {
             self.removed = Some(committed.version);

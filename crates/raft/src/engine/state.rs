@@ -247,7 +247,7 @@ impl State {
     }
 
     pub(super) fn is_member(&self, node: NodeId) -> bool {
-        self.configuration().members.contains_key(&node)
+        self.configuration().members.contains(node)
     }
 
     pub(super) fn has_vote_in(&self, configuration: &Configuration) -> bool {
@@ -261,12 +261,12 @@ impl State {
         if configuration.is_format_1() {
             return self.hard.stores.get(&node).copied();
         }
-        configuration.voters.get(&node).copied().flatten()
+        configuration.voters.get(node).copied().flatten()
     }
 
     /// The store that a node had in format 1.
     pub(super) fn format_1_store(&self, node: NodeId) -> Option<StoreId> {
-        let recorded = self.configuration().format_1_stores.get(&node).copied().flatten();
+        let recorded = self.configuration().format_1_stores.get(node).copied().flatten();
         recorded.or_else(|| self.hard.stores.get(&node).copied())
     }
 

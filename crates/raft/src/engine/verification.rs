@@ -172,7 +172,7 @@ impl Verification {
         index: Index,
         digest: Option<Digest>,
     ) {
-        let is_member = state.configuration().members.contains_key(&from);
+        let is_member = state.configuration().members.contains(from);
         let Some(round) = self.round.as_mut().filter(|round| round.index == index) else {
             return;
         };

@@ -126,7 +126,7 @@ impl Change {
     pub(crate) fn record(&self, report: &Report, token: u64) -> Result<Configuration, AdminError> {
         let mut next = report.configuration.clone();
         self.check()?;
-        let is_added = |node| self.goals.contains_key(node) && !next.members.contains_key(node);
+        let is_added = |node| self.goals.contains_key(node) && !next.members.contains(*node);
         if let Some(entry) = self.unaddressed.iter().find(|entry| is_added(&entry.node)) {
             return Err(entry.clone().into());
         }
@@ -137,10 +137,10 @@ impl Change {
             next.cancel_change_of(*node);
         }
         for (&node, &goal) in &self.goals {
-            if goal == Goal::Removed && !next.members.contains_key(&node) {
+            if goal == Goal::Removed && !next.members.contains(node) {
                 return Err(AdminError::UnknownMember(node));
             }
-            let member = next.members.entry(node).or_default();
+            let member = next.members.get_or_insert_with(node, Default::default);
             (member.goal, member.pending) = (goal, Some(token));
         }
         self.record_addresses(&mut next)?;
@@ -152,7 +152,7 @@ impl Change {
 
     fn record_addresses(&self, next: &mut Configuration) -> Result<(), AdminError> {
         for (&node, address) in &self.addresses {
-            let member = next.members.get_mut(&node).ok_or(AdminError::UnknownMember(node))?;
+            let member = next.members.get_mut(node).ok_or(AdminError::UnknownMember(node))?;
             if !is_valid_address(address) {
                 return Err(AdminError::InvalidAddress(node));
             }
@@ -161,7 +161,7 @@ impl Change {
             }
             // Adding a new host under a voter's ID by mistake must not redirect that voter's traffic.
             let moves = !member.address.is_empty() && member.address != *address;
-            if moves && self.goals.contains_key(&node) && next.voters.contains_key(&node) {
+            if moves && self.goals.contains_key(&node) && next.voters.contains(node) {
                 return Err(AdminError::AlreadyMember(node));
             }
             (member.address, member.address_is_explicit) = (address.clone(), true);
@@ -181,7 +181,7 @@ impl Change {
     fn check_quorum(&self, next: &Configuration, report: &Report) -> Result<(), AdminError> {
         let (mut voters, mut healthy) = (0, 0);
         for node in next.members.keys() {
-            let votes_now = next.voters.contains_key(node);
+            let votes_now = next.voters.contains(*node);
             if self.goals.get(node).map_or(votes_now, |goal| *goal == Goal::Voter) {
                 voters += 1;
                 // A new voter is promoted only once it is healthy.
@@ -199,7 +199,7 @@ impl Change {
     pub(crate) fn result(&self, committed: &Configuration) -> Option<Result<(), AdminError>> {
         let mut finished = !committed.is_joint();
         for (node, goal) in &self.goals {
-            let member = committed.members.get(node);
+            let member = committed.members.get(*node);
             if member.map_or(Goal::Removed, |member| member.goal) != *goal {
                 return Some(Err(AdminError::Superseded));
             }
@@ -214,9 +214,9 @@ impl Change {
 impl Configuration {
     /// Leaves every node of this node's unfinished change in its present role.
     fn cancel_change_of(&mut self, node: NodeId) {
-        let Some(token) = self.members.get(&node).and_then(|member| member.pending) else { return };
+        let Some(token) = self.members.get(node).and_then(|member| member.pending) else { return };
         for (node, member) in self.members.iter_mut().filter(|(_, member)| member.pending == Some(token)) {
-            member.goal = if self.voters.contains_key(node) { Goal::Voter } else { Goal::Learner };
+            member.goal = if self.voters.contains(*node) { Goal::Voter } else { Goal::Learner };
             member.pending = None;
         }
     }

@@ -1,10 +1,9 @@
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
 
 use crate::entry::{Index, Membership};
 use crate::identity::Instance;
+use crate::node_map::NodeMap;
 
 /// The replicated cluster configuration. It takes effect when it is appended (Raft, section 6).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -13,7 +12,7 @@ pub(crate) struct Configuration {
     pub(crate) instance: Option<Instance>,
     /// The index of the entry that holds this configuration.
     pub(crate) version: Index,
-    pub(crate) members: BTreeMap<NodeId, MemberRecord>,
+    pub(crate) members: NodeMap<MemberRecord>,
     pub(crate) voters: Voters,
     /// The previous voters during joint consensus, otherwise empty.
     pub(crate) outgoing: Voters,
@@ -37,7 +36,7 @@ pub(crate) struct Revision {
 }
 
 /// Each voter with the only store that may vote for it. A voter without a store counts as down.
-pub(crate) type Voters = BTreeMap<NodeId, Option<StoreId>>;
+pub(crate) type Voters = NodeMap<Option<StoreId>>;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MemberRecord {
@@ -92,7 +91,7 @@ impl Configuration {
     pub(crate) fn is_replaced(&self, node: NodeId, store: StoreId) -> bool {
         [&self.voters, &self.outgoing]
             .into_iter()
-            .any(|set| set.contains_key(&node) && !self.binds(set, node, store))
+            .any(|set| set.contains(node) && !self.binds(set, node, store))
     }
 
     /// Whether this store is in every voter set.
@@ -101,7 +100,7 @@ impl Configuration {
     }
 
     pub(crate) fn binds(&self, voters: &Voters, node: NodeId, store: StoreId) -> bool {
-        voters.get(&node).is_some_and(|bound| self.accepts(*bound, store))
+        voters.get(node).is_some_and(|bound| self.accepts(*bound, store))
     }
 
     fn accepts(&self, bound: Option<StoreId>, store: StoreId) -> bool {
@@ -117,7 +116,7 @@ impl Configuration {
                 many.resize(voters.len(), 0);
                 &mut many
             });
-            for (value, (node, bound)) in values.iter_mut().zip(voters) {
+            for (value, (node, bound)) in values.iter_mut().zip(voters.iter()) {
                 let counted = reached(*node).filter(|(store, _)| self.accepts(*bound, *store));
                 *value = counted.map_or(0, |(_, value)| value);
             }

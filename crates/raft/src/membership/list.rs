@@ -157,7 +157,7 @@ pub(crate) struct Replica {
 impl Report {
     /// Whether the node is a voter and is not known to run on another store.
     fn is_voter(&self, node: NodeId) -> bool {
-        let Some(bound) = self.configuration.voters.get(&node) else { return false };
+        let Some(bound) = self.configuration.voters.get(node) else { return false };
         let store = self.replicas.get(&node).map(|replica| replica.store).or(*bound);
         store.map_or(self.configuration.is_format_1(), |store| self.configuration.is_full_voter(node, store))
     }
@@ -170,7 +170,7 @@ impl Report {
         let configuration = &self.configuration;
         let nodes = configuration.members.iter().map(|(&id, record)| {
             let votes = self.is_voter(id);
-            let leaving = configuration.outgoing.contains_key(&id) && !configuration.voters.contains_key(&id);
+            let leaving = configuration.outgoing.contains(id) && !configuration.voters.contains(id);
             Member {
                 id,
                 address: record.address.clone(),

@@ -37,7 +37,7 @@ impl Report {
 
     fn with_replaced_disks(&self, may_promote: impl Fn(NodeId) -> bool) -> Option<Configuration> {
         let mut next = self.configuration.clone();
-        for (node, bound) in &mut next.voters {
+        for (node, bound) in next.voters.iter_mut() {
             *bound = self.caught_up_store(*node).filter(|_| may_promote(*node)).or(*bound);
         }
         (next.voters != self.configuration.voters).then_some(next)
@@ -49,9 +49,9 @@ impl Report {
         for (node, member) in next.members.iter_mut().filter(|(_, member)| member.pending == Some(token)) {
             member.pending = None;
             if member.goal != Goal::Voter {
-                next.voters.remove(node);
+                next.voters.remove(*node);
             } else {
-                next.voters.insert(*node, Some(self.caught_up_store(*node)?));
+                *next.voters.get_or_insert_with(*node, || None) = Some(self.caught_up_store(*node)?);
             }
         }
         Some(next)

@@ -1,6 +1,7 @@
 //! The read levels of a [`Node`].
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::PoisonError;
 
 use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
@@ -102,7 +103,7 @@ impl<S: StateMachine> Node<S> {
     /// a write, for [`sequential_read`](Node::sequential_read) on any node. It does not wait, and works after
     /// the node has stopped.
     pub fn read_token(&self) -> ReadToken {
-        *self.0.token.borrow()
+        *self.0.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads this node's state, which may be arbitrarily stale. It sends no message and needs no leader.

@@ -12,7 +12,7 @@ use crate::membership::{Configuration, Goal, MemberRecord, Revision, Voters};
 impl Configuration {
     /// The stored form. The keys are the voters, and the first voter's opaque value holds the rest.
     pub(crate) fn to_membership(&self) -> Membership {
-        let votes = |node: &NodeId| self.voters.contains_key(node) || self.outgoing.contains_key(node);
+        let votes = |node: &NodeId| self.voters.contains(*node) || self.outgoing.contains(*node);
         let voters = self.members.iter().filter(|(node, _)| votes(node));
         let mut membership =
             Membership { voters: voters.map(|(node, member)| (*node, member.metadata.clone())).collect() };
@@ -47,7 +47,7 @@ impl Configuration {
         out.put_u8(if self.revision.is_some() { REVISED } else { VERSION });
         out.put_u64_le(Instance::encode(self.instance));
         out.put_u64_le(self.version);
-        put_list(out, &self.members, |out, (node, member)| {
+        put_list(out, self.members.iter(), |out, (node, member)| {
             out.put_u64_le(node.get());
             put_bytes(out, member.address.as_bytes());
             out.put_u8(member.address_is_explicit.into());
@@ -56,7 +56,7 @@ impl Configuration {
             put_optional(out, member.pending);
         });
         for voters in [&self.voters, &self.outgoing, &self.format_1_stores] {
-            put_list(out, voters, |out, (node, store)| {
+            put_list(out, voters.iter(), |out, (node, store)| {
                 out.put_u64_le(node.get());
                 put_store(out, *store);
             });
@@ -93,7 +93,7 @@ impl Configuration {
             },
         };
         let Self { members, voters, outgoing, .. } = &configuration;
-        if voters.is_empty() || voters.keys().chain(outgoing.keys()).any(|node| !members.contains_key(node)) {
+        if voters.is_empty() || voters.keys().chain(outgoing.keys()).any(|node| !members.contains(*node)) {
             return Err(WireError::Field("voter set"));
         }
         Ok(configuration)

@@ -40,11 +40,11 @@ impl Leader {
 
     pub(super) fn observe(&mut self, report: &Report) {
         let (now, configuration) = (Instant::now(), &report.configuration);
-        self.timers.retain(|node, _| configuration.members.contains_key(node));
+        self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
             let fails = replica.is_none()
-                || (configuration.voters.contains_key(node) && !report.is_healthy_voter(*node));
+                || (configuration.voters.contains(*node) && !report.is_healthy_voter(*node));
             let timers = self.timers.entry(*node).or_default();
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [
@@ -73,7 +73,7 @@ impl Leader {
         let mut steps = Vec::new();
         for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
             let address = theirs.address.clone();
-            match members.get(&node) {
+            match members.get(node) {
                 _ if address.is_empty() => {}
                 Some(member) if member.address != address => {
                     steps.push((Action::SetAddress(node, address), Reason::Moved))
@@ -128,8 +128,8 @@ impl Leader {
             id,
             zone: said.map(|said| said.zone.clone()).unwrap_or_default(),
             priority: said.map_or(0, |said| said.priority),
-            is_voter: report.configuration.voters.contains_key(&id),
-            is_changing: report.configuration.members.get(&id).is_some_and(|member| member.pending.is_some()),
+            is_voter: report.configuration.voters.contains(id),
+            is_changing: report.configuration.members.get(id).is_some_and(|member| member.pending.is_some()),
             condition,
         }
     }

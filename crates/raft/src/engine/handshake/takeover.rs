@@ -69,7 +69,7 @@ impl Takeover {
     pub(super) fn note_stranger(&mut self, state: &State, dialled: NodeId, found: NodeId) -> bool {
         let is_relevant = found != state.node()
             && !state.is_member(found)
-            && state.configuration().voters.contains_key(&dialled)
+            && state.configuration().voters.contains(dialled)
             && self.has_returned_by(state, state.now);
         if is_relevant {
             self.stranger = Some(found);

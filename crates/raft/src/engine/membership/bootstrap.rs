@@ -82,7 +82,7 @@ pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>)
         let others = first.members.iter_mut().filter(|(node, _)| **node != state.node());
         for (node, surplus) in others.skip(seed.size - 1) {
             surplus.goal = Goal::Learner;
-            first.voters.remove(node);
+            first.voters.remove(*node);
         }
     }
     let instance = Instance::fresh(state.unique());
@@ -123,8 +123,10 @@ fn append_first_configuration(
     stores: &BTreeMap<NodeId, StoreId>,
 ) {
     first.instance = Some(instance);
-    for (node, member) in &mut first.members {
-        first.voters.entry(*node).and_modify(|store| *store = stores.get(node).copied());
+    for (node, member) in first.members.iter_mut() {
+        if let Some(store) = first.voters.get_mut(*node) {
+            *store = stores.get(node).copied();
+        }
         state.contacts.address(*node).clone_into(&mut member.address);
     }
     state.set_identity(Identity { instance: Some(instance), ..state.identity() });

@@ -3,9 +3,9 @@
 use quorate_core::{NodeId, Time};
 
 use super::progress::{Mode, Progress};
-use crate::engine::node_map::NodeMap;
 use crate::engine::state::State;
 use crate::entry::Index;
+use crate::node_map::NodeMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
-use crate::engine::node_map::NodeMap;
 use crate::entry::Index;
 use crate::envelope::{Hello, Profile};
 use crate::error::Misconfiguration;
+use crate::node_map::NodeMap;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {

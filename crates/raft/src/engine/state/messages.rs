@@ -77,7 +77,7 @@ impl State {
         let header = self.header(to);
         let Some(leadership) = self.leadership() else { return header };
         let is_unconfirmed = leadership.peer(to).is_some_and(|peer| peer.store.is_none())
-            && !self.configuration().voters.contains_key(&to);
+            && !self.configuration().voters.contains(to);
         if is_unconfirmed && header.log == LogState::Durable {
             Header { log: LogState::Unsynced, ..header }
         } else {
@@ -94,9 +94,9 @@ impl State {
     /// Passes the addresses of the current configuration to the transport.
     pub(crate) fn publish_addresses(&mut self) {
         let configuration = self.configuration().clone();
-        for (node, member) in configuration.members {
-            let local = self.config.addresses.get(&node).filter(|_| !member.address_is_explicit);
-            self.set_address(node, configuration.version, &local.cloned().unwrap_or(member.address));
+        for (node, member) in configuration.members.iter() {
+            let local = self.config.addresses.get(node).filter(|_| !member.address_is_explicit);
+            self.set_address(*node, configuration.version, &local.unwrap_or(&member.address).clone());
         }
     }
 

@@ -1,9 +1,11 @@
-//! A map for the few peers of a group. A `BTreeMap` reserves room for eleven values, and is slower to iterate.
+//! A map for the few nodes of a group. A `BTreeMap` reserves room for eleven values, and is slower to iterate.
+
+use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
 
 /// Values in the order of their node IDs.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct NodeMap<V>(Vec<(NodeId, V)>);
 
 impl<V> NodeMap<V> {
@@ -15,6 +17,18 @@ impl<V> NodeMap<V> {
         self.0.iter_mut().find(|(other, _)| *other == node).map(|(_, value)| value)
     }
 
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.0.binary_search_by_key(&node, |(node, _)| *node).is_ok()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     #[inline]
     pub(crate) fn get_or_insert_with(&mut self, node: NodeId, value: impl FnOnce() -> V) -> &mut V {
         let at = self.0.iter().position(|(other, _)| *other >= node).unwrap_or(self.0.len());
@@ -23,6 +37,10 @@ impl<V> NodeMap<V> {
             self.0.insert(at, (node, value()));
         }
         &mut self.0[at].1
+    }
+
+    pub(crate) fn remove(&mut self, node: NodeId) {
+        self.0.retain(|(other, _)| *other != node);
     }
 
     /// Removes the lowest ID if `node` is new and the map has `max` values.
@@ -36,12 +54,16 @@ impl<V> NodeMap<V> {
         self.0.retain_mut(|(node, value)| keep(node, value));
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&NodeId, &V)> + Clone {
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&NodeId, &V)> + Clone {
         self.0.iter().map(|(node, value)| (node, value))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut V)> {
         self.0.iter_mut().map(|(node, value)| (&*node, value))
+    }
+
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &NodeId> + Clone {
+        self.0.iter().map(|(node, _)| node)
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> + Clone {
@@ -55,12 +77,11 @@ impl<V> Default for NodeMap<V> {
     }
 }
 
+/// Of two values for one node, it keeps the later.
 impl<V> FromIterator<(NodeId, V)> for NodeMap<V> {
     fn from_iter<I: IntoIterator<Item = (NodeId, V)>>(values: I) -> Self {
-        let mut map = Self::default();
-        for (node, value) in values {
-            map.get_or_insert_with(node, || value);
-        }
-        map
+        let mut values = Vec::from_iter(BTreeMap::from_iter(values));
+        values.shrink_to_fit();
+        Self(values)
     }
 }
