@@ -482,9 +482,11 @@ proptest! {
     }
 
     #[test]
-    fn strict_parsing_only_adds_errors(text in r##"[-#_^\\"{}\[\]:0-9aé/. ]{0,12}"##) {
-        let file = format!("{{:process 1 :type :invoke :f :write :value 1 :x {text}}}");
-        let (strict, lenient) = (parse_strict(file.as_bytes(), None), parse(file.as_bytes(), None));
-        prop_assert!(strict.is_err() || lenient.is_ok());
+    fn an_unknown_field_that_is_valid_edn_leaves_the_event_unchanged(text in r##"[-#_^\\"{}\[\]:0-9aé/. ]{0,12}"##) {
+        let file = format!("{{:process 1 :type :invoke :f :write :x [{text}] :value 1}}");
+        if let Ok(recording) = parse_strict(file.as_bytes(), None) {
+            let values = Vec::from_iter(recording.events().iter().map(|event| &event.value));
+            prop_assert_eq!(values, [&Value::Int(1)]);
+        }
     }
 }
