@@ -76,10 +76,10 @@ async fn delete_or_measure(
          WHERE EXISTS (SELECT FROM @.deliveries WHERE group_id IN {chosen} OFFSET {PART})
            OR $2 IS NULL AND EXISTS (SELECT FROM @.messages WHERE topic = $1 OFFSET {PART})"
     );
-    if if_short {
-        if let Some(row) = database.query(&measure).bind(id).bind(group).fetch_optional(&mut *sql).await? {
-            return Ok((id, Some(LongBacklog { groups: row.try_get(0)?, last: row.try_get(1)? })));
-        }
+    if if_short
+        && let Some(row) = database.query(&measure).bind(id).bind(group).fetch_optional(&mut *sql).await?
+    {
+        return Ok((id, Some(LongBacklog { groups: row.try_get(0)?, last: row.try_get(1)? })));
     }
     for (table, column) in
         [("deliveries", "group_id"), ("dead_letters", "group_id"), ("drops", "group_id"), ("groups", "id")]
