@@ -337,6 +337,8 @@ async fn a_group_that_falls_asleep_during_the_last_replay_raises_its_version() {
         }
     }
 
+    // The disks must run on this thread, or `advance` would outrun their writes.
+    let _simulation = quorate_driver::simulation::enter(1);
     for leader in [1, 3] {
         let mut group = funded(|config| {
             config.sleep_after = Some(Duration::from_millis(200));
