@@ -324,3 +324,24 @@ async fn a_removal_that_fails_midway_has_an_unknown_outcome_and_can_be_repeated(
     broker.delete_topic("jobs").await.unwrap();
     assert_eq!(count(&pool, ROWS).await, 0);
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn dead_letters_and_message_ids_are_deleted_in_parts_and_other_topics_keep_theirs() {
+    let (_server, pool, postgres) = start().await;
+    let _queues = (ordered(&postgres).await, Queue::<u32>::open(postgres.broker(), "other").await.unwrap());
+    let fill = "
+        INSERT INTO quorate.dead_letters (group_id, attempt, seq, published_at, topic, size, subject, body)
+        SELECT id, 1, n, 0, topic, 1, 's', '7' FROM quorate.groups, generate_series(1, 2500) n;
+        INSERT INTO quorate.message_ids SELECT n, 9e18, id, int4send(n) FROM quorate.topics, generate_series(1, 2500) n;
+        CREATE FUNCTION refuse_many() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+          ASSERT (SELECT count(*) FROM gone) <= 1000; RETURN NULL; END $$;
+        CREATE TRIGGER few AFTER DELETE ON quorate.dead_letters REFERENCING OLD TABLE AS gone EXECUTE FUNCTION refuse_many();
+        CREATE TRIGGER few AFTER DELETE ON quorate.message_ids REFERENCING OLD TABLE AS gone EXECUTE FUNCTION refuse_many()";
+    execute(&pool, fill).await;
+    for (topic, left) in [("jobs", 2_500), ("other", 0)] {
+        postgres.broker().delete_topic(topic).await.unwrap();
+        assert_eq!(count(&pool, "SELECT count(*) FROM quorate.dead_letters").await, left);
+        assert_eq!(count(&pool, "SELECT count(*) FROM quorate.message_ids").await, left);
+    }
+}

@@ -4,16 +4,22 @@ use std::time::Duration;
 
 use quorate_messaging::broker::{DeadLetter, Resolution, Stats};
 use quorate_messaging::{Message, internal};
-use sqlx::Row;
 use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row};
 
 use super::catalog::{self, require_group};
 use super::publish::{Publish, store};
 use super::{Result, Work, duration, message, text};
 use crate::database::{Database, Retry, signed};
 
-/// Runs a statement whose parameters are the group's ID and `numbers`, after doing what is due in the group.
-pub(super) async fn select<T>(
+/// Does what is due in a group: removes old messages, and dead-letters those that have had their last attempt.
+pub(super) async fn sweep(database: &Database, sql: &mut PgConnection, group: i32) -> Work<()> {
+    database.query("SELECT @.sweep(g) FROM @.groups g WHERE id = $1").bind(group).execute(sql).await?;
+    Ok(())
+}
+
+/// Sweeps a group, then runs a statement whose parameters are the group's ID and `numbers`.
+async fn select<T>(
     database: &Database,
     (topic, group): (&str, &str),
     retry: Retry,
@@ -24,11 +30,7 @@ pub(super) async fn select<T>(
     let id = catalog::group(database, topic, group).await?.id;
     let selected = database.transact(retry, |scope| {
         Box::pin(async move {
-            database
-                .query("SELECT @.sweep(g) FROM @.groups g WHERE id = $1")
-                .bind(id)
-                .execute(scope.sql())
-                .await?;
+            sweep(database, scope.sql(), id).await?;
             let query =
                 numbers.iter().fold(database.query(statement).bind(id), |query, number| query.bind(number));
             query.fetch_all(scope.sql()).await?.iter().map(read).collect()
