@@ -14,7 +14,7 @@ use quorate_raft::RoleKind;
 use quorate_transport::{
     Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, Status, Transport,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
 
@@ -304,7 +304,7 @@ async fn dropping_a_server_stops_its_raft_node() {
     let (mut status, watch) = (server.raft().watch(), Discovery::new(server.client()).watch("s").unwrap());
     until(|| watch.current().is_some()).await;
     drop(server);
-    tokio::time::timeout(TTL, async { while status.changed().await.is_ok() {} }).await.unwrap();
+    timeout(TTL, async { while status.changed().await.is_ok() {} }).await.unwrap();
     until(|| watch.error().is_some()).await;
 }
 
@@ -369,7 +369,7 @@ async fn a_servers_watch_yields_when_it_becomes_healthy() {
         assert_eq!(server.health(), Ok(()));
     };
     let both = async { tokio::join!(until_ready(&single), until_ready(&cluster.servers[&follower])) };
-    tokio::time::timeout(30 * SECOND, both).await.unwrap();
+    timeout(30 * SECOND, both).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -415,7 +415,8 @@ async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
         cluster.boot(id).await;
     }
     expect(&mut watch, &["live"]).await;
-    assert!(live.error().is_none());
+    // The watcher may get its response before the registrar does.
+    timeout(SECOND, until(|| live.error().is_none())).await.unwrap();
 
     cluster.registrar.put(&Lease::new("s", instance("dead"), 60 * SECOND).unwrap()).await.unwrap();
     expect(&mut watch, &["dead", "live"]).await;
