@@ -159,12 +159,24 @@ async fn sleeping_groups_replace_a_failed_leader_and_update_a_returning_node() {
 #[tokio::test(start_paused = true)]
 async fn a_sleeping_leader_without_a_quorum_steps_down() {
     for millis in [2_000, 500, 100, 1] {
-        let mut hosts = Hosts::asleep_after(Duration::from_millis(millis)).await;
-        hosts.kill(2);
-        hosts.kill(3);
-        assert!(hosts.leaders() > 0);
-        pass(3).await;
-        assert_eq!(hosts.leaders(), 0, "sleep_after of {millis} ms");
+        for processes_die in [true, false] {
+            let mut hosts = Hosts::asleep_after(Duration::from_millis(millis)).await;
+            if processes_die {
+                hosts.kill(2);
+                hosts.kill(3);
+            } else {
+                // Another group keeps the processes' shared heartbeats going.
+                hosts.nodes.retain(|(node, group), _| *node == 1 || *group == 0);
+            }
+            let leaders = || {
+                hosts.nodes.iter().filter(|((_, group), node)| {
+                    (processes_die || *group > 0) && node.status().role == RoleKind::Leader
+                })
+            };
+            assert!(leaders().count() > 0);
+            pass(3).await;
+            assert_eq!(leaders().count(), 0, "sleep_after of {millis} ms; processes die: {processes_die}");
+        }
     }
 }
 

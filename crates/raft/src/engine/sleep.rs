@@ -55,8 +55,11 @@ impl Sleep {
 
     /// Sleeps if the group is idle and its peers are current. One that is down may lag: its return wakes the group.
     pub(super) fn try_as_leader(&mut self, state: &State, leadership: &Leadership) -> bool {
+        // A peer's stop is the last activity, and leaves the peer reachable for a while. Only a later reply shows that it runs.
+        let has_replied = |peer: &Progress| peer.heard >= Some(self.active + state.config.heartbeat_interval);
         let is_done = |(node, peer): (&NodeId, &Progress)| {
-            let is_current = peer.matched == state.log.commit() && peer.is_reachable(state);
+            let is_current =
+                peer.matched == state.log.commit() && peer.is_reachable(state) && has_replied(peer);
             state.is_member(*node) && (is_current || !self.is_up(*node))
         };
         // A peer that has just gone down still counts as reachable, so it must not complete the quorum.
@@ -67,7 +70,6 @@ impl Sleep {
         let sleeps = self.is_idle(state)
             && !state.configuration().is_format_1()
             && leadership.peers().iter().all(is_done)
-            && leadership.reaches_quorum(state)
             && state.configuration().has_quorum(store_if_up);
         self.since = sleeps.then_some(state.now);
         sleeps
