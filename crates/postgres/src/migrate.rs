@@ -7,11 +7,12 @@ use crate::Error;
 use crate::database::{Abort, Database, Retry};
 
 /// Migration `n` leads from version `n - 1` to `n`.
-const MIGRATIONS: [&str; 4] = [
+const MIGRATIONS: [&str; 5] = [
     include_str!("../migrations/1_tables.sql"),
     include_str!("../migrations/2_publishing.sql"),
     include_str!("../migrations/3_consuming.sql"),
     include_str!("../migrations/4_events.sql"),
+    include_str!("../migrations/5_deletions.sql"),
 ];
 
 /// A current schema is only read, so a role without `CREATE` can open it.

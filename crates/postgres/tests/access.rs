@@ -70,6 +70,25 @@ async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
     }
     assert_eq!(work("jobs").await.unwrap(), 1);
     assert!(work("other").await.unwrap_err().to_string().contains("lacks CREATE ON SCHEMA quorate"));
+
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    try_join_all((0..1_001).map(|job| queue.send(job))).await.unwrap();
+    let deleted = Postgres::open(&pool).await.unwrap().broker().delete_topic("jobs").await;
+    assert!(matches!(deleted, Err(messaging::Error::Refused(_))), "only its creator may: {deleted:?}");
+    assert_eq!(queue.group().stats().await.unwrap().lag, 1_002);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_schema_of_version_4_is_migrated_and_keeps_its_messages() {
+    let (_server, pool, postgres) = start().await;
+    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap().send(7).await.unwrap();
+    execute(&pool, "DROP TABLE quorate.deletions; DELETE FROM quorate.quorate_migrations WHERE version = 5")
+        .await;
+    let postgres = Postgres::open(&pool).await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    assert_eq!(soon(queue.consumer().receive()).await.unwrap().body, 7);
+    postgres.broker().delete_topic("jobs").await.unwrap();
 }
 
 #[tokio::test]

@@ -267,11 +267,15 @@ async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished()
     assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 50_001);
     assert!(count(&pool, "SELECT count(DISTINCT xmin::text) FROM quorate.deliveries").await >= 3);
 
-    // The placeholder gets only the first part.
+    // The copy is left to the next group.
     broker.delete_group("jobs", queue.group().name()).await.unwrap();
-    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 70_001);
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 50_001);
     queue.send(8).await.unwrap();
     assert_eq!(ordered(&postgres).await.group().stats().await.unwrap().lag, 50_001);
+}
+
+async fn impatient(pool: &PgPool) -> Postgres {
+    Postgres::open_with(pool, config(|it| it.timeout = Duration::from_secs(3))).await.unwrap()
 }
 
 /// Adds messages with one key to each topic, and their deliveries.
@@ -318,11 +322,55 @@ async fn a_removal_that_fails_midway_has_an_unknown_outcome_and_can_be_repeated(
     assert_eq!(purge().await.unwrap_err().outcome(), Outcome::Unknown);
     assert_eq!(purge().await.unwrap_err().outcome(), Outcome::NotDone, "one part was left");
     fill(&pool, 2_000).await;
-    assert_eq!(broker.delete_topic("jobs").await.unwrap_err().outcome(), Outcome::Unknown);
+    let error = broker.delete_topic("jobs").await.unwrap_err();
+    assert!(error.outcome() == Outcome::Unknown && !error.to_string().contains("not done"), "{error}");
 
     execute(&pool, "DROP FUNCTION fail CASCADE").await;
-    broker.delete_topic("jobs").await.unwrap();
+    // The topic is gone, and the call frees what is left of it.
+    assert!(matches!(broker.delete_topic("jobs").await, Err(Error::NotFound { .. })));
     assert_eq!(count(&pool, ROWS).await, 0);
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deletions").await, 0);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_deletion_that_waits_in_vain_for_a_publisher_changes_nothing() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, impatient) = (ordered(&postgres).await, impatient(&pool).await);
+    let broker = impatient.broker();
+    fill(&pool, 1_500).await;
+    let mut open = pool.begin().await.unwrap();
+    postgres.publish(&mut open, queue.topic(), Message::new(8)).await.unwrap();
+    for deleted in
+        [broker.delete_group("jobs", queue.group().name()).await, broker.delete_topic("jobs").await]
+    {
+        assert!(matches!(deleted, Err(Error::Unavailable { outcome: Outcome::NotDone, .. })), "{deleted:?}");
+    }
+    postgres.commit(open).await.unwrap();
+    assert_eq!(queue.group().stats().await.unwrap().lag, 1_501);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_queue_keeps_exactly_its_unfinished_jobs_when_the_deletion_of_its_group_is_interrupted() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, impatient) = (ordered(&postgres).await, impatient(&pool).await);
+    fill(&pool, 1_500).await;
+    let (mut open, job) = (pool.begin().await.unwrap(), soon(queue.consumer().receive()).await.unwrap());
+    postgres.ack(&mut open, &job).await.unwrap();
+    let deleted = impatient.broker().delete_group("jobs", queue.group().name()).await;
+    assert_eq!(deleted.unwrap_err().outcome(), Outcome::Unknown);
+    assert!(matches!(queue.group().stats().await, Err(Error::NotFound { .. })));
+
+    // The next group must not get the job that the open transaction finishes.
+    let commit = async {
+        while count(&pool, "SELECT count(*) FROM quorate.groups WHERE name = ''").await > 0 {}
+        postgres.commit(open).await.unwrap();
+    };
+    let (queue, ()) = tokio::join!(ordered(&postgres), commit);
+    assert_eq!(queue.group().stats().await.unwrap().lag, 1_499);
+    assert_eq!(count(&pool, ROWS).await, 2 * 1_499);
+    assert_eq!(soon(queue.consumer().receive()).await.unwrap().sequence, 2);
 }
 
 #[tokio::test]

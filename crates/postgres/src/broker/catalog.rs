@@ -4,6 +4,7 @@ use quorate_messaging::settings::{GroupConfig, Order, Retention, Start, TopicCon
 use quorate_messaging::{Error, internal};
 use sqlx::{PgConnection, Row};
 
+use super::removal::finish_deletions;
 use super::{Result, Work};
 use crate::database::{Database, Retry, signed};
 
@@ -73,6 +74,8 @@ pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Resu
         if !found.has_backlog_to_copy {
             return Ok(found);
         }
+        // A late acknowledgement in a queue's deleted group would remove a message after its copy.
+        finish_deletions(database, topic).await?;
         let copied = database.transact(Retry::Politely, |scope| {
             Box::pin(async move {
                 lock_topic(database, scope.sql(), found.topic).await?;
@@ -191,19 +194,21 @@ async fn create_group(
         let others = database.query("SELECT count(*) FROM @.groups WHERE topic = $1 AND name <> $2");
         let others: i64 = others.bind(id).bind(group).fetch_one(&mut *sql).await?.try_get(0)?;
         internal::check_group(&storage, config, others as usize)?;
-        insert_group(database, sql, id, group, config).await?;
+        if let Some(new) = insert_group(database, sql, id, group, config).await? {
+            database.query("SELECT @.copy_backlog($1)").bind(new).execute(&mut *sql).await?;
+        }
     }
     require_group(database, sql, topic, group).await
 }
 
-/// Adds a group with the first part of its backlog. The topic must be new or locked.
+/// Adds a group, with its backlog yet to copy, and returns its ID unless it exists. The topic must be new or locked.
 async fn insert_group(
     database: &Database,
     sql: &mut PgConnection,
     topic: i32,
     group: &str,
     config: &GroupConfig,
-) -> Work<()> {
+) -> Work<Option<i32>> {
     let after = match config.start {
         Start::Earliest => 0,
         Start::Sequence(sequence) => signed(sequence) - 1,
@@ -214,16 +219,13 @@ async fn insert_group(
         SELECT id, $2, $3::jsonb, $4, (SELECT coalesce(max(seq), 0) FROM @.messages WHERE topic = $1)
         FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING RETURNING id";
     let insert = database.query(insert).bind(topic).bind(group).bind(internal::encode_group(config));
-    if let Some(row) = insert.bind(after).fetch_optional(&mut *sql).await? {
-        database.query("SELECT @.copy_backlog($1)").bind(row.try_get::<i32, _>(0)?).execute(sql).await?;
-    }
-    Ok(())
+    Ok(insert.bind(after).fetch_optional(sql).await?.map(|row| row.try_get(0)).transpose()?)
 }
 
-/// With a placeholder, the creation of a queue's group neither waits for publishers nor copies messages. It keeps the
-/// keys, in case that group is ordered.
+/// A placeholder collects a queue's deliveries until it becomes the queue's group. The first group thus neither waits for
+/// publishers nor copies messages. It keeps the keys, in case that group is ordered.
 pub(super) async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
     let mut config = GroupConfig::default();
     config.order = Order::PerKey;
-    insert_group(database, sql, topic, "", &config).await
+    insert_group(database, sql, topic, "", &config).await.map(drop)
 }

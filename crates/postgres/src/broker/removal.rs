@@ -1,4 +1,6 @@
 //! Purges and deletes topics and groups. A long backlog goes in parts, since one transaction has a time limit.
+//!
+//! A deletion takes effect in its first transaction, which notes in the table `deletions` whose rows are left.
 
 use std::sync::Arc;
 
@@ -8,100 +10,64 @@ use quorate_messaging::settings::Retention;
 use sqlx::{PgConnection, Row};
 
 use super::backlog::sweep;
-use super::catalog::{self, find_topic, insert_placeholder, lock_topic, missing_topic, require_group};
+use super::catalog::{
+    self, find_topic, insert_placeholder, lock_topic, missing_group, missing_topic, require_group,
+};
 use super::{Result, Work};
 use crate::database::{Database, Retry};
 
 /// What to remove.
 #[derive(Clone, Copy)]
-enum Rows {
-    /// A group's deliveries, and their messages if the topic is a queue.
-    Backlog,
+enum Rows<'a> {
+    /// A live group's deliveries, and their messages if the topic is a queue.
+    Backlog {
+        topic: &'a str,
+        group: &'a str,
+    },
     Deliveries,
     DeadLetters,
     Messages,
 }
 
-/// The rows of a group or topic, up to the number `last`.
-struct Range {
-    rows: Rows,
-    owner: i32,
-    last: i64,
-}
-
 pub(super) async fn purge(database: &Database, topic: &str, group: &str) -> Result<u64> {
-    let owner = catalog::group(database, topic, group).await?.id;
-    database.transact(Retry::Always, |scope| Box::pin(sweep(database, scope.sql(), owner))).await?;
-    remove_in_parts(database, &[Range { rows: Rows::Backlog, owner, last: i64::MAX }]).await
+    let id = catalog::group(database, topic, group).await?.id;
+    database.transact(Retry::Always, |scope| Box::pin(sweep(database, scope.sql(), id))).await?;
+    remove_in_parts(database, Rows::Backlog { topic, group }, id).await
 }
 
 /// Deletes one group, or a topic with all its groups.
 pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>) -> Result<()> {
-    let long =
-        database.transact(Retry::Always, |scope| Box::pin(long_ranges(database, scope.sql(), topic, group)));
-    let removed = remove_in_parts(database, &long.await?).await?;
-    let rest = database
-        .transact(Retry::Politely, |scope| Box::pin(delete_rest(database, scope.sql(), topic, group)));
-    let id = rest.await.map_err(|error| if removed > 0 { partly_done(error) } else { error })?;
-    database.wake(Some(id));
-    if group.is_none() {
-        // Last, so that the topic detects duplicates while it exists. IDs that a failure leaves here still expire.
-        remove_message_ids(database, id).await.map_err(partly_done)?;
+    let deleted =
+        database.transact(Retry::Politely, |scope| Box::pin(unlist(database, scope.sql(), topic, group)));
+    match deleted.await {
+        Ok(id) => {
+            database.wake(Some(id));
+            finish_deletions(database, topic).await.map_err(partly_done)
+        }
+        // This call may repeat one that was interrupted.
+        Err(missing @ Error::NotFound { .. }) => finish_deletions(database, topic).await.and(Err(missing)),
+        Err(error) => Err(error),
     }
-    Ok(())
 }
 
-/// What to remove before the last transaction of a deletion. Nothing, unless a table has more than one part to remove.
-async fn long_ranges(
-    database: &Database,
-    sql: &mut PgConnection,
-    topic: &str,
-    group: Option<&str>,
-) -> Work<Vec<Range>> {
-    let (id, _) = find_topic(database, sql, topic).await?.ok_or_else(|| missing_topic(topic))?;
-    let statement = format!(
-        "SELECT ARRAY {CHOSEN_GROUPS}, (SELECT coalesce(max(seq), 0) FROM @.messages WHERE topic = $1)
-         WHERE EXISTS (SELECT FROM @.deliveries WHERE group_id IN {CHOSEN_GROUPS} OFFSET {PART})
-           OR EXISTS (SELECT FROM @.dead_letters WHERE group_id IN {CHOSEN_GROUPS} OFFSET {PART})
-           OR $2 IS NULL AND EXISTS (SELECT FROM @.messages WHERE topic = $1 OFFSET {PART})"
-    );
-    let Some(row) = database.query(&statement).bind(id).bind(group).fetch_optional(sql).await? else {
-        return Ok(Vec::new());
-    };
-    let (groups, last): (Vec<i32>, i64) = (row.try_get(0)?, row.try_get(1)?);
-    let of_group = |owner: i32| {
-        [
-            Range { rows: Rows::Deliveries, owner, last },
-            Range { rows: Rows::DeadLetters, owner, last: i64::MAX },
-        ]
-    };
-    let of_topic = group.is_none().then_some(Range { rows: Rows::Messages, owner: id, last });
-    Ok(groups.into_iter().flat_map(of_group).chain(of_topic).collect())
-}
-
-/// Deletes the group or topic with its remaining rows, other than message IDs. Returns the topic's ID.
-async fn delete_rest(
-    database: &Database,
-    sql: &mut PgConnection,
-    topic: &str,
-    group: Option<&str>,
-) -> Work<i32> {
+/// Takes the group or topic out of the catalog, after which no call finds its rows. Returns the topic's ID.
+async fn unlist(database: &Database, sql: &mut PgConnection, topic: &str, group: Option<&str>) -> Work<i32> {
     let (id, storage) = find_topic(database, sql, topic).await?.ok_or_else(|| missing_topic(topic))?;
     lock_topic(database, sql, id).await?;
     if let Some(group) = group {
         require_group(database, sql, topic, group).await?;
     }
-    for (table, column) in
-        [("deliveries", "group_id"), ("dead_letters", "group_id"), ("drops", "group_id"), ("groups", "id")]
-    {
-        let query = database.query(&format!("DELETE FROM @.{table} WHERE {column} IN {CHOSEN_GROUPS}"));
-        query.bind(id).bind(group).execute(&mut *sql).await?;
+    let statement = "
+        WITH g AS (DELETE FROM @.groups WHERE topic = $1 AND name = coalesce($2, name) RETURNING id),
+        t AS (DELETE FROM @.topics WHERE id = $1 AND $2 IS NULL RETURNING id),
+        d AS (DELETE FROM @.drops WHERE group_id IN (SELECT id FROM g))
+        INSERT INTO @.deletions SELECT $3, false, id FROM g UNION ALL SELECT $3, true, id FROM t";
+    let deleted = database.query(statement).bind(id).bind(group).bind(topic).execute(&mut *sql).await?;
+    if deleted.rows_affected() == 0 {
+        // Another call deleted it while this one waited for the lock.
+        return Err(missing_topic(topic).into());
     }
     if group.is_none() {
-        for (table, column) in [("messages", "topic"), ("topics", "id")] {
-            let query = database.query(&format!("DELETE FROM @.{table} WHERE {column} = $1"));
-            query.bind(id).execute(&mut *sql).await?;
-        }
         database
             .query(&format!("DROP SEQUENCE IF EXISTS @.numbers_{id}, @.credit_{id}"))
             .execute(sql)
@@ -112,45 +78,79 @@ async fn delete_rest(
     Ok(id)
 }
 
-/// Removes the rows in the ranges, and returns their number.
+/// Removes the rows of the groups and topics that were deleted under this topic name. It waits for the open transactions
+/// that have acknowledged one of their deliveries.
+pub(super) async fn finish_deletions(database: &Database, topic: &str) -> Result<()> {
+    let pending = database.transact(Retry::Always, |scope| {
+        Box::pin(async move {
+            let query =
+                database.query("SELECT is_topic, id FROM @.deletions WHERE topic_name = $1 ORDER BY 1, 2");
+            let rows = query.bind(topic).fetch_all(scope.sql()).await?;
+            rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect::<Work<Vec<(bool, i32)>>>()
+        })
+    });
+    for (is_topic, id) in pending.await? {
+        if is_topic {
+            remove_in_parts(database, Rows::Messages, id).await?;
+            remove_message_ids(database, id).await?;
+        } else {
+            remove_in_parts(database, Rows::Deliveries, id).await?;
+            remove_in_parts(database, Rows::DeadLetters, id).await?;
+        }
+        let finished = database.transact(Retry::Always, |scope| {
+            Box::pin(async move {
+                let query =
+                    database.query("DELETE FROM @.deletions WHERE (topic_name, is_topic, id) = ($1, $2, $3)");
+                Work::Ok(query.bind(topic).bind(is_topic).bind(id).execute(scope.sql()).await?)
+            })
+        });
+        finished.await?;
+    }
+    Ok(())
+}
+
+/// Removes the rows of the group or topic `owner`, and returns their number.
 ///
 /// The newest go first. A removal then releases no message that waits for its key, and new messages cannot prolong the call.
-async fn remove_in_parts(database: &Database, ranges: &[Range]) -> Result<u64> {
-    let mut total = 0;
-    for range in ranges {
-        let (statement, mut next) = (&range.rows.remove_part(), Some(range.last));
-        while let Some(last) = next {
-            let part = database.transact(Retry::IfNotDone, |scope| {
-                Box::pin(async move {
-                    database.query(USE_INDEXES).execute(scope.sql()).await?;
-                    let row =
-                        database.query(statement).bind(range.owner).bind(last).fetch_one(scope.sql()).await?;
-                    Work::<(i64, Option<i64>)>::Ok((row.try_get(0)?, row.try_get(1)?))
-                })
-            });
-            let count;
-            (count, next) = part.await.map_err(|error| if total > 0 { partly_done(error) } else { error })?;
-            total += count.unsigned_abs();
-        }
+async fn remove_in_parts(database: &Database, rows: Rows<'_>, owner: i32) -> Result<u64> {
+    let (statement, mut next, mut total) = (&rows.remove_part(), Some(i64::MAX), 0);
+    while let Some(last) = next {
+        let part = database.transact(Retry::IfNotDone, |scope| {
+            Box::pin(async move {
+                database.query(USE_INDEXES).execute(scope.sql()).await?;
+                let row = database.query(statement).bind(owner).bind(last).fetch_one(scope.sql()).await?;
+                if let Rows::Backlog { topic, group } = rows
+                    && !row.try_get::<bool, _>(2)?
+                {
+                    return Err(missing_group(topic, group).into());
+                }
+                Work::<(i64, Option<i64>)>::Ok((row.try_get(0)?, row.try_get(1)?))
+            })
+        });
+        let count;
+        (count, next) = part.await.map_err(|error| if total > 0 { partly_done(error) } else { error })?;
+        total += count.unsigned_abs();
     }
     Ok(total)
 }
 
-impl Rows {
-    /// A statement that takes a range's `owner` and `last`. It returns the count of removed rows and the next `last`.
+impl Rows<'_> {
+    /// A statement that removes the owner `$1`'s last rows up to the number `$2`. It returns their count, the next `$2`
+    /// and, for a backlog, whether the group still exists.
     fn remove_part(self) -> String {
         let (table, owner, number) = match self {
-            Self::Backlog | Self::Deliveries => ("deliveries", "group_id", "seq"),
+            Self::Backlog { .. } | Self::Deliveries => ("deliveries", "group_id", "seq"),
             Self::DeadLetters => ("dead_letters", "group_id", "letter"),
             Self::Messages => ("messages", "topic", "seq"),
         };
-        let and_messages = match self {
-            Self::Backlog => {
+        let (and_messages, group_exists) = match self {
+            Self::Backlog { .. } => (
                 ", messages AS (
                   DELETE FROM @.messages WHERE seq = ANY (ARRAY(SELECT seq FROM removed))
-                    AND topic = (SELECT t.id FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE g.id = $1 AND t.is_queue))"
-            }
-            Self::Deliveries | Self::DeadLetters | Self::Messages => "",
+                    AND topic = (SELECT t.id FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE g.id = $1 AND t.is_queue))",
+                ", EXISTS (SELECT FROM @.groups WHERE id = $1)",
+            ),
+            Self::Deliveries | Self::DeadLetters | Self::Messages => ("", ""),
         };
         format!(
             "WITH part AS (
@@ -158,7 +158,8 @@ impl Rows {
              removed AS (
                DELETE FROM @.{table} WHERE {owner} = $1 AND {number} = ANY (ARRAY(SELECT {number} FROM part)) RETURNING seq)
              {and_messages}
-             SELECT (SELECT count(*) FROM removed), CASE count(*) WHEN {PART} THEN min({number}) - 1 END FROM part"
+             SELECT (SELECT count(*) FROM removed), CASE count(*) WHEN {PART} THEN min({number}) - 1 END {group_exists}
+             FROM part"
         )
     }
 }
@@ -183,15 +184,21 @@ async fn remove_message_ids(database: &Database, topic: i32) -> Result<()> {
     Ok(())
 }
 
-/// A call that has removed some rows must not report that it changed nothing.
+/// A call that has changed something must not report that it changed nothing.
 fn partly_done(error: Error) -> Error {
     let outcome = Outcome::Unknown;
-    match error {
-        // Another call has finished the deletion.
-        Error::NotFound { .. } => error,
-        Error::DiskFull { .. } => Error::DiskFull { outcome },
-        Error::Unavailable { source, .. } => Error::Unavailable { outcome, source },
-        error => Error::Unavailable { outcome, source: Arc::new(error) },
+    let source = match error {
+        Error::DiskFull { .. } => return Error::DiskFull { outcome },
+        Error::Unavailable { source, .. } | Error::Refused(source) => source,
+        error => Arc::new(error),
+    };
+    match source.downcast_ref() {
+        Some(
+            crate::Error::Unavailable { source, .. }
+            | crate::Error::Permission { source, .. }
+            | crate::Error::Refused(source),
+        ) => crate::Error::Unavailable { outcome, source: Arc::clone(source) }.into(),
+        _ => Error::Unavailable { outcome, source },
     }
 }
 
@@ -199,5 +206,3 @@ fn partly_done(error: Error) -> Error {
 const PART: usize = 1_000;
 /// Without current statistics, the planner would sort the whole backlog for each part.
 const USE_INDEXES: &str = "SELECT set_config(name, 'off', true) FROM unnest('{enable_seqscan,enable_bitmapscan,enable_sort,jit}'::text[]) name";
-/// The group named `$2` of the topic `$1`, or all its groups.
-const CHOSEN_GROUPS: &str = "(SELECT id FROM @.groups WHERE topic = $1 AND name = coalesce($2, name))";
