@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use quorate_core::Outcome;
 use quorate_messaging::broker::{
     Availability, Broker, DeadLetter, Due, Published, Resolution, Session, Stats,
 };
@@ -109,8 +110,8 @@ impl Broker for PgBroker {
     }
 
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
-        let found = catalog::group(self.database(), topic, group).await?;
-        Ok(Arc::new(session::PgSession::new(&self.0, topic, group, &found)))
+        let open = session::PgSession::open(self.0.clone(), topic.to_owned(), group.to_owned());
+        Ok(Arc::new(session::in_task(open).await?))
     }
 
     async fn dead_letters(
@@ -182,4 +183,22 @@ fn duration(micros: i64) -> Duration {
 
 fn time(micros: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + duration(micros)
+}
+
+/// A call that has changed something must not report that it changed nothing.
+fn partly_done(error: Error) -> Error {
+    let outcome = Outcome::Unknown;
+    let source = match error {
+        Error::DiskFull { .. } => return Error::DiskFull { outcome },
+        Error::Unavailable { source, .. } | Error::Refused(source) => source,
+        error => Arc::new(error),
+    };
+    match source.downcast_ref() {
+        Some(
+            crate::Error::Unavailable { source, .. }
+            | crate::Error::Permission { source, .. }
+            | crate::Error::Refused(source),
+        ) => crate::Error::Unavailable { outcome, source: Arc::clone(source) }.into(),
+        _ => Error::Unavailable { outcome, source },
+    }
 }

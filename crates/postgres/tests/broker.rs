@@ -275,7 +275,7 @@ async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished()
 }
 
 async fn impatient(pool: &PgPool) -> Postgres {
-    Postgres::open_with(pool, config(|it| it.timeout = Duration::from_secs(3))).await.unwrap()
+    Postgres::open_with(pool, config(|it| it.timeout = Duration::from_secs(5))).await.unwrap()
 }
 
 /// Adds messages with one key to each topic, and their deliveries.
@@ -363,14 +363,18 @@ async fn a_queue_keeps_exactly_its_unfinished_jobs_when_the_deletion_of_its_grou
     assert!(matches!(queue.group().stats().await, Err(Error::NotFound { .. })));
 
     // The next group must not get the job that the open transaction finishes.
-    let commit = async {
-        while count(&pool, "SELECT count(*) FROM quorate.groups WHERE name = ''").await > 0 {}
-        postgres.commit(open).await.unwrap();
-    };
-    let (queue, ()) = tokio::join!(ordered(&postgres), commit);
+    let mut config = GroupConfig::default();
+    config.order = Order::PerKey;
+    let created = impatient.broker().create_group("jobs", queue.group().name(), &config).await;
+    assert_eq!(created.unwrap_err().outcome(), Outcome::Unknown, "the group exists, without its backlog");
+    // A consumer that starts the copy and is then not polled must hold up no other call.
+    let mut consumer = queue.consumer();
+    assert!(timeout(MOMENT, consumer.receive()).await.is_err());
+    postgres.commit(open).await.unwrap();
+    let queue = soon(ordered(&postgres)).await;
     assert_eq!(queue.group().stats().await.unwrap().lag, 1_499);
     assert_eq!(count(&pool, ROWS).await, 2 * 1_499);
-    assert_eq!(soon(queue.consumer().receive()).await.unwrap().sequence, 2);
+    assert_eq!(soon(consumer.receive()).await.unwrap().sequence, 2);
 }
 
 #[tokio::test]

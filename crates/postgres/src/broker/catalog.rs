@@ -5,7 +5,7 @@ use quorate_messaging::{Error, internal};
 use sqlx::{PgConnection, Row};
 
 use super::removal::finish_deletions;
-use super::{Result, Work};
+use super::{Result, Work, partly_done};
 use crate::database::{Database, Retry, signed};
 
 pub(super) struct Group {
@@ -169,7 +169,7 @@ pub(super) async fn save_group(
     });
     let (saved, has_backlog_to_copy) = saved.await?;
     if has_backlog_to_copy {
-        self::group(database, topic, group).await?;
+        self::group(database, topic, group).await.map_err(partly_done)?;
     }
     Ok(saved)
 }

@@ -2,9 +2,6 @@
 //!
 //! A deletion takes effect in its first transaction, which notes in the table `deletions` whose rows are left.
 
-use std::sync::Arc;
-
-use quorate_core::Outcome;
 use quorate_messaging::Error;
 use quorate_messaging::settings::Retention;
 use sqlx::{PgConnection, Row};
@@ -13,7 +10,7 @@ use super::backlog::sweep;
 use super::catalog::{
     self, find_topic, insert_placeholder, lock_topic, missing_group, missing_topic, require_group,
 };
-use super::{Result, Work};
+use super::{Result, Work, partly_done};
 use crate::database::{Database, Retry};
 
 /// What to remove.
@@ -182,24 +179,6 @@ async fn remove_message_ids(database: &Database, topic: i32) -> Result<()> {
         next = part.await?;
     }
     Ok(())
-}
-
-/// A call that has changed something must not report that it changed nothing.
-fn partly_done(error: Error) -> Error {
-    let outcome = Outcome::Unknown;
-    let source = match error {
-        Error::DiskFull { .. } => return Error::DiskFull { outcome },
-        Error::Unavailable { source, .. } | Error::Refused(source) => source,
-        error => Arc::new(error),
-    };
-    match source.downcast_ref() {
-        Some(
-            crate::Error::Unavailable { source, .. }
-            | crate::Error::Permission { source, .. }
-            | crate::Error::Refused(source),
-        ) => crate::Error::Unavailable { outcome, source: Arc::clone(source) }.into(),
-        _ => Error::Unavailable { outcome, source },
-    }
 }
 
 /// The rows in one transaction. The trigger's work grows with the square of those that share a key.

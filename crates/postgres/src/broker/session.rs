@@ -14,7 +14,7 @@ use sqlx::{PgConnection, Row};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout};
 
-use super::catalog::{Group, missing_group};
+use super::catalog::{self, missing_group};
 use super::{Result, Work, duration, message};
 use crate::Postgres;
 use crate::batch::Batched;
@@ -51,10 +51,11 @@ struct Fetched {
 }
 
 impl PgSession {
-    pub(super) fn new(postgres: &Postgres, topic: &str, group: &str, found: &Group) -> Self {
+    pub(super) async fn open(postgres: Postgres, topic: String, group: String) -> Result<Self> {
+        let found = catalog::group(postgres.database(), &topic, &group).await?;
         let cursor = Arc::new(Mutex::new(Cursor { after: (0, 0), rescan_at: Instant::now() }));
-        let (names, ids) = ((topic.to_owned(), group.to_owned()), (found.schema, found.topic, found.id));
-        Self(Arc::new(Shared { postgres: postgres.clone(), names, ids, cursor, room: 0.into() }))
+        let (names, ids) = ((topic, group), (found.schema, found.topic, found.id));
+        Ok(Self(Arc::new(Shared { postgres, names, ids, cursor, room: 0.into() })))
     }
 
     async fn attempt(self, mut cursor: OwnedMutexGuard<Cursor>, max: i64) -> Result<Fetched> {
@@ -127,22 +128,28 @@ impl PgSession {
     }
 }
 
+/// Runs a consumer's work in a task, so that a consumer that is not polled holds no transaction open.
+pub(super) async fn in_task<T: Send + 'static>(
+    work: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    let stopped = |error| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(error) };
+    tokio::spawn(work).await.map_err(stopped)?
+}
+
 #[async_trait]
 impl Session for PgSession {
     async fn fetch(&self, max: usize) -> Result<Vec<Lease>> {
         let mut signal = self.0.postgres.database().subscribe(self.0.ids.1);
         loop {
             signal.mark_unchanged();
-            // A task, so that a consumer that is not polled holds no transaction open.
             let (session, max) = (self.clone(), signed(max.clamp(1, FETCH_MAX)));
-            let attempt = tokio::spawn(async move {
+            let attempt = in_task(async move {
                 let cursor = session.0.cursor.clone().lock_owned().await;
                 let mut fetched = session.attempt(cursor, max).await?;
                 fetched.cursor.take_if(|_| fetched.leases.is_empty());
-                Result::Ok(fetched)
+                Ok(fetched)
             });
-            let stopped = |error| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(error) };
-            let mut fetched = attempt.await.map_err(stopped)??;
+            let mut fetched = attempt.await?;
             if !fetched.leases.is_empty() {
                 return Ok(std::mem::take(&mut fetched.leases));
             }
