@@ -38,8 +38,11 @@ async fn after_two_of_five_nodes_die_the_surviving_ranges_are_repaired_and_the_o
 -> Result<(), BoxError> {
     let (mut processes, client, _) = cluster(5, "3").await?;
     let entries = fill(&client).await?;
-    let is_balanced =
-        |status: &Status| status.nodes.iter().all(|node| node.replicas >= 3 * status.ranges.len() / 5);
+    // The cluster is also idle between two plans, and a move on a range that loses its majority cannot end.
+    let is_balanced = |status: &Status| {
+        let replicas = 3 * status.ranges.len();
+        status.nodes.iter().all(|node| (replicas / 5..=replicas.div_ceil(5)).contains(&node.replicas))
+    };
     let before = client.wait(PATIENCE, |status| status.nodes.len() == 5 && is_balanced(status)).await?;
     let held = |nodes: &[NodeId], pair: &[NodeId]| pair.iter().filter(|node| nodes.contains(node)).count();
     // Two nodes of one range, of which some other range has only one.
