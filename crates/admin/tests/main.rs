@@ -97,7 +97,8 @@ async fn each_command_works_with_a_secret() {
     assert_eq!(json("snapshot").await.1["snapshots"][1]["index"], nodes[2].0.status().snapshot.index);
     let (_, written) = json("backup monday").await;
     assert_eq!(written["bytes"], Backup::load(directory.path().join("monday")).unwrap().to_bytes().len());
-    assert_eq!(json("health").await.1["healthy"], true);
+    let (_, health) = json("health").await;
+    assert_eq!(health["healthy"], true, "{health}");
 
     for refused in ["backup monday", "transfer 9", "change --remove 2 --if-version 1"] {
         let (status, error) = json(refused).await;
