@@ -27,7 +27,7 @@ use tokio::task::AbortHandle;
 pub use self::builder::Builder;
 use crate::boots::Boots;
 use crate::guests::{Guests, Invitation};
-use crate::handshake::{Class, Hello, within};
+use crate::handshake::{Class, Hello, Serials, within};
 use crate::inbound::Services;
 use crate::link::Link;
 use crate::peer::{Location, Peer};
@@ -101,6 +101,7 @@ pub(crate) struct Shared {
     pub(crate) reporter: Arc<Reporter>,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) boots: Boots,
+    pub(crate) serials: Serials,
     /// When this incarnation started, in nanoseconds since the Unix epoch.
     started: u64,
     has_listener: bool,

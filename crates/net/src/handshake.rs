@@ -1,5 +1,7 @@
 //! The handshake: each side's first frame states its identity, expected peer and versions.
 
+mod serial;
+
 use std::io;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use quorate_transport::{Body, Lane, Mistrust, NodeIdentity, Refusal};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+pub(crate) use self::serial::{Serial, Serials};
 use crate::Stream;
 use crate::boots::Met;
 use crate::frame::{FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Violation};
@@ -131,6 +134,8 @@ pub(crate) struct Hello {
     pub(crate) is_reverse: bool,
     /// Whether the sender accepts connections, and so may be a node that is joining instead of a client.
     pub(crate) has_listener: bool,
+    /// Set by the side that will send the requests.
+    pub(crate) serial: Serial,
 }
 
 impl Hello {
@@ -153,6 +158,7 @@ impl Hello {
             is_invitable: false,
             is_reverse: false,
             has_listener: false,
+            serial: Serial::default(),
         }
     }
 
@@ -172,6 +178,7 @@ impl Hello {
         bytes[48..52].copy_from_slice(&self.body_max.to_le_bytes());
         bytes[52] =
             u8::from(self.is_invitable) | u8::from(self.is_reverse) << 1 | u8::from(self.has_listener) << 2;
+        bytes[53..56].copy_from_slice(&self.serial.to_wire());
         bytes[56..64].copy_from_slice(&self.started.to_le_bytes());
         bytes
     }
@@ -207,6 +214,7 @@ impl Hello {
             is_invitable,
             is_reverse,
             has_listener: bytes[52] & 4 != 0,
+            serial: Serial::from_wire([bytes[53], bytes[54], bytes[55]]),
         })
     }
 

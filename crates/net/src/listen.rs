@@ -18,7 +18,7 @@ use self::arrive::{Arrived, Arriving};
 use self::places::Places;
 use crate::endpoint::Shared;
 use crate::guests::Invitation;
-use crate::handshake::Class;
+use crate::handshake::{Class, Hello, Serial};
 use crate::inbound::Inbound;
 use crate::status::Reporter;
 use crate::throttle::Throttle;
@@ -39,6 +39,7 @@ pub(crate) struct Listener {
 
 struct Served {
     boot: BootId,
+    serial: Serial,
     order: u64,
     /// Its task, and that of a predecessor that is closing gracefully.
     tasks: Vec<AbortHandle>,
@@ -47,6 +48,15 @@ struct Served {
 }
 
 impl Served {
+    /// Whether the same process opened this connection after the one with that hello and order.
+    fn is_newer_than(&self, theirs: &Hello, order: u64) -> bool {
+        if self.boot != theirs.identity.boot || theirs.serial.follows(self.serial) {
+            return false;
+        }
+        // A closed connection's number is ignored, so that one that has wrapped cannot lock the peer out.
+        self.order > order || (self.serial.follows(theirs.serial) && self.is_running())
+    }
+
     /// Whether any of its tasks is running.
     fn is_running(&self) -> bool {
         self.tasks.iter().any(|task| !task.is_finished())
@@ -127,8 +137,8 @@ impl Listener {
     fn admit(&mut self, arrived: Arrived) {
         let Arrived { stream, reader, theirs, place, visit, arrival, order } = arrived;
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
-        // Handshake tasks finish in any order.
-        if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.boot == boot && it.order > order) {
+        // Handshake tasks finish in any order, and an abandoned attempt's hello can arrive after the next one's.
+        if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.is_newer_than(&theirs, order)) {
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer has opened a newer one");
             return;
         }
@@ -193,7 +203,7 @@ impl Listener {
             }
         });
         tasks.push(task);
-        self.newest.insert((node, theirs.class), Served { boot, order, tasks, ends });
+        self.newest.insert((node, theirs.class), Served { boot, serial: theirs.serial, order, tasks, ends });
     }
 }
 

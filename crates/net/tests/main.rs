@@ -3,6 +3,7 @@
 mod roads;
 mod support;
 
+mod abandoned;
 mod accepting;
 mod addresses;
 #[cfg(feature = "tls")]

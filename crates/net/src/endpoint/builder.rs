@@ -13,6 +13,7 @@ use super::handle::ListenerGuard;
 use super::{Endpoint, Shared};
 use crate::boots::Boots;
 use crate::bulk::BulkRegistry;
+use crate::handshake::Serials;
 use crate::inbound::{CallLimits, Services};
 use crate::listen::Listener;
 use crate::status::Reporter;
@@ -191,6 +192,7 @@ impl Builder {
             connector: Arc::new(connector),
             boots: Boots::new(boots_max),
             started: now(),
+            serials: Serials::default(),
             has_listener: !address.is_empty(),
             peers: ArcSwap::default(),
             changing: Mutex::default(),

@@ -8,7 +8,7 @@ use quorate_transport::{Body, NodeIdentity};
 use tokio::io::AsyncWrite;
 
 use super::{Assembler, Frame, FrameReader, FrameWriter, Header, Integrity, Kind, Outbox, Room, Violation};
-use crate::handshake::{Class, Hello, Rejection};
+use crate::handshake::{Class, Hello, Rejection, Serial};
 
 /// Accepts at most `piece` bytes per write.
 pub(super) struct Sink {
@@ -327,7 +327,10 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_hellos_decode_or_are_refused(fields in any::<(u16, u16, u64, u64, u64, u64, u32)>()) {
+    fn arbitrary_hellos_decode_or_are_refused(
+        fields in any::<(u16, u16, u64, u64, u64, u64, u32)>(),
+        serial in any::<[u8; 3]>(),
+    ) {
         let (min, max, cluster, node, boot, expected, body_max) = fields;
         let identity = NodeIdentity::new(ClusterId::new(cluster), NodeId::new(node), BootId::new(boot));
         let expected = NodeId::new(expected);
@@ -339,7 +342,8 @@ proptest! {
         let versions = (min, max);
         let (is_invitable, is_reverse) = (node & 1 == 1, node & 2 == 2);
         let plain = Hello::new(identity, expected, class, body_max as usize);
-        let hello = Hello { versions, objection, continues, started, is_invitable, is_reverse, ..plain };
+        let serial = Serial::from_wire(serial);
+        let hello = Hello { versions, objection, continues, started, is_invitable, is_reverse, serial, ..plain };
         let mut bytes = BytesMut::from(&hello.encode()[..]);
         prop_assert_eq!(Hello::decode(&bytes), Ok(hello));
         // A later version may append fields, but a truncated hello is invalid.

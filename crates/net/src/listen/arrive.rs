@@ -25,7 +25,8 @@ pub(super) struct Arrived {
     pub(super) visit: Option<Visit>,
     /// The connection's sequence number.
     pub(super) arrival: u64,
-    /// Orders a peer's connections. It is taken before the peer can learn of this one and open the next.
+    /// Orders a peer's connections where their serial numbers do not. It is taken before the peer can learn of this one
+    /// and open the next.
     pub(super) order: u64,
 }
 
@@ -108,7 +109,10 @@ impl Arriving {
             }
             if place.is_some() || link.is_some() { Rejection::None } else { Rejection::Full }
         };
-        let answer = |theirs: &Hello| shared.hello(theirs.identity.node, theirs.class);
+        let answer = |theirs: &Hello| {
+            let ours = shared.hello(theirs.identity.node, theirs.class);
+            if theirs.is_reverse { Hello { serial: shared.serials.next(), ..ours } } else { ours }
+        };
         let theirs = match handshake::accept(&mut stream, &mut reader, answer, object).await {
             Err(refused @ HandshakeError::Refused(_)) => {
                 // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
