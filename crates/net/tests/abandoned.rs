@@ -77,10 +77,15 @@ async fn a_reverse_connection_survives_the_direct_attempt_that_it_overtook() {
     assert_a_call_outlasts_the_late_hello(&one, &two).await;
 }
 
-async fn connect(lines: &Lines, number: u32) -> DuplexStream {
-    let (mut stream, mut hello) = (lines.dial("two").expect("two listens"), hello((1, 1)));
+fn numbered_hello(number: u32) -> Vec<u8> {
+    let mut hello = hello((1, 1));
     hello[32..][53..56].copy_from_slice(&number.to_le_bytes()[..3]);
-    stream.write_all(&checksummed(hello)).await.expect("there is room");
+    checksummed(hello)
+}
+
+async fn connect(lines: &Lines, number: u32) -> DuplexStream {
+    let mut stream = lines.dial("two").expect("two listens");
+    stream.write_all(&numbered_hello(number)).await.expect("there is room");
     stream.read_exact(&mut [0; 96]).await.expect("two replies");
     sleep(Duration::from_millis(1)).await;
     stream
@@ -112,4 +117,17 @@ async fn a_closed_connections_number_keeps_no_other_out() {
     drop(connect(&lines, 2).await);
     sleep(Duration::from_millis(1)).await;
     assert!(answers_a_ping(&mut connect(&lines, 1).await).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_later_attempt_is_kept_when_it_is_read_first_and_finishes_last() {
+    let lines = Lines::default();
+    let _nodes = start(&lines);
+    // The reply does not fit, so this handshake ends only when the test reads it.
+    let mut later = lines.dial_with_buffer("two", 1).unwrap();
+    later.write_all(&numbered_hello(2)).await.unwrap();
+    sleep(Duration::from_millis(1)).await;
+    let mut abandoned = connect(&lines, 1).await;
+    later.read_exact(&mut [0; 96]).await.unwrap();
+    assert_eq!((answers_a_ping(&mut later).await, answers_a_ping(&mut abandoned).await), (true, false));
 }

@@ -48,10 +48,14 @@ impl Lines {
     }
 
     pub(crate) fn dial(&self, address: &str) -> io::Result<DuplexStream> {
+        self.dial_with_buffer(address, 64 << 10)
+    }
+
+    pub(crate) fn dial_with_buffer(&self, address: &str, bytes: usize) -> io::Result<DuplexStream> {
         self.0.dialled.lock().expect("no panic").push(address.to_owned());
         let listening = self.0.listening.lock().expect("no panic");
         let listener = listening.get(address).ok_or(io::ErrorKind::ConnectionRefused)?;
-        let (mine, theirs) = duplex(64 << 10);
+        let (mine, theirs) = duplex(bytes);
         listener.send(Stream::new(theirs)).map_err(|_| io::ErrorKind::ConnectionRefused)?;
         Ok(mine)
     }
