@@ -17,6 +17,7 @@ TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 
 class Dependency(TypedDict):
     name: str
+    rename: str | None
     req: str
     kind: str | None
     source: str | None
@@ -77,7 +78,7 @@ def path_dependencies(packages: list[Package], tree: Path = ROOT, without: Colle
     return lines
 
 
-def is_second_version(dependency: dict) -> bool:
+def is_second_version(dependency: Dependency) -> bool:
     """Whether it is another version of a dependency, such as `async-nats-053`."""
     return (dependency["rename"] or "").startswith(dependency["name"] + "-")
 
