@@ -3,7 +3,6 @@
 //! [configuration files]: manual::configuration
 //! [testing]: manual::testing
 //! [design]: manual::design
-//! [`retry`]: mod@retry
 //!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
