@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use quorate_net::Endpoint;
-use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 
 const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102"), (3, "127.0.0.1:7103")];
 
@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             Ok(total) => println!("total: {total}"),
             Err(error) => eprintln!("{error}"),
         }
-        if let Ok(reason) = tokio::time::timeout(Duration::from_secs(1), node.stopped()).await {
+        if let Ok(reason) = tokio::time::timeout(Duration::from_secs(1), Handle::stopped(&node)).await {
             return Err(reason.into());
         }
     }

@@ -5,7 +5,7 @@ use std::env::var;
 use quorate_net::Endpoint;
 use quorate_net::tls::{Secret, Tls};
 use quorate_raft::seed::Autopilot;
-use quorate_raft::{ApplyContext, Config, Log, Node, Seed, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Config, Handle, Log, Node, Seed, SerdeStateMachine};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Counter(u64);
@@ -27,11 +27,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoint = Endpoint::builder(1.into(), id).bind_tls(&listen, &tls).await?;
     let config = Config::new(id).seed(Seed::new(var("SEED")?, 3).with_autopilot(Autopilot::default()));
     let node = Node::start(config, log, Counter(0), std::sync::Arc::new(endpoint)).await?;
-    while tokio::time::timeout(std::time::Duration::from_secs(1), node.stopped()).await.is_err() {
+    while tokio::time::timeout(std::time::Duration::from_secs(1), Handle::stopped(&node)).await.is_err() {
         match node.doubt() {
             Some(doubt) => println!("waiting: {doubt}"),
             None => println!("total: {:?}", node.propose(1).await),
         }
     }
-    Err(node.stopped().await.into())
+    Err(Handle::stopped(&node).await.into())
 }

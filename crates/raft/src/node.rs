@@ -50,7 +50,7 @@ use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 #[cfg_attr(not(all(feature = "typed", feature = "wal")), doc = "```ignore")]
 /// use std::sync::Arc;
 /// use quorate_net::Endpoint;
-/// use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
+/// use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 ///
 /// #[derive(Default, serde::Serialize, serde::Deserialize)]
 /// struct Counter(u64);
@@ -72,7 +72,7 @@ use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
 ///
 ///     let total = node.propose(5u32).await?;
 ///     assert!(node.read(|counter| counter.0).await? >= total);
-///     Err(node.stopped().await.into()) // Serve the other nodes until a failure.
+///     Err(Handle::stopped(&node).await.into()) // Serve the other nodes until a failure.
 /// }
 /// ```
 ///

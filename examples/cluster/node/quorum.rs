@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_replication::quorum::Handle;
 use quorate_replication::{
     AntiEntropy, Config, HintsOnDisk, Keyspace, KeyspaceId, Level, Member as Replica, Redb, Start, Store,
     View,
@@ -90,7 +91,7 @@ impl Member for Leaderless {
     }
 
     async fn stopped(&self) -> NodeError {
-        NodeError::Stopped(self.store.ended().await.to_string())
+        NodeError::Stopped(Handle::stopped(&self.store).await.to_string())
     }
 
     async fn shutdown(self) {
@@ -172,7 +173,8 @@ pub(crate) const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
 #[cfg(test)]
 mod tests {
     use quorate_core::ClusterId;
-    use quorate_replication::{Context, MemoryStorage};
+    use quorate_replication::quorum::Handle;
+use quorate_replication::{Context, MemoryStorage};
     use quorate_transport::MemoryNetwork;
 
     use super::*;

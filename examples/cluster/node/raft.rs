@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{Config, Log, Node, ProposeError, ReadError, RoleKind};
+use quorate_raft::{Config, Handle, Log, Node, ProposeError, ReadError, RoleKind};
 use quorate_transport::Transport;
 
 use super::{Member, NodeError, tell};
@@ -148,7 +148,7 @@ impl Member for Replicated {
     }
 
     async fn stopped(&self) -> NodeError {
-        NodeError::Stopped(self.node.stopped().await.to_string())
+        NodeError::Stopped(Handle::stopped(&self.node).await.to_string())
     }
 
     async fn shutdown(self) {

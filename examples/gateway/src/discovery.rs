@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use quorate_discovery::registry::{self, Client, Log, Memory};
-use quorate_discovery::{Discovery, Instance, Snapshot};
+use quorate_discovery::{Discovery, Handle, Instance, Snapshot};
 use quorate_net::{ClusterId, Endpoint, EndpointConfig, Tcp};
 
 use crate::backends::{Entry, resolve};
@@ -73,7 +73,7 @@ impl Registry {
         println!("listening on {address}");
         server.raft().wait(|status| status.leader.is_some()).await?;
         println!("the registry has a leader");
-        Err(server.raft().stopped().await.into())
+        Err(server.stopped().await.into())
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_raft::client::{Client, Queryable};
 use quorate_raft::config::Draws;
 use quorate_raft::links::TransportGroups;
 use quorate_raft::storage::Memory;
-use quorate_raft::{ApplyContext, Config, Node, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Config, Handle, Node, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
@@ -86,7 +86,7 @@ fn add_server(sim: &mut Sim<'_>, id: u64, host: &'static str, seed: u64) {
             let draws = Draws { boot: seed.into(), seed };
             let node = Node::start_with(config, storage, Counter::default(), links, draws).await?;
             let _server = node.serve()?;
-            Err(node.stopped().await.into())
+            Err(Handle::stopped(&node).await.into())
         }
     });
 }
