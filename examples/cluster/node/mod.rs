@@ -185,13 +185,13 @@ pub enum NodeError {
     Raft(#[from] quorate_raft::StartError),
     /// The replica of the quorum store did not start.
     #[error("the node did not start: {0}")]
-    Quorum(#[from] quorate_replication::StartError),
+    Quorum(#[from] quorate_quorum::error::StartError),
     /// The records or hints of the quorum store can't be opened.
     #[error(transparent)]
-    Records(#[from] quorate_replication::StorageError),
+    Records(#[from] quorate_quorum::storage::StorageError),
     /// The quorum store has no such keyspace.
     #[error(transparent)]
-    Keyspace(#[from] quorate_replication::KeyspaceError),
+    Keyspace(#[from] quorate_quorum::error::KeyspaceError),
     /// The failure detector did not start.
     #[error("the failure detector did not start: {0}")]
     Detector(#[from] quorate_failure_detector::Error),

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_replication::quorum::Handle;
-use quorate_replication::{
-    AntiEntropy, Config, HintsOnDisk, Keyspace, KeyspaceId, Level, Member as Replica, Redb, Start, Store,
-    View,
-};
+use quorate_quorum::config::AntiEntropy;
+use quorate_quorum::hints::HintsOnDisk;
+use quorate_quorum::storage::Redb;
+use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Level, Member as Replica, Start, Store, View};
 use quorate_transport::Transport;
 
 use self::operations::{CAUSAL, Keyspaces, LATEST, STRONG, together};
@@ -173,8 +172,8 @@ pub(crate) const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
 #[cfg(test)]
 mod tests {
     use quorate_core::ClusterId;
-    use quorate_replication::quorum::Handle;
-use quorate_replication::{Context, MemoryStorage};
+    use quorate_quorum::MemoryStorage;
+    use quorate_quorum::keyspace::Context;
     use quorate_transport::MemoryNetwork;
 
     use super::*;

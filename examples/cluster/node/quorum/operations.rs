@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::Outcome;
-use quorate_replication::{
-    Causal, Consensus, Error, KeyspaceError, KeyspaceId, LastWriter, Level, Siblings, Store, StoreError,
-};
+use quorate_quorum::error::{Error, KeyspaceError, StoreError};
+use quorate_quorum::keyspace::{Causal, Consensus, LastWriter, Siblings};
+use quorate_quorum::{KeyspaceId, Level, Store};
 
 use crate::store::{
     Answer, Condition, Found, Obstacle, Op, Previous, Query, Refused, VALUE_BYTES_MAX, integer,

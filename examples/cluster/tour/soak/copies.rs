@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use quorate_replication::{Key, Redb, Storage as _, wire};
+use quorate_quorum::storage::{Key, Redb, Storage as _};
+use quorate_quorum::wire;
 
 use crate::directory::Directory;
 use crate::node::{KEYSPACES, RECORDS_FILE};
