@@ -66,3 +66,21 @@ fn net() {
     #[cfg(unix)]
     check::<quorate_net::connection::UnixConfig>(json!({}), "backlog", json!(0));
 }
+
+#[test]
+fn wal() {
+    check::<quorate_wal::Config>(json!({}), "segment_bytes", json!(1000));
+    assert!(serde_json::from_value::<quorate_wal::Config>(json!({ "store_id": "1" })).is_err());
+}
+
+#[test]
+fn channel() {
+    use quorate_transport::channel::Config;
+
+    let required = json!({ "cluster": "7", "node": 2 });
+    check::<Config>(required.clone(), "loss_timeout", json!("1ms"));
+    let load = |fields| serde_json::from_value::<Config>(fields).map(|config| format!("{config:?}"));
+    assert_eq!(load(required).unwrap(), format!("{:?}", Config::new(7.into(), 2.into())));
+    assert!(load(json!({ "node": 2 })).is_err() && load(json!({ "cluster": "7" })).is_err());
+    assert!(load(json!({ "cluster": "7", "node": 2, "boot": "1" })).is_err());
+}

@@ -17,7 +17,14 @@ use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 /// assert!(matches!(log.append(StreamId::new(1), 2, &[0; 9 << 10]), Err(Error::TooLarge { .. })));
 /// # Ok::<(), Error>(())
 /// ```
+///
+/// With the `serde` feature, it loads from any serde format. Each field is optional, and an unknown one is an error.
 #[derive(Clone, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 pub struct Config {
     /// Size of a segment file: a multiple of 512, from 4 KiB to 1 GiB. Default: 64 MiB.
     ///
@@ -55,6 +62,9 @@ pub struct Config {
     pub sealed_bytes_max: u64,
 
     /// The ID to give a new log; an existing log keeps its own. Default: `None`, which picks a random ID.
+    ///
+    /// serde neither loads nor saves it, because a file would give a replaced disk the ID of the lost one.
+    #[cfg_attr(feature = "serde", serde(skip))]
     pub store_id: Option<StoreId>,
 }
 
