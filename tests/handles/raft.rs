@@ -1,4 +1,4 @@
-//! Raft's node, its lock coordinator and its config.
+//! Raft's node, its server, its lock coordinator and its config.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use quorate_core::{Checkable, HasOutcome, Outcome};
 use quorate_driver::handle::Stop;
-use quorate_raft::client::{ClientConfig, ServerConfig};
+use quorate_raft::client::{ClientConfig, Server, ServerConfig};
 use quorate_raft::coordination::{Coordinator, LockError, LockTable};
 use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Node, ProposeError, ReadError};
 use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
@@ -57,6 +57,16 @@ async fn the_inherent_events_keep_the_last_64() {
     assert!(matches!(events.recv().await, Err(RecvError::Lagged(_))));
     assert_eq!(std::iter::from_fn(|| events.try_recv().ok()).count(), 64);
     assert!(matches!(node.events().recv().await, Err(RecvError::Closed)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn server() {
+    let node = alone(Config::new(1), LockTable::default()).await;
+    check(&Server::admin_only(&node).unwrap(), async || move_node(&node).await).await;
+
+    let network = MemoryNetwork::new(1.into());
+    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    check_closed_transport(&Server::admin_only(&node).unwrap(), async || network.crash(1.into())).await;
 }
 
 #[tokio::test(start_paused = true)]

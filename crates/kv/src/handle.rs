@@ -1,6 +1,8 @@
-//! Monitoring and stopping a [`Member`](crate::Member), with the traits that all quorate crates share.
+//! Monitoring and stopping a [`Member`](crate::Member) or a [`Lease`](crate::Lease), with the traits that all quorate crates share.
 
 #[doc(no_inline)]
 pub use quorate_raft::handle::{
     Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Stop, Unhealthy, Watch,
 };
+
+pub use crate::lease::{LeaseEvent, LeaseStatus};

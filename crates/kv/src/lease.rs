@@ -1,10 +1,13 @@
 use std::fmt;
+use std::pin::pin;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use futures_util::future::{Either, select};
+use quorate_driver::Handle;
+use quorate_driver::handle::{Events, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use crate::error::ClientError;
 use crate::wire::{Reader, Wire};
 use crate::{Error, Kv};
 
@@ -60,9 +63,8 @@ impl Wire for LeaseId {
 pub struct Lease {
     kv: Kv,
     id: LeaseId,
-    /// Until when the lease is certain. The channel closes when renewals end.
-    valid_until: watch::Receiver<Instant>,
-    _renewals: JoinSet<()>,
+    observer: Observer<LeaseStatus, LeaseEvent>,
+    renewals: Task,
 }
 
 impl Lease {
@@ -74,9 +76,16 @@ impl Lease {
             sent = Instant::now();
             kv.renew(id).await?;
         }
-        let ((extend, valid_until), mut renewals) = (watch::channel(sent + validity(ttl)), JoinSet::new());
-        renewals.spawn(renew(kv.clone(), id, ttl, sent, extend));
-        Ok(Self { kv, id, valid_until, _renewals: renewals })
+        let publisher = Publisher::new(LeaseStatus::renewed(sent, ttl));
+        let observer = publisher.observer();
+        let renewing = renew(kv.clone(), id, ttl, sent, publisher);
+        let renewals = Task::spawn(|shutdown| async move {
+            match select(pin!(shutdown.requested()), pin!(renewing)).await {
+                Either::Left(_) => Ok(()),
+                Either::Right((error, _)) => Err(error),
+            }
+        });
+        Ok(Self { kv, id, observer, renewals })
     }
 
     /// The ID, for [`Kv::put_with_lease`].
@@ -87,10 +96,10 @@ impl Lease {
     /// Returns when the lease may end because renewals have failed, a tenth of its time to live before the store could
     /// expire it. A revocation by another client is noticed at the next renewal. It is cancel safe.
     pub async fn lost(&self) {
-        let mut valid_until = self.valid_until.clone();
+        let mut status = self.observer.receiver().clone();
         loop {
-            let deadline = *valid_until.borrow_and_update();
-            if !matches!(timeout_at(deadline, valid_until.changed()).await, Ok(Ok(()))) {
+            let deadline = status.borrow_and_update().valid_until;
+            if !matches!(timeout_at(deadline, status.changed()).await, Ok(Ok(()))) {
                 return;
             }
         }
@@ -106,26 +115,94 @@ impl Lease {
     }
 }
 
-async fn renew(kv: Kv, id: LeaseId, ttl: Duration, sent: Instant, extend: watch::Sender<Instant>) {
-    let mut next = sent + ttl / 3;
-    loop {
-        sleep_until(next).await;
-        let (sent, end) = (Instant::now(), *extend.borrow());
-        // A silent server must leave time to renew at another.
-        let renewed = timeout_at(end.min(sent + ttl / 4), kv.renew(id)).await;
-        match renewed {
-            _ if Instant::now() >= end => return,
-            Ok(Ok(())) => {
-                extend.send_replace(sent + validity(ttl));
-                next = sent + ttl / 3;
-            }
-            Ok(Err(error)) if !error.is_transient() => return,
-            _ => {}
+/// The handle of the renewals. After `shutdown`, as after a drop, the lease ends within its time to live;
+/// [`Lease::revoke`] ends it at once. A lost lease stops with [`Stop::Failed`], which holds an [`Error`].
+impl Handle for Lease {
+    type Status = LeaseStatus;
+    type Event = LeaseEvent;
+
+    fn status(&self) -> LeaseStatus {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<LeaseStatus> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<LeaseEvent> {
+        self.observer.events()
+    }
+
+    /// Succeeds until the lease is [lost](Lease::lost).
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.renewals.health()?;
+        // After a pause of the process, the caller may run before the task does.
+        if Instant::now() >= self.status().valid_until {
+            return Err(Unhealthy::new(format!("lease {} was not renewed in time", self.id)));
         }
+        Ok(())
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.renewals.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.renewals.stopped().await
     }
 }
 
-/// The store counts from the leader's stamp, which is later than the request. The margin covers clock drift.
-fn validity(ttl: Duration) -> Duration {
-    ttl - ttl / 10
+/// The state of a [`Lease`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct LeaseStatus {
+    /// The store does not expire the lease before this time. A client can still revoke it.
+    pub valid_until: Instant,
+}
+
+impl LeaseStatus {
+    /// The store counts from the leader's stamp, which is later than `sent`. The margin covers clock drift.
+    fn renewed(sent: Instant, ttl: Duration) -> Self {
+        Self { valid_until: sent + (ttl - ttl / 10) }
+    }
+}
+
+/// What happened to a [`Lease`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum LeaseEvent {
+    /// The store confirmed a renewal.
+    Renewed,
+    /// A renewal failed. After a [transient](Error::is_transient) error, it is retried while the lease is valid.
+    RenewalFailed(Error),
+}
+
+/// Renews the lease until it is lost, and returns the cause.
+async fn renew(
+    kv: Kv,
+    id: LeaseId,
+    ttl: Duration,
+    mut confirmed: Instant,
+    publisher: Publisher<LeaseStatus, LeaseEvent>,
+) -> Error {
+    loop {
+        sleep_until(confirmed + ttl / 3).await;
+        let (sent, end) = (Instant::now(), LeaseStatus::renewed(confirmed, ttl).valid_until);
+        // A silent server must leave time to renew at another.
+        let error = match timeout_at(end.min(sent + ttl / 4), kv.renew(id)).await {
+            Ok(Ok(())) if Instant::now() < end => {
+                confirmed = sent;
+                publisher.set_status(LeaseStatus::renewed(sent, ttl));
+                publisher.emit(LeaseEvent::Renewed);
+                continue;
+            }
+            Ok(Err(error)) => error,
+            _ => ClientError::Indeterminate(format!("the renewal of lease {id} was not confirmed in time"))
+                .into(),
+        };
+        publisher.emit(LeaseEvent::RenewalFailed(error.clone()));
+        if !error.is_transient() || Instant::now() >= end {
+            return error;
+        }
+    }
 }

@@ -3,6 +3,7 @@
 mod administration;
 mod backup;
 mod calls;
+mod handle;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,6 +15,7 @@ use quorate_driver::network::Network;
 use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
 
 use self::calls::Calls;
+use self::handle::AnyNode;
 use super::protocol::{CLIENT_PROTOCOL, Code, FEED_PROTOCOL, REPLY_HEAD_BYTES, Reply, Request};
 use super::{ServerConfig, Service};
 use crate::error::StartError;
@@ -29,6 +31,7 @@ pub struct Server {
     shared: Arc<Shared>,
     group: u64,
     served: Arc<Served>,
+    node: Box<dyn AnyNode>,
 }
 
 /// A node with its type erased.
@@ -116,7 +119,7 @@ impl Server {
         }
         let replaced = groups.insert(group, Arc::clone(&served));
         drop((groups, replaced));
-        Ok(Self { shared, group, served })
+        Ok(Self { shared, group, served, node: Box::new(node.clone()) })
     }
 }
 
