@@ -1,7 +1,8 @@
-# Runs the steps that .ci/run defines: selection, lanes, time limits and the summary.
+# Runs the steps that .ci/run defines: selection, lanes, time limits, resuming and the summary.
 
 keep_going=0
 full=0
+resume=0
 log=/dev/null
 readonly skipped_status=77
 
@@ -38,7 +39,7 @@ run() {
 # Like `run`, but counts the tests, and fails if none ran.
 run_tests() {
   local log
-  log=$(mktemp "$logs/tests.XXXXXX")
+  log=$(mktemp "$logs/steps/$step/tests.XXXXXX")
   run "$@"
   grep -qE '^test result: ok\. [1-9]' "$log" || fail 'no test ran'
 }
@@ -59,24 +60,50 @@ count_tests() {
 
 has_failed() { grep -q '^FAILED' "$logs/summary"; }
 
+# Identifies the compiler and the content of the working tree, including uncommitted and untracked files.
+identify_inputs() {
+  local index=$logs/index.$BASHPID
+  GIT_INDEX_FILE=$index git read-tree HEAD
+  GIT_INDEX_FILE=$index git add --all
+  printf '%s-%s\n' "$(GIT_INDEX_FILE=$index git write-tree)" "$(rustc --version | cut -d' ' -f2)"
+}
+
+# Runs a step. If it passes and no input has changed, its line of the summary and its tests' output are kept for --resume.
+run_step() {
+  local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 before status result
+  mkdir -p "$logs/steps/$step" "${record%/*}"
+  before=$(identify_inputs)
+  if ((resume)) && [[ $before == "$inputs" && -e $record/summary ]]; then
+    cp "$record"/* "$logs/steps/$step"
+    printf '%s, in an earlier run\n' "$(<"$record/summary")" | tee -a "$logs/summary"
+    return
+  fi
+  rm -rf "$record"
+  # Bash ignores `set -e` inside a subshell whose status is tested with `if` or `||`.
+  set +e
+  (set -e; "step_$step")
+  status=$?
+  set -e
+  case $status in
+    0) result=ok ;;
+    "$skipped_status") result=skipped ;;
+    *) result=FAILED ;;
+  esac
+  result="$result: $step ($((SECONDS - started)) s)"
+  printf '%s\n' "$result" | tee -a "$logs/summary"
+  if ((status == 0)) && [[ $before == "$inputs" && $(identify_inputs) == "$inputs" ]]; then
+    cp -rT "$logs/steps/$step" "$record"
+    printf '%s\n' "$result" >"$record/summary"
+  fi
+}
+
 # Runs steps one after the other. Without --keep-going, no step starts after a failure in any lane.
 run_lane() {
-  local name started status result
+  local name
   for name; do
     ((keep_going)) || ! has_failed || break
     printf '\n== %s\n' "$name"
-    started=$SECONDS
-    # Bash ignores `set -e` inside a subshell whose status is tested with `if` or `||`.
-    set +e
-    (set -e; "step_$name")
-    status=$?
-    set -e
-    case $status in
-      0) result=ok ;;
-      "$skipped_status") result=skipped ;;
-      *) result=FAILED ;;
-    esac
-    printf '%s: %s (%d s)\n' "$result" "$name" $((SECONDS - started)) | tee -a "$logs/summary"
+    run_step "$name"
   done
 }
 
@@ -112,10 +139,11 @@ main() {
     case $argument in
       --full) full=1 ;;
       --keep-going) keep_going=1 ;;
+      --resume) resume=1 ;;
       --list) printf '%s\n' ${stages[*]//|/} ${release_stages[*]//|/} && return ;;
       *)
         declare -F -- "step_$argument" >/dev/null ||
-          fail "no step '$argument'; usage: .ci/run [--keep-going] [--full | STEP...], or .ci/run --list"
+          fail "no step '$argument'; usage: .ci/run [--keep-going] [--resume] [--full | STEP...], or .ci/run --list"
         selected+=("$argument")
         ;;
     esac
@@ -124,14 +152,16 @@ main() {
     ((full == 0)) || fail '--full runs every step; name steps or give --full, not both'
     stages=("${selected[*]}")
   elif ((full)); then
-    stages+=("${release_stages[@]}")
+    # `slow_all` includes `slow`.
+    stages=("${stages[@]/ slow / }" "${release_stages[@]}")
   else
     omitted=(${release_stages[*]//|/})
   fi
   logs=$(mktemp -d)
   trap 'rm -rf "$logs"' EXIT
   trap 'stop_children $$; fail interrupted' INT TERM HUP
-  : >"$logs/summary"
+  inputs=$(identify_inputs)
+  printf 'commit %s, inputs %s\n' "$(git describe --always --dirty)" "$inputs" >"$logs/summary"
 
   for stage in "${stages[@]}"; do
     run_stage "$stage"
@@ -142,6 +172,7 @@ main() {
     grep -q ": $name (" "$logs/summary" || printf 'skipped: %s (an earlier step failed)\n' "$name"
   done
   ((${#omitted[@]} == 0)) || printf 'skipped: %s (needs --full)\n' "${omitted[@]}"
+  [[ $(identify_inputs) == "$inputs" ]] || echo 'warning: the files changed during this run'
   count_tests
   ! has_failed
 }

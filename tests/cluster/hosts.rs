@@ -182,8 +182,18 @@ fn released_program(version: &str) -> String {
 
 #[tokio::test]
 #[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_2_loses_nothing_and_can_be_undone() {
+    upgrade_and_undo("0.1.2").await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
 async fn a_rolling_upgrade_from_0_1_1_loses_nothing_and_can_be_undone() {
-    let (mut hosts, released) = (Hosts::new(), released_program("0.1.1"));
+    upgrade_and_undo("0.1.1").await;
+}
+
+async fn upgrade_and_undo(version: &str) {
+    let (mut hosts, released) = (Hosts::new(), released_program(version));
     let peers = hosts.list(1..=3);
     for id in 1..=3 {
         hosts.serve_with(&released, id, &peers).await;

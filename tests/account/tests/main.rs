@@ -1,4 +1,4 @@
-//! A cluster written by release 0.1.1 is upgraded under load, and then its application gains a field and a command.
+//! A cluster written by a release is upgraded under load, and then its application gains a field and a command.
 
 // Reserving a port for another process relies on the Linux meaning of SO_REUSEADDR.
 #![cfg(target_os = "linux")]
@@ -17,7 +17,32 @@ const VERSION_1: &str = env!("CARGO_BIN_EXE_account-1");
 
 #[tokio::test]
 #[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_from_0_1_2_adds_a_field_and_a_command_and_loses_nothing() {
+    upgrade_under_load(async |cluster, released| {
+        // Each node gets a snapshot from the other release, and node 1 is rolled back once.
+        for (id, program) in [(1, VERSION_0), (2, released), (3, VERSION_0), (1, released), (2, VERSION_0)] {
+            cluster.stop(id).await;
+            cluster.start_from_snapshot(id, program).await;
+            cluster.lead(id).await;
+        }
+        cluster.stop(1).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs the release's program"]
 async fn a_rolling_upgrade_from_0_1_1_adds_a_field_and_a_command_and_loses_nothing() {
+    upgrade_under_load(async |cluster, released| {
+        upgrade_to_format_2_1(cluster, released).await;
+        cluster.stop(1).await;
+        assert_refuses_directory(cluster, 1, released).await;
+    })
+    .await;
+}
+
+/// `upgrade_quorate` gets the released program. It leaves node 1 stopped, and the others on the current crates.
+async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str)) {
     let released = std::env::var("QUORATE_RELEASED_ACCOUNT").expect("`.ci/run upgrade` sets the variable");
     let mut cluster = Cluster::new();
     for id in NODES {
@@ -35,8 +60,6 @@ async fn a_rolling_upgrade_from_0_1_1_adds_a_field_and_a_command_and_loses_nothi
     }
 
     upgrade_quorate(&mut cluster, &released).await;
-    cluster.stop(1).await;
-    assert_refuses_directory(&cluster, 1, &released).await;
     upgrade_application(&mut cluster).await;
 
     for id in NODES {
@@ -56,7 +79,7 @@ async fn a_rolling_upgrade_from_0_1_1_adds_a_field_and_a_command_and_loses_nothi
 }
 
 /// The types stay as they are. Snapshots pass between the releases in both directions.
-async fn upgrade_quorate(cluster: &mut Cluster, released: &str) {
+async fn upgrade_to_format_2_1(cluster: &mut Cluster, released: &str) {
     cluster.stop(1).await;
     cluster.start_from_snapshot(1, VERSION_0).await;
     assert_format_2_0(cluster, &[1]).await;

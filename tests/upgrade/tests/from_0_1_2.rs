@@ -1,0 +1,8 @@
+//! Rolling upgrades from release 0.1.2.
+
+extern crate v0_1_2 as released;
+
+mod styles;
+
+/// Whether the release opens a file that the current version has used.
+const CAN_DOWNGRADE: bool = true;
