@@ -136,9 +136,9 @@ impl Handle for Lease {
     /// Succeeds until the lease is [lost](Lease::lost).
     fn health(&self) -> Result<(), Unhealthy> {
         self.renewals.health()?;
-        // After a pause of the process, the caller may run before the task does.
-        if Instant::now() >= self.status().valid_until {
-            return Err(Unhealthy::new(format!("lease {} was not renewed in time", self.id)));
+        // `lost` returns on these conditions, which can precede the task's report of its stop.
+        if self.observer.receiver().has_changed().is_err() || Instant::now() >= self.status().valid_until {
+            return Err(Unhealthy::new(format!("lease {} is lost", self.id)));
         }
         Ok(())
     }
