@@ -60,20 +60,30 @@ count_tests() {
 
 has_failed() { grep -q '^FAILED' "$logs/summary"; }
 
-# Identifies the compiler and the content of the working tree, including uncommitted and untracked files.
+# Prints a hash of the committed files, the working tree, the compiler and the variables that change builds or tests.
 identify_inputs() {
-  local index=$logs/index.$BASHPID
-  GIT_INDEX_FILE=$index git read-tree HEAD
-  GIT_INDEX_FILE=$index git add --all
-  printf '%s-%s\n' "$(GIT_INDEX_FILE=$index git write-tree)" "$(rustc --version | cut -d' ' -f2)"
+  local -x GIT_INDEX_FILE=$logs/index
+  {
+    git rev-parse 'HEAD^{tree}' && git read-tree HEAD && git add --all && git write-tree && rustc --version &&
+      env | grep -E '^(QUORATE|PROPTEST|LOOM|CARGO_(BUILD|ENCODED|PROFILE))_|^RUST(DOC)?FLAGS=' | sort
+  } | git hash-object --stdin
+}
+
+# Whether a file was added, removed or written during this run, even if it was then restored.
+inputs_changed() {
+  local file
+  [[ $(git ls-files -co --exclude-standard) == "$(<"$logs/files")" ]] || return 0
+  while read -r file; do
+    [[ -e $file && ! $file -nt $logs/files ]] || return 0
+  done <"$logs/files"
+  return 1
 }
 
 # Runs a step. If it passes and no input has changed, its line of the summary and its tests' output are kept for --resume.
 run_step() {
-  local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 before status result
+  local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 status result
   mkdir -p "$logs/steps/$step" "${record%/*}"
-  before=$(identify_inputs)
-  if ((resume)) && [[ $before == "$inputs" && -e $record/summary ]]; then
+  if ((resume)) && [[ -e $record/summary ]] && ! inputs_changed; then
     cp "$record"/* "$logs/steps/$step"
     printf '%s, in an earlier run\n' "$(<"$record/summary")" | tee -a "$logs/summary"
     return
@@ -91,7 +101,7 @@ run_step() {
   esac
   result="$result: $step ($((SECONDS - started)) s)"
   printf '%s\n' "$result" | tee -a "$logs/summary"
-  if ((status == 0)) && [[ $before == "$inputs" && $(identify_inputs) == "$inputs" ]]; then
+  if ((status == 0)) && ! inputs_changed; then
     cp -rT "$logs/steps/$step" "$record"
     printf '%s\n' "$result" >"$record/summary"
   fi
@@ -160,7 +170,8 @@ main() {
   logs=$(mktemp -d)
   trap 'rm -rf "$logs"' EXIT
   trap 'stop_children $$; fail interrupted' INT TERM HUP
-  inputs=$(identify_inputs)
+  git ls-files -co --exclude-standard >"$logs/files"
+  inputs=$(identify_inputs) || fail 'cannot identify the files to check'
   printf 'commit %s, inputs %s\n' "$(git describe --always --dirty)" "$inputs" >"$logs/summary"
 
   for stage in "${stages[@]}"; do
@@ -172,7 +183,7 @@ main() {
     grep -q ": $name (" "$logs/summary" || printf 'skipped: %s (an earlier step failed)\n' "$name"
   done
   ((${#omitted[@]} == 0)) || printf 'skipped: %s (needs --full)\n' "${omitted[@]}"
-  [[ $(identify_inputs) == "$inputs" ]] || echo 'warning: the files changed during this run'
+  ! inputs_changed || echo 'warning: files changed during this run or are missing, so later steps were not recorded'
   count_tests
   ! has_failed
 }
