@@ -19,6 +19,7 @@ use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 /// ```
 ///
 /// With the `serde` feature, it loads from any serde format. Each field is optional, and an unknown one is an error.
+/// A `segment_bytes` of 16 MiB or less also needs a smaller `record_bytes_max`.
 #[derive(Clone, Debug)]
 #[cfg_attr(
     feature = "serde",
