@@ -33,7 +33,7 @@ async fn start(data: &Path, network: &MemoryNetwork, id: u64, start: Start) -> R
     // Only hints may bring node 3 up to date.
     config.anti_entropy = None;
     config.repair = Repair::Off;
-    // A read at level ONE then asks only the local replica.
+    // A read at level ONE then asks the local replica first.
     config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::from_secs(2)) };
     // A fixed wall clock keeps the hints from expiring. Restarts happen a minute after the first start.
     let wall = Time::from_millis(1_750_000_000_000 + if start == Start::Found { 0 } else { 60_000 });
@@ -112,6 +112,8 @@ async fn released_backups_of_a_store_become_a_new_cluster() -> Result {
         let node = |id| start(data, &network, id, Start::Found);
         let (one, two, three) = tokio::try_join!(node(1), node(2), node(3))?;
         tokio::try_join!(one.filled(), two.filled(), three.filled())?;
+        // Node 3 is empty, and would answer a read for which the local replica is slow.
+        network.isolate(3.into());
         assert!(is_complete(&one).await?);
         for (key, value) in pairs() {
             assert_eq!(two.register(REGISTER)?.read(key.clone()).await?.as_ref(), Some(&value));
@@ -129,7 +131,9 @@ async fn check_store(data: &Path) -> Result {
     let node = |id| start(data, &network, id, Start::Join);
     let three = node(3).await?;
     assert!(!is_complete(&three).await?);
-    network.isolate(3.into());
+    // `isolate` would miss the nodes that have yet to join, and node 3 could answer their reads.
+    network.cut(3.into(), 1.into());
+    network.cut(3.into(), 2.into());
     let (one, two) = tokio::try_join!(node(1), node(2))?;
     for store in [&one, &two] {
         assert!(is_complete(store).await?);
