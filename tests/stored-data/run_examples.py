@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -17,15 +18,16 @@ PROGRAMS, DATA = (Path(argument).resolve() for argument in sys.argv[1:])
 READY = re.compile(r"(?:listening on 127.0.0.1:|redis-cli -p )(\d+)")
 
 
-def run(program, *arguments, stdin=""):
+def run(program: str, *arguments: str | Path, stdin: str = "") -> str:
     command = [PROGRAMS / program, *arguments]
     return subprocess.run(command, input=stdin, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
 
 
 @contextmanager
-def serving(program, *arguments):
+def serving(program: str, *arguments: str | Path) -> Iterator[str]:
     """Runs a server on loopback, and yields its address once it is ready."""
     with subprocess.Popen([PROGRAMS / program, *arguments], stdout=subprocess.PIPE, text=True) as server:
+        assert server.stdout
         try:
             yield next(f"127.0.0.1:{ready[1]}" for ready in map(READY.match, server.stdout) if ready)
         finally:
@@ -33,7 +35,7 @@ def serving(program, *arguments):
             server.communicate()
 
 
-def eventually(attempt):
+def eventually(attempt: Callable[[], bool]) -> None:
     for _ in range(120):
         try:
             if attempt():
@@ -44,11 +46,11 @@ def eventually(attempt):
     sys.exit("the example did not reach the expected state")
 
 
-def orders():
+def orders() -> None:
     """Orders 1 to 3 are charged but still queued. Order 4 is queued, and in no view."""
     data, saved = DATA / "orders", DATA / "saved-queue"
 
-    def place(*numbers):
+    def place(*numbers: int) -> None:
         requests = (json.dumps({"order": f"order-{n}", "customer": "ada", "cents": 100 * n}) for n in numbers)
         run("orders", "run", "service", "--data", data, stdin="\n".join(requests))
 
@@ -61,15 +63,15 @@ def orders():
     place(4)
 
 
-def sharded():
+def sharded() -> None:
     """Three nodes, with a range that has taken a snapshot and then split."""
     with ExitStack() as nodes:
 
-        def node(id, *start):
-            place = ["--id", id, "--listen", "127.0.0.1:0", "--data", DATA / "sharded" / f"node-{id}"]
+        def node(id: str, *start: str) -> str:
+            place: list[str | Path] = ["--id", id, "--listen", "127.0.0.1:0", "--data", DATA / "sharded" / f"node-{id}"]
             return nodes.enter_context(serving("sharded", "node", *place, "--range-bytes", "65536", *start))
 
-        def client(*request):
+        def client(*request: str) -> str:
             return run("sharded", "client", address, *request)
 
         (DATA / "sharded").mkdir()
@@ -88,13 +90,13 @@ def sharded():
         client("put", "late", "in the log")
 
 
-def cluster():
+def cluster() -> None:
     """One node, with a version 2 snapshot and later commands. A restore is the cheapest way to a snapshot."""
     data, backup = DATA / "cluster", DATA / "cluster.backup"
 
-    def send(address, *commands):
+    def send(address: str, *commands: str) -> None:
         host, port = address.split(":")
-        with socket.create_connection((host, port), timeout=60) as connection, connection.makefile("rw") as redis:
+        with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rw") as redis:
             for command in commands:
                 print(command, file=redis, flush=True)
                 reply = redis.readline()

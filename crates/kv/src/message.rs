@@ -182,6 +182,39 @@ mod tests {
     }
 
     #[test]
+    fn the_layouts_of_queries_answers_and_events_are_frozen() {
+        fn frozen<T: Wire + PartialEq + std::fmt::Debug>(value: T, bytes: &'static [u8]) {
+            assert_eq!(wire::encode(&value), bytes);
+            assert_eq!(wire::decode(bytes.into()), Ok(value));
+        }
+        let (key, keys) = (|| Bytes::from("k"), || Keys::range("p", "q"));
+        frozen(Query::Get(key()), b"\x01\0\x01k");
+        frozen(
+            Query::Range { keys: keys(), revision: Some(7), limit: 9 },
+            b"\x01\x01\x01p\x01\x01q\x01\x07\x09",
+        );
+        frozen(Query::History { keys: keys(), from: (7, key()) }, b"\x01\x02\x01p\x01\x01q\x07\x01k");
+        frozen(Query::Usage, b"\x01\x03");
+
+        let (value, lease) = ("v".into(), Some(5.into()));
+        let entry = Entry { key: key(), value, create_revision: 3, mod_revision: 4, version: 2, lease };
+        let change = |entry| Change { key: key(), revision: 4, entry };
+        frozen(Event::Change(change(Some(entry.clone()))), b"\x01\0\x01\x01k\x01v\x03\x04\x02\x01\x05");
+        frozen(Event::Change(change(None)), b"\x01\0\0\x01k\x04");
+        frozen(Event::Progress(300), b"\x01\x01\xac\x02");
+
+        frozen(Reply::Entry(None), b"\x01\x04\0");
+        let range = Reply::Range { revision: 7, entries: vec![entry], next: Some(key()) };
+        frozen(range, b"\x01\x05\x07\x01\x01k\x01v\x03\x04\x02\x01\x05\x01\x01k");
+        let history = Reply::History { revision: 7, changes: vec![change(None)], next: Some((5, key())) };
+        frozen(history, b"\x01\x06\x07\x01\0\x01k\x04\x01\x05\x01k");
+        let limits = Limits { bytes_max: 8, history_bytes_max: 9 };
+        let usage =
+            Usage { revision: 2, oldest_revision: 1, keys: 3, leases: 4, bytes: 5, history_bytes: 6, limits };
+        frozen(Reply::Usage(usage), b"\x01\x07\x02\x01\x03\x04\x05\x06\x08\x09");
+    }
+
+    #[test]
     fn the_layout_of_commands_is_frozen() {
         let expected =
             b"\x01\x00\x01\x01a\x03\xac\x02\x02\x01\x01\x01a\x01v\x01\xac\x02\x01\x02\x01a\x01\x01b";

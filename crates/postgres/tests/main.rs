@@ -6,6 +6,7 @@ mod access;
 mod broker;
 mod events;
 mod outages;
+mod released;
 mod server;
 
 use std::time::Duration;

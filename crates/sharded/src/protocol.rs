@@ -1,5 +1,8 @@
 //! The calls between clients and nodes, and among nodes.
 
+#[cfg(test)]
+mod frozen;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

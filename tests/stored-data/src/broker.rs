@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_messaging::broker::{Resolution, Settlement};
+use quorate_messaging::broker::{Due, Resolution, Settlement};
 use quorate_messaging::{
     Broker, Embedded, GroupConfig, Message, Order, Overflow, Retention, Start, TopicConfig,
 };
@@ -151,7 +151,7 @@ async fn a_released_compacted_queue_delivers_only_what_was_not_acknowledged() ->
 async fn a_released_queue_moves_to_format_2_when_it_needs_to() -> Result {
     crate::since("82db914", async |data| {
         let broker = Embedded::open_existing(data.join("broker")).await?;
-        let due = quorate_messaging::broker::Due::After(TEN_YEARS);
+        let due = Due::After(TEN_YEARS);
         broker.publish_delayed("jobs", Message::new("later".into()), due).await?;
         broker.delete_group("jobs", "workers").await?;
         broker.close().await?;
@@ -162,6 +162,63 @@ async fn a_released_queue_moves_to_format_2_when_it_needs_to() -> Result {
         let jobs = broker.list("jobs", "workers", 0, 9).await?;
         let jobs = jobs.iter().map(|job| (job.sequence, job.published_at.is_some(), job.due_at.is_some()));
         assert_eq!(Vec::from_iter(jobs), [(JOBS, true, false), (JOBS + 1, true, true)]);
+        Ok(broker.close().await?)
+    })
+    .await
+}
+
+/// Job 1 is a compacted dead letter, and job 2 is delayed and relocated. The queue `idle` has lost its group after
+/// the second of its three jobs was acknowledged.
+pub(crate) async fn write_format_2(data: &Path) -> Result {
+    // Small segments are compacted early.
+    let config = quorate_wal::Config::with_segment_bytes(64 << 10);
+    let broker = Embedded::with_disk(quorate_wal::Directory::open(data.join("broker-2"))?, config).await?;
+    let mut queue = TopicConfig::default();
+    (queue.retention, queue.message_bytes_max) = (Retention::UntilAcked, 1000);
+    for topic in ["jobs", "idle"] {
+        broker.create_topic(topic, &queue).await?;
+        broker.create_group(topic, "workers", &GroupConfig::default()).await?;
+    }
+    let workers = broker.consume("jobs", "workers").await?;
+    for n in 1..=JOBS {
+        if n == 2 {
+            broker.publish_delayed("jobs", Message::new(message(n).body), Due::After(TEN_YEARS)).await?;
+            continue;
+        }
+        broker.publish("jobs", message(n)).await?;
+        workers.settle(&workers.fetch(1).await?[0], Settlement::DeadLetter("failed".into())).await?;
+        for letter in broker.dead_letters("jobs", "workers", 1, 1).await? {
+            broker.resolve("jobs", "workers", letter.id, Resolution::Discard).await?;
+        }
+    }
+    for n in 1..=3 {
+        broker.publish("idle", message(n)).await?;
+    }
+    let workers = broker.consume("idle", "workers").await?;
+    workers.settle(&workers.fetch(2).await?[1], Settlement::Ack).await?;
+    broker.delete_group("idle", "workers").await?;
+    Ok(broker.close().await?)
+}
+
+#[tokio::test]
+async fn a_released_broker_keeps_delays_compacted_records_and_a_deleted_groups_progress() -> Result {
+    crate::since("f24fc02", async |data| {
+        let log = quorate_wal::Log::open(data.join("broker-2"))?;
+        assert!(log.state(0.into()).is_some_and(|marker| marker.starts_with(b"quorate-messaging 2\n")));
+        assert!(!log.range(((1 << 63) + 2).into()).is_empty(), "a message is relocated");
+        assert!(log.range(5.into()).start > 1, "the first dead letter has moved");
+        drop(log);
+        let broker = Embedded::open_existing(data.join("broker-2")).await?;
+        let letters = broker.dead_letters("jobs", "workers", 0, 9).await?;
+        let letters = letters.into_iter().map(|letter| (letter.id, letter.message.body, letter.reason));
+        assert_eq!(Vec::from_iter(letters), [(1, message(1).body, "failed".to_owned())]);
+        let [job] = &broker.list("jobs", "workers", 0, 9).await?[..] else { panic!("expected one job") };
+        assert_eq!((job.sequence, &job.body), (2, &message(2).body));
+        let delay = job.due_at.ok_or("no delay")?.duration_since(job.published_at.ok_or("no time")?)?;
+        assert_eq!(delay.as_secs(), TEN_YEARS.as_secs());
+        broker.create_group("idle", "new", &GroupConfig::default()).await?;
+        let jobs = broker.list("idle", "new", 0, 9).await?;
+        assert_eq!(Vec::from_iter(jobs.iter().map(|job| job.sequence)), [1, 3]);
         Ok(broker.close().await?)
     })
     .await

@@ -6,7 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_cqrs::{Aggregate, CommandOptions, Event, EventStore, Projector, Relay, Repository};
+use quorate_cqrs::{
+    Aggregate, CommandOptions, Commit, Event, EventStore, Projector, Relay, Repository, StreamId,
+};
 use quorate_messaging::{Embedded, Message, Queue};
 use serde::{Deserialize, Serialize};
 
@@ -87,7 +89,7 @@ async fn a_released_event_store_keeps_its_commits_snapshot_and_command_ids() -> 
             assert_eq!(commit.events_of::<Flight>()?, [Booked(seats)]);
             assert_eq!((commit.stream().id(), commit.version()), ("LH400", seats.into()));
             assert_eq!(commit.metadata()["user"], "ada");
-            assert_eq!(commit.time().is_some(), seats == 7);
+            assert_eq!(commit.time().is_some(), seats == 7 || !crate::is_from("82db914", data));
         }
         Ok(())
     })
@@ -100,6 +102,31 @@ async fn a_released_relay_resumes_after_its_checkpoint() -> Result {
         let queue = relay(&EventStore::open(data.join("events")).await?).await?;
         assert_eq!(queue.group().stats().await?.lag, 1);
         assert_eq!(queue.consumer().receive().await?.body, 6);
+        Ok(())
+    })
+    .await
+}
+
+/// The commits of an erased stream, one on each line, as a backend stores them. The write-ahead log cannot erase.
+pub(crate) async fn write_erased(data: &Path) -> Result {
+    let (store, stream) = (EventStore::memory(), StreamId::new(Flight::NAME, "LH400")?);
+    store.append(&stream, 0, &[Booked(1), Booked(2)]).await?;
+    store.erase(&stream).await?;
+    let commits = Vec::from_iter(store.read_all(1, 9).await?.iter().map(Commit::to_bytes));
+    Ok(std::fs::write(data.join("erased.commits"), commits.join(&b'\n'))?)
+}
+
+#[tokio::test]
+async fn released_erased_commits_keep_their_versions() -> Result {
+    crate::since("f24fc02", async |data| {
+        let mut found = Vec::new();
+        for (line, position) in std::fs::read_to_string(data.join("erased.commits"))?.lines().zip(1..) {
+            assert!(line.contains(r#""format":2"#), "{line}");
+            let commit = Commit::from_bytes(position, line.as_bytes())?;
+            assert_eq!((commit.stream().id(), commit.events_of::<Flight>()?), ("LH400", vec![]));
+            found.push((commit.version(), commit.is_erasure()));
+        }
+        assert_eq!(found, [(2, false), (3, true)]);
         Ok(())
     })
     .await

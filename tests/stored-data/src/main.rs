@@ -2,23 +2,29 @@
 //!
 //! Each module has a `write` function, which the `generate` script runs against a release, and a test, which
 //! reads that data back from `fixtures/` with the current crates. The examples' directories are written by
-//! `run_examples.py`, and read by the examples' own tests.
+//! `run_examples.py`, and read by the examples' own tests. `quorate-postgres` writes and reads its dump in its tests.
 
 mod broker;
 mod events;
+mod kv;
 mod leaders;
 mod partition;
 mod quorum;
 mod raft;
 mod raft_state;
+mod raft_versions;
 mod registry;
 #[cfg(test)]
 mod releases;
 #[cfg(test)]
 mod replication;
+mod sharded;
+mod staged;
+mod values;
 mod wal;
 
-use std::path::PathBuf;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -34,8 +40,32 @@ async fn main() -> Result {
     leaders::write_multi(&data).await?;
     registry::write(&data).await?;
     partition::write(&data)?;
+    partition::write_version_2(&data)?;
     broker::write(&data).await?;
-    events::write(&data).await
+    broker::write_format_2(&data).await?;
+    events::write(&data).await?;
+    events::write_erased(&data).await?;
+    raft_versions::write(&data).await?;
+    values::write(&data).await?;
+    staged::write(&data).await?;
+    kv::write(&data).await?;
+    sharded::write(&data).await
+}
+
+/// Counts `bytes` in the first 128 KiB of a file, or of each file in a directory.
+fn occurrences(path: &Path, bytes: &[u8]) -> Result<usize> {
+    if path.is_dir() {
+        return path.read_dir()?.map(|entry| occurrences(&entry?.path(), bytes)).sum();
+    }
+    let mut start = Vec::new();
+    std::fs::File::open(path)?.take(128 << 10).read_to_end(&mut start)?;
+    Ok(start.windows(bytes.len()).filter(|window| *window == bytes).count())
+}
+
+/// Whether `path` is in a copy of the data of `release`.
+#[cfg(test)]
+fn is_from(release: &str, path: &Path) -> bool {
+    path.iter().any(|name| name.to_string_lossy().starts_with(release))
 }
 
 /// The keys and values that every key-value store holds.
@@ -45,13 +75,13 @@ fn pairs() -> impl Iterator<Item = (String, bytes::Bytes)> {
 
 /// Runs `check` on a temporary copy of each release's data.
 #[cfg(test)]
-async fn for_each_release(check: impl AsyncFn(&std::path::Path) -> Result) -> Result {
+async fn for_each_release(check: impl AsyncFn(&Path) -> Result) -> Result {
     since("590fed3", check).await
 }
 
 /// Like [`for_each_release`], for a format that the release `first` introduced.
 #[cfg(test)]
-async fn since(first: &str, check: impl AsyncFn(&std::path::Path) -> Result) -> Result {
+async fn since(first: &str, check: impl AsyncFn(&Path) -> Result) -> Result {
     for data in releases::since(first) {
         tokio::time::timeout(std::time::Duration::from_secs(60), check(data.path())).await??;
     }

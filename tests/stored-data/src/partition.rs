@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_partition::{Catalog, PartitionMap, Plan, Slots};
+use quorate_partition::{Catalog, Command, Operation, PartitionMap, Plan, Redirect, Slots};
 
 use crate::Result;
 
@@ -42,6 +42,56 @@ async fn released_maps_route_keys_and_accept_a_released_delta_and_plan() -> Resu
 
         let slots = PartitionMap::decode(&read("slots.map", b'M')?)?;
         assert_eq!(slots, PartitionMap::from_slots(&Slots::new(64, [1, 2])?)?);
+        Ok(())
+    })
+    .await
+}
+
+/// A plan with the operations of version 2, and its map.
+fn repair() -> Result<(PartitionMap, Plan)> {
+    let mut map = PartitionMap::ranges([1, 2])?.with_cluster(77.into());
+    map.split(map.lookup(b"g").id(), b"g")?;
+    let operations = [
+        Operation::TransferLeadership { partition: map.lookup(b"a").id(), to: 2.into() },
+        Operation::Replace { partition: map.lookup(b"g").id(), from: 1.into(), to: 3.into(), bytes: 9 },
+    ];
+    Ok((map.clone(), Plan::new(&map, operations)?))
+}
+
+/// The catalog's second operation has overtaken the first, and is stuck.
+pub(crate) fn write_version_2(data: &Path) -> Result {
+    let (map, plan) = repair()?;
+    fs::write(data.join("repair.plan"), plan.encode())?;
+    fs::write(data.join("repair.redirect"), Redirect::Stale(vec![map.lookup(b"g").clone()]).encode())?;
+    let mut catalog = Catalog::new(map);
+    // Only an executor can construct commands, so these are decoded: submit, start and set aside.
+    for change in [&[&[0], &plan.encode()[2..]].concat()[..], &[4, 1, 0, 0, 0], &[5, 1, 0, 0, 0]] {
+        let command = Command::decode(&[&b"O\x02"[..], &catalog.revision().to_le_bytes(), change].concat())?;
+        fs::write(data.join(format!("repair.command-{}", catalog.revision())), command.encode())?;
+        catalog.apply(&command)?;
+    }
+    Ok(fs::write(data.join("repair.catalog"), catalog.encode())?)
+}
+
+#[tokio::test]
+async fn a_released_catalog_and_its_commands_keep_a_stuck_step() -> Result {
+    crate::since("f24fc02", async |data| {
+        let read = |kind: &str| {
+            fs::read(data.join(format!("repair.{kind}"))).inspect(|bytes| assert_eq!(bytes[1], 2, "{kind}"))
+        };
+        let (map, plan) = repair()?;
+        assert_eq!(Plan::decode(&read("plan")?)?, plan);
+        let Redirect::Stale(partitions) = Redirect::decode(&read("redirect")?)? else {
+            panic!("another kind")
+        };
+        assert_eq!((&partitions[0], partitions[0].cluster()), (map.lookup(b"g"), 77.into()));
+        let catalog = Catalog::decode(&read("catalog")?)?;
+        assert_eq!((catalog.plan(), Vec::from_iter(catalog.stuck())), (&plan, vec![map.lookup(b"g").id()]));
+        let mut replayed = Catalog::new(map);
+        for revision in 0..3 {
+            replayed.apply(&Command::decode(&read(&format!("command-{revision}"))?)?)?;
+        }
+        assert_eq!(replayed, catalog);
         Ok(())
     })
     .await

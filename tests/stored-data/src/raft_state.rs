@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use quorate_raft::coordination::{Coordinator, LockTable};
 use quorate_raft::{
-    ApplyContext, Checkpoint, Config, DiskStateMachine, Log, Node, OnDisk, SerdeStateMachine, SnapshotWriter,
-    StateMachine, Typed,
+    ApplyContext, Checkpoint, Config, DiskStateMachine, Log, Node, OnDisk, ResponseCodec, SerdeStateMachine,
+    SnapshotWriter, StateMachine, Typed,
 };
 use quorate_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
@@ -38,9 +38,9 @@ impl SerdeStateMachine for History {
 }
 
 /// Each command, in a file. A second file has the checkpoint, which is safe only because nothing crashes here.
-struct Database {
+pub(crate) struct Database {
     file: PathBuf,
-    commands: Vec<u8>,
+    pub(crate) commands: Vec<u8>,
 }
 
 impl DiskStateMachine for Database {
@@ -63,6 +63,10 @@ impl DiskStateMachine for Database {
         fs::write(self.file.with_extension("checkpoint"), checkpoint.to_bytes())
     }
 
+    fn response_codec(&self) -> Option<ResponseCodec<()>> {
+        Some(ResponseCodec::new(|()| Ok(bytes::Bytes::new()), |_| Ok(())))
+    }
+
     fn snapshot(&self) -> io::Result<SnapshotWriter> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -81,14 +85,14 @@ pub(crate) fn config() -> Config {
     config
 }
 
-async fn start<S: StateMachine>(log: PathBuf, machine: S) -> Result<Node<S>> {
+pub(crate) async fn start<S: StateMachine>(log: PathBuf, machine: S) -> Result<Node<S>> {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let node = Node::start(config(), Log::open(log)?, machine, transport).await?;
     node.wait(|status| status.leader.is_some() && status.format_version == 2).await?;
     Ok(node)
 }
 
-async fn database(data: &Path) -> Result<Node<OnDisk<Database>>> {
+pub(crate) async fn database(data: &Path) -> Result<Node<OnDisk<Database>>> {
     let file = data.join("raft-database.commands");
     let database = Database { commands: fs::read(&file).unwrap_or_default(), file };
     start(data.join("raft-database"), OnDisk::new(database)).await

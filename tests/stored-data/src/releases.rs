@@ -1,4 +1,4 @@
-//! The archived data of each release. The examples' tests include this file too.
+//! The archived data of each release. The tests of the examples and of `quorate-postgres` include this file too.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// The released commits, oldest first.
-const RELEASES: &[&str] = &["590fed3", "82db914"];
+const RELEASES: &[&str] = &["590fed3", "82db914", "f24fc02"];
 
 /// A temporary copy of the data of `first`, and of each later release.
 pub(crate) fn since(first: &str) -> impl Iterator<Item = TempDir> {
@@ -16,7 +16,7 @@ pub(crate) fn since(first: &str) -> impl Iterator<Item = TempDir> {
         let name = format!("tests/stored-data/fixtures/{release}.tar.gz");
         let mut places = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().map(|root| root.join(&name));
         let archive = places.find(|path| path.exists()).expect("the release has a fixture");
-        let data = tempfile::tempdir().expect("a temporary directory");
+        let data = TempDir::with_prefix(release).expect("a temporary directory");
         let status = Command::new("tar").arg("-xzf").arg(archive).current_dir(&data).status();
         assert!(status.is_ok_and(|status| status.success()), "cannot unpack {name}");
         data

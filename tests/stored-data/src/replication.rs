@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
-use quorate_replication::{KeyspaceId, Redb, Storage};
+use quorate_replication::storage::backup::BackupInfo;
+use quorate_replication::{KeyspaceId, Redb, Storage, Tenant};
 
 use crate::Result;
 
 /// Replaces `NODE.redb` by a restore of `NODE.backup`.
 pub(crate) fn restore(node: &Path) -> Result {
     let (backup, file) = (node.with_extension("backup"), node.with_extension("redb"));
-    assert!(std::fs::read(&backup)?.starts_with(b"quorate replication backup 1\n"));
+    let format = if crate::is_from("82db914", node) { 1 } else { 2 };
+    assert!(std::fs::read(&backup)?.starts_with(format!("quorate replication backup {format}\n").as_bytes()));
     std::fs::remove_file(&file)?;
     Ok(quorate_replication::restore(backup, &mut Redb::open(file)?)?)
 }
@@ -30,6 +32,25 @@ async fn released_storage_is_in_format_2() -> Result {
                 values.iter().all(|(_, value)| matches!(value[..], [.., 2, _, _, _, _])),
                 "{what} of {file}"
             );
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn released_backups_describe_themselves() -> Result {
+    crate::since("f24fc02", async |data| {
+        for (file, node, style) in [
+            ("stored-hints/quorum-2.backup", 2, Tenant::Quorums),
+            ("single-leader-2.backup", 2, Tenant::SingleLeader),
+            ("multi-leader-1.backup", 1, Tenant::MultiLeader),
+        ] {
+            let info = BackupInfo::read(data.join(file))?;
+            assert_eq!((info.format, info.cluster), (2, Some(1.into())));
+            assert_eq!((info.node, info.style), (Some(node.into()), Some(style)));
+            // The site may not have learned its lag before the backup.
+            assert!(info.time.is_some() && (info.is_complete() || style == Tenant::MultiLeader), "{info:?}");
         }
         Ok(())
     })

@@ -1,0 +1,120 @@
+//! A key-value store in memory, one on redb, and a backup. Each has leases, history and limits, both in its snapshot
+//! or file and in the log after it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_kv::{Condition, Handle, Limits, Log, Member, Op, ServerConfig, Store, Txn};
+use quorate_transport::MemoryNetwork;
+
+use crate::values::{Profile, profile};
+use crate::{Result, pairs, raft_state};
+
+const TTL: Duration = Duration::from_secs(3600);
+
+fn limits() -> Limits {
+    Limits::default().with_bytes_max(1_000_000).with_history_bytes_max(2000)
+}
+
+async fn start(log: &Path, store: Store) -> Result<Member> {
+    let (mut config, transport) = (raft_state::config(), MemoryNetwork::new(1.into()).join(1.into()));
+    (config.snapshot_after_entries, config.snapshot_part_bytes) = (None, 1024);
+    Ok(Member::start_with(config, Log::open(log)?, Arc::new(transport), store, ServerConfig::default())
+        .await?)
+}
+
+pub(crate) async fn write(data: &Path) -> Result {
+    let (file, saved) = (data.join("kv.redb"), data.join("kv.saved"));
+    for (log, store) in [("kv-memory", Store::in_memory()), ("kv-disk", Store::open(&file, 1 << 20)?)] {
+        let kv = start(&data.join(log), store).await?;
+        kv.set_limits(limits()).await?;
+        // Revisions 2 to 21.
+        for (key, value) in pairs() {
+            kv.put(key, value).await?;
+        }
+        kv.put_typed::<Profile>("typed", &profile()).await?;
+        let revoked = kv.grant(TTL).await?;
+        kv.put_with_lease("revoked", "old", revoked).await?;
+        kv.put_with_lease("early", "leased", kv.grant(TTL).await?).await?;
+        kv.put("late", "old").await?;
+        kv.node().snapshot().await?;
+        std::fs::copy(&file, &saved)?;
+
+        let put = Op::put_with_lease("late", "leased", kv.grant(2 * TTL).await?);
+        kv.txn(Txn::new().when(Condition::exists("late")).then(put).otherwise(Op::delete("typed"))).await?;
+        kv.revoke(revoked).await?;
+        if log == "kv-disk" {
+            kv.node().backup_to(data.join("kv.backup")).await?;
+        }
+        kv.shutdown().await;
+    }
+    // As after a crash, only the log has the last commands.
+    Ok(std::fs::rename(saved, file)?)
+}
+
+#[cfg(test)]
+async fn check(log: &Path, store: Store) -> Result {
+    let kv = start(log, store).await?;
+    let usage = kv.usage().await?;
+    assert_eq!((usage.revision, usage.keys, usage.leases, usage.limits), (27, 23, 2, limits()));
+    for ((key, value), revision) in pairs().zip(2..) {
+        assert_eq!(
+            kv.get(key).await?.map(|entry| (entry.value, entry.mod_revision)),
+            Some((value, revision))
+        );
+    }
+    assert_eq!(kv.get_typed("typed").await?, Some(profile()));
+
+    assert!(usage.oldest_revision > 2, "the limit has cut the history");
+    assert_eq!(kv.scan("late").at(25).all().await?[0].value, "old");
+    let mut watch = kv.watch_from("revoked", 22);
+    for expected in [(23, Some("old".into())), (27, None)] {
+        let change = watch.next().await?.remove(0);
+        assert_eq!((change.revision, change.entry.map(|entry| entry.value)), expected);
+    }
+
+    for (key, numbers, ttl) in [("early", (24, 24, 1), TTL), ("late", (25, 26, 2), 2 * TTL)] {
+        let entry = kv.get(key).await?.ok_or("a leased key is missing")?;
+        assert_eq!((entry.create_revision, entry.mod_revision, entry.version), numbers);
+        let lease = entry.lease.ok_or("the key has no lease")?;
+        assert!((ttl - TTL / 10..=ttl).contains(&kv.time_to_live(lease).await?));
+        kv.revoke(lease).await?;
+        assert_eq!(kv.get(key).await?, None);
+    }
+    kv.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_released_file_and_log_keep_keys_leases_history_and_limits() -> Result {
+    crate::since("f24fc02", async |data| {
+        assert_eq!(raft_state::check_format(&data.join("kv-disk"))?, 0, "the file is the snapshot");
+        assert!(crate::occurrences(&data.join("kv.redb"), b"quorate-kv rows 1")? > 0);
+        check(&data.join("kv-disk"), Store::open(data.join("kv.redb"), 1 << 20)?).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_snapshot_and_log_keep_keys_leases_history_and_limits() -> Result {
+    crate::since("f24fc02", async |data| {
+        raft_state::check_format(&data.join("kv-memory"))?;
+        assert!(crate::occurrences(&data.join("kv-memory"), b"quorate-kv\x01")? > 0);
+        check(&data.join("kv-memory"), Store::in_memory()).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_released_backup_restores_to_memory_and_to_disk() -> Result {
+    crate::since("f24fc02", async |data| {
+        assert_eq!(crate::occurrences(&data.join("kv.backup"), b"quorate-kv\x01")?, 1);
+        for (log, store) in [("a", Store::in_memory()), ("b", Store::open(data.join("b.redb"), 1 << 20)?)] {
+            quorate_raft::Backup::restore_file(data.join("kv.backup"), Log::open(data.join(log))?, 1)?;
+            check(&data.join(log), store).await?;
+        }
+        Ok(())
+    })
+    .await
+}
