@@ -57,3 +57,19 @@ async fn a_lost_lease_stops_with_the_cause() {
     assert!(matches!(lease.stopped().await, Stop::Failed(_)));
     assert!(lease.status().valid_until.elapsed() < TTL / 10);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_leader_with_a_lease_is_idle() {
+    let member = start(&MemoryNetwork::new(1.into())).await;
+    member.grant(TTL).await.unwrap();
+    sleep(TTL / 10).await;
+    member.shutdown().await;
+    // The paused clock advances only while no task is ready, so a sleep needs a watchdog.
+    let (woken, wake) = std::sync::mpsc::channel::<()>();
+    let (late, is_late) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || late.send(wake.recv_timeout(Duration::from_secs(30))));
+    tokio::select! {
+        () = sleep(TTL * 10) => drop(woken),
+        _ = is_late => panic!("a task keeps the runtime busy"),
+    }
+}

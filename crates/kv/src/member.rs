@@ -138,7 +138,8 @@ impl Handle for Member {
 /// The replicated clock moves only with commands, so the leader proposes some while there are leases.
 async fn run_clock(node: Node<Store>, mut until_expiry: watch::Receiver<Option<Duration>>) {
     let mut ticked_term = 0;
-    while until_expiry.wait_for(Option::is_some).await.is_ok() {
+    // Both waits succeed on the last state of a stopped node, so the loop also checks that the channel is open.
+    while until_expiry.wait_for(Option::is_some).await.is_ok() && until_expiry.has_changed().is_ok() {
         let Ok(status) = node.wait(|status| status.role == RoleKind::Leader).await else { return };
         let Some(until) = *until_expiry.borrow_and_update() else { continue };
         // A new leader ticks at once, because it may not last until the next tick.
