@@ -72,6 +72,11 @@ async fn a_released_log_and_backup_keep_the_application_version_of_each_command(
         // The session table's version follows a magic prefix and a 64-bit length.
         let header = bytes.windows(25).find(|header| header.starts_with(b"\xffquorate-raft\0\x9dS"));
         assert_eq!(header.map(|header| header[24]), Some(2));
+        // A backup has the application version only in its session table.
+        quorate_raft::Backup::restore_file(&backup, quorate_raft::Log::open(data.join("refused"))?, 1)?;
+        let refusal =
+            upgrade::<5>(&data.join("refused")).await.err().ok_or("an older program has started")?;
+        assert!(refusal.to_string().contains("application version"), "{refusal}");
         quorate_raft::Backup::restore_file(backup, quorate_raft::Log::open(&restored)?, 1)?;
         let session = fs::read_to_string(data.join("versions.session"))?.parse()?;
         for log in [log, restored] {
