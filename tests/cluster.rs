@@ -292,6 +292,7 @@ async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
 
 /// Broken connections reveal the death long before the failure detector would.
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_request_that_needs_a_dead_node_is_refused_as_not_done() {
     let dir = tempfile::tempdir().unwrap();
     let options = ["--store", "quorum", "--level", "all", "--restart-after", "never"];

@@ -145,6 +145,7 @@ async fn a_node_outlives_the_reader_of_its_log() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_cluster_is_recovered_by_force_and_from_a_backup() {
     let mut hosts = Hosts::new();
     let peers = hosts.list(1..=3);

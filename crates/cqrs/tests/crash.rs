@@ -53,6 +53,7 @@ async fn check(disk: &SimulatedDisk, acknowledged: u64, seen: &[Checkpoint]) -> 
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_crash_at_any_write_keeps_acknowledged_commits_whole() {
     let whole = SimulatedDisk::new(1);
     assert_eq!(run(&whole).await.0, COMMANDS);

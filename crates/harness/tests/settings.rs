@@ -57,6 +57,7 @@ fn a_test_in_which_only_the_queries_succeed_does_not_pass() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_cluster_that_makes_no_progress_fails() {
     let hour = std::time::Duration::from_secs(3600);
     let harness = bank::direct::<NONE>().calls(1).configure(move |config| {

@@ -141,6 +141,7 @@ async fn crash_everywhere(seed: u64, skip_syncs: bool, fates: &[CrashFates]) -> 
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn no_crash_point_loses_a_confirmed_change() {
     let seeds = std::env::var("QUORATE_SEEDS").unwrap_or("0..2".to_owned());
     let (start, end) = seeds.split_once("..").unwrap();

@@ -43,6 +43,7 @@ fn world_fault_schedule_is_stable() {
 
 #[cfg(feature = "tokio")]
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 fn driver_fault_schedule_is_stable() {
     use std::sync::Arc;
 

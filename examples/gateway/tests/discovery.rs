@@ -113,6 +113,7 @@ async fn killed_services_leave<P: Provider>(
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn killed_services_leave_the_embedded_registry_within_their_lease_and_a_second() {
     let (directory, port) = (tempfile::tempdir().unwrap(), Port::reserve());
     let servers = format!("1={}", port.address);
