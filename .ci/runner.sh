@@ -61,11 +61,13 @@ count_tests() {
 has_failed() { grep -q '^FAILED' "$logs/summary"; }
 
 # Prints a hash of the committed files, the working tree, the compiler and the variables that change builds or tests.
+# The histories' path is left out, so that clones share their records.
 identify_inputs() {
   local -x GIT_INDEX_FILE=$logs/index
   {
     git rev-parse 'HEAD^{tree}' && git read-tree HEAD && git add --all && git write-tree && rustc --version &&
-      env | grep -E '^(QUORATE|PROPTEST|LOOM|CARGO_(BUILD|ENCODED|PROFILE))_|^RUST(DOC)?FLAGS=' | sort
+      QUORATE_HISTORIES=${QUORATE_HISTORIES:+set} env |
+      grep -E '^(QUORATE|PROPTEST|LOOM|CARGO_(BUILD|ENCODED|PROFILE))_|^RUST(DOC)?FLAGS=' | sort
   } | git hash-object --stdin
 }
 
