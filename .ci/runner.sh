@@ -85,7 +85,8 @@ inputs_changed() {
 run_step() {
   local step=$1 started=$SECONDS record=$QUORATE_CI_CACHE/passed/$inputs/$1 status result
   mkdir -p "$logs/steps/$step" "${record%/*}"
-  if ((resume)) && [[ -e $record/summary ]] && ! inputs_changed; then
+  # A step that prepares the machine or the clone always runs.
+  if ((resume)) && [[ " packages lock restore " != *" $step "* ]] && [[ -e $record/summary ]] && ! inputs_changed; then
     cp "$record"/* "$logs/steps/$step"
     printf '%s, in an earlier run\n' "$(<"$record/summary")" | tee -a "$logs/summary"
     return
