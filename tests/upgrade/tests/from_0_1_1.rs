@@ -7,3 +7,5 @@ mod typed;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;
+/// Whether the release takes part in `remove_node` and `add_node`.
+const HAS_PROCEDURES: bool = false;

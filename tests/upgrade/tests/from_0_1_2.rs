@@ -6,3 +6,5 @@ mod styles;
 
 /// Whether the release opens a file that the current version has used.
 const CAN_DOWNGRADE: bool = true;
+/// Whether the release takes part in `remove_node` and `add_node`.
+const HAS_PROCEDURES: bool = true;

@@ -92,10 +92,14 @@ async fn a_store_is_upgraded_one_node_at_a_time_and_then_changes_members() {
         tokio::time::timeout(Duration::from_secs(60), store.filled()).await.unwrap().unwrap();
         news.push(store);
         if node == 3 {
-            assert!(matches!(
-                news[0].remove_node(4).await,
-                Err(current::quorum::procedure::ProcedureError::OlderRelease(_))
-            ));
+            let removed = news[0].remove_node(4).await;
+            if crate::HAS_PROCEDURES {
+                removed.unwrap();
+                news[1].add_node(4).await.unwrap();
+                news[0].viewed(news[1].view().epoch).await.unwrap();
+            } else {
+                assert!(matches!(removed, Err(current::quorum::procedure::ProcedureError::OlderRelease(_))));
+            }
             // Submitted views still work.
             let joint = news[0].view().joint(news[0].view().members);
             news[0].change(joint.clone()).await.unwrap();
