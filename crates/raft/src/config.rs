@@ -202,6 +202,12 @@ pub struct Config {
     /// times as long as a digest takes. `None` turns them off. Default 2 s.
     #[doc(alias("corruption check", "consistency check"))]
     pub divergence_check_interval: Option<Duration>,
+    /// Whether a replica is [quarantined and rebuilt](crate::manual::repair) if a majority contradicts its digest, or if its
+    /// state machine reports corruption. Set it on all nodes. Off by default.
+    pub quarantine: bool,
+    /// The shortest pause between two passes of the scrub, which rereads a `Log`, its snapshots and an on-disk state machine
+    /// at about 4 MiB/s. The pause is at least nine times as long as the last pass. `None` turns it off. Default 60 s.
+    pub scrub_interval: Option<Duration>,
     /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
     /// with many groups; set it on all of them. It needs format 2, and rules out a [`seed`](Config::seed()). Default `None`.
     ///
@@ -271,6 +277,8 @@ impl Config {
             start_time: None,
             clock_skew_max: Duration::from_secs(5),
             divergence_check_interval: Some(Duration::from_secs(2)),
+            quarantine: false,
+            scrub_interval: Some(Duration::from_secs(60)),
             sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,

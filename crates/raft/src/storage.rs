@@ -22,6 +22,7 @@ pub use quorate_driver::SharedWriter;
 pub use streams::SnapshotFiles;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -280,6 +281,23 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// A [`Damaged`](Self::Damaged) error for data that fails its checksum, or is truncated or missing. A node may
+    /// [repair](crate::manual::repair) that. Do not use it for a newer format, a wrong path or an I/O error.
+    pub fn corruption(what: impl fmt::Display) -> Self {
+        Self::Damaged(format!("{CORRUPTION}{what}"))
+    }
+
+    /// Whether stored data is known to be corrupt or lost, unlike a newer format, a stray file or an I/O error.
+    pub fn is_corruption(&self) -> bool {
+        self.corrupt_data().is_some()
+    }
+
+    /// What is corrupt, without the advice that `Display` adds.
+    pub(crate) fn corrupt_data(&self) -> Option<&str> {
+        let (Self::Damaged(text) | Self::Failed(text)) = self else { return None };
+        text.strip_prefix(CORRUPTION)
+    }
+
     /// Whether the write took effect: unknown for `Failed` and `Full`, otherwise not done.
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -290,3 +308,6 @@ impl StorageError {
 }
 
 quorate_core::impl_has_outcome!(StorageError);
+
+/// Marks the text of an error. Released programs match on the variants, so corruption cannot have one of its own.
+const CORRUPTION: &str = "corruption: ";

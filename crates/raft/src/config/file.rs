@@ -99,6 +99,9 @@ file! {
     clock_skew_max: Duration,
     #[serde(with = "duration::option")]
     divergence_check_interval: Option<Duration>,
+    quarantine: bool,
+    #[serde(with = "duration::option")]
+    scrub_interval: Option<Duration>,
     #[serde(with = "duration::option")]
     sleep_after: Option<Duration>,
     #[serde(with = "duration")]

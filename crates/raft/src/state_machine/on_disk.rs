@@ -12,7 +12,9 @@ use crate::engine::Checkpoint;
 /// changes. After a restart the node replays only the later entries. It copies the database only when a follower
 /// needs a snapshot. `examples/redb_store` is a complete implementation.
 ///
-/// The methods may block. An error stops the node.
+/// The methods may block. An error stops the node. Verify what you read from the database, and report damage as
+/// `io::Error::other(StorageError::corruption(..))`. With [`quarantine`](crate::Config::quarantine), the node then
+/// keeps its vote, and next calls [`restore`](Self::restore) with a peer's snapshot.
 #[doc(alias("persistent state machine", "applied index", "IOnDiskStateMachine"))]
 pub trait DiskStateMachine: Send + Sync + 'static {
     /// The command type.
@@ -43,6 +45,8 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     ///
     /// If the snapshot is too large for one transaction, first delete the checkpoint durably. The node then
     /// repeats an interrupted restore.
+    ///
+    /// After corruption, discard any open transaction. If the database is unusable, set its file aside and create another.
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()>;
 
     /// Whether commits without `sync` mostly stay in memory, and encode no checkpoint. Idle sessions then stay in the
@@ -85,6 +89,25 @@ pub trait DiskStateMachine: Send + Sync + 'static {
     /// As [`StateMachine::state_digest`]. It is also called at the start, so keep a running hash of a large state.
     fn state_digest(&self) -> io::Result<Option<u64>> {
         Ok(None)
+    }
+
+    /// Rereads and verifies about `bytes` more of the database. Returns `true` at the end of a pass; the next call starts
+    /// another. Applies wait for it. The default verifies nothing.
+    fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
+        let _ = bytes;
+        Ok(true)
+    }
+
+    /// Returns the corruption that a read or a snapshot has met, since those cannot tell the node. It is called after reads
+    /// and once a second, and must not block. The default finds nothing.
+    fn check_damage(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Whether the database is known to have been at this path before, so that an empty or outdated one is damage and not a
+    /// wrong path. The default is `false`. Called once.
+    fn is_at_known_path(&self) -> bool {
+        false
     }
 }
 
