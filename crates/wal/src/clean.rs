@@ -1,3 +1,4 @@
+use crate::error::COMPACTION_FAILED;
 use crate::format::{GROUP_HEADER, Kind, SEGMENT_HEADER, footprint};
 use crate::scan::{Window, records, verified};
 use crate::stage::SLOT;
@@ -13,17 +14,13 @@ pub(crate) struct Cleaner {
     offset: u32,
     stream: StreamId,
     /// Why records could not be moved. Compaction stops from then on.
-    blocked: Option<(String, u64)>,
+    blocked: Option<(String, u64, &'static str)>,
 }
 
 impl Cleaner {
     pub(crate) fn refusal(&self) -> Result<(), Error> {
         match &self.blocked {
-            Some((file, offset)) => Err(Error::damaged(
-                file.as_str(),
-                *offset,
-                "compaction cannot read live records, so no space is freed",
-            )),
+            Some((file, offset, reason)) => Err(Error::damaged(file.as_str(), *offset, reason)),
             None => Ok(()),
         }
     }
@@ -100,9 +97,11 @@ impl<D: Disk> Log<D> {
             0 => self.move_slots(segment, budget),
             _ => self.move_records(segment, budget),
         };
-        moved.unwrap_or_else(|_| {
+        moved.unwrap_or_else(|error| {
+            let corrupt = "compaction cannot read live records, which are corrupt, so no space is freed";
+            let reason = if error.is_corruption() { corrupt } else { COMPACTION_FAILED };
             self.cleaner.blocked =
-                Some((self.segment(segment).name().to_owned(), self.cleaner.offset.into()));
+                Some((self.segment(segment).name().to_owned(), self.cleaner.offset.into(), reason));
             0
         })
     }

@@ -131,6 +131,14 @@ impl File for fs::File {
     fn len(&self) -> io::Result<u64> {
         Ok(self.metadata()?.len())
     }
+
+    #[cfg(target_os = "linux")]
+    fn evict(&self, offset: u64, length: u64) {
+        // The kernel keeps a page that the range covers only in part, so the range is widened. A refusal only weakens the scrub.
+        const PAGE: u64 = 4096;
+        let length = std::num::NonZeroU64::new(length.saturating_add(2 * PAGE));
+        let _ = rustix::fs::fadvise(self, offset - offset % PAGE, length, rustix::fs::Advice::DontNeed);
+    }
 }
 
 /// Creates each missing directory and syncs its parent, so that the log's directory survives a crash. The parent of an

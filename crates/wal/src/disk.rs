@@ -1,10 +1,13 @@
 //! The storage backend of a log, and its implementation on the file system.
 
+use std::collections::BTreeSet;
 use std::io;
 
 pub use crate::claim::Claim;
 #[cfg(any(unix, windows))]
 pub use crate::directory::Directory;
+use crate::names::{STORE, is_own};
+use crate::newest::is_record;
 
 /// The storage backend of a log: one flat directory of named files. Clones are handles to the same directory.
 ///
@@ -76,8 +79,8 @@ pub trait Disk: Clone + Send + 'static {
     }
 
     /// Whether the log may preallocate segments and close deleted ones on background threads. The default is `false`,
-    /// which keeps the order of operations deterministic. On a concurrent disk, the log also records its newest segment
-    /// in the name of an empty file.
+    /// which keeps the order of operations deterministic. On a concurrent disk, the log also records how far it reaches
+    /// in the names of empty files.
     fn concurrent(&self) -> bool {
         false
     }
@@ -122,6 +125,11 @@ pub trait File: Send + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+
+    /// Asks that the next read of a range come from the device instead of a cache, for a scrub. The default does nothing.
+    fn evict(&self, offset: u64, length: u64) {
+        let _ = (offset, length);
+    }
 }
 
 /// The mode of [`Disk::open`].
@@ -131,6 +139,30 @@ pub enum Open {
     Existing,
     /// Creates the file, or truncates it to zero length.
     Empty,
+}
+
+/// For `quorate-raft`: whether the file with a log's ID is there.
+#[doc(hidden)]
+pub fn has_log(disk: &impl Disk) -> io::Result<bool> {
+    Ok(disk.list()?.iter().any(|name| name == STORE))
+}
+
+/// For `quorate-raft`: durably adds a suffix to the names of a closed log's files, and overwrites none. The file with the ID
+/// goes first, so that the rest never opens as a shorter log.
+#[doc(hidden)]
+pub fn set_aside(disk: &impl Disk, suffix: &str) -> io::Result<()> {
+    let names = BTreeSet::from_iter(disk.list()?);
+    let own = names.iter().filter(|name| is_own(name) || is_record(name));
+    for batch in <[Vec<_>; 2]>::from(own.partition(|name| *name == STORE)) {
+        for name in batch {
+            let aside = format!("{name}{suffix}");
+            if !names.contains(&aside) {
+                disk.rename(name, &aside)?;
+            }
+        }
+        disk.sync_directory()?;
+    }
+    Ok(())
 }
 
 /// Fills `buffer` from `offset`. The count is short only at the end of the file.

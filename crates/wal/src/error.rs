@@ -5,6 +5,8 @@ use quorate_core::{Outcome, StoreId};
 use crate::StreamId;
 use crate::format::VERSION;
 
+/// [`Log::health`](crate::Log::health) reports an I/O error as [`Error::Damaged`] too, with this reason.
+pub(crate) const COMPACTION_FAILED: &str = "compaction cannot read live records, so no space is freed";
 const RESTORE: &str = "nothing was changed; rebuild from a replica or, if none is left, from a backup";
 
 /// An error from a log or its sealed files. [`outcome`](Error::outcome) says whether the call took effect.
@@ -295,6 +297,19 @@ impl Error {
             Self::Write { .. } | Self::Deleted { .. } | Self::Failed => Outcome::Unknown,
             Self::Full { outcome, .. } | Self::Seal { outcome, .. } => *outcome,
             _ => Outcome::NotDone,
+        }
+    }
+
+    /// Whether stored data is corrupt, truncated or gone. A newer format, a stray file and an I/O error are not corruption.
+    pub fn is_corruption(&self) -> bool {
+        match self {
+            Self::Damaged { reason, .. } => *reason != COMPACTION_FAILED,
+            Self::SegmentLength { .. } | Self::SegmentMissing { .. } | Self::StoreMissing => true,
+            // The operating system's own errors never have the kind `Other`.
+            Self::Deleted { source } => {
+                matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::Other)
+            }
+            _ => false,
         }
     }
 

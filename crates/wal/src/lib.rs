@@ -27,6 +27,7 @@ mod recover;
 mod rewrite;
 mod salvage;
 mod scan;
+mod scrub;
 mod sealed;
 mod space;
 mod stage;
@@ -42,6 +43,7 @@ pub use error::Error;
 pub use log::Log;
 pub use quorate_core::{Outcome, StoreId};
 pub use salvage::{Damage, Salvage};
+pub use scrub::Scrub;
 #[doc(alias("atomic file", "snapshot", "checkpoint"))]
 pub use sealed::Sealed;
 pub use simulated::SimulatedDisk;

@@ -59,6 +59,9 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     pub(crate) head: u32,
     /// The segment that was last recorded as the newest, or zero.
     pub(crate) newest: u32,
+    /// The last group that has records, and the last that was recorded as durable; or zero.
+    pub(crate) last_with_records: u64,
+    pub(crate) recorded_end: u64,
     pub(crate) chain: u32,
     pub(crate) epoch: u64,
     /// The last group that is written, and the last that is durable.

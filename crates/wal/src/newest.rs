@@ -1,21 +1,41 @@
-//! An empty file whose name says which segment is the newest. Without it, a log that has lost that segment would look
-//! like a shorter log.
+//! Empty files whose names say how far the log reaches. Without them, a log that has lost its newest segment, or the block
+//! with its last groups and their marker, would look like a shorter log.
 //!
-//! The name is a lower bound: it changes after the segment's first sync, and is neither synced nor required.
+//! Each name is a lower bound: it changes after a sync, and is neither synced nor required.
 
 use quorate_core::StoreId;
 
 use crate::{Disk, Log, Open};
 
-/// The segment that a file name records, for this store or for any.
-pub(crate) fn recorded(file: &str, store: Option<StoreId>) -> Option<u32> {
-    let (owner, sequence) = file.strip_suffix(".newest")?.split_once('-')?;
-    let owner = store.or(u128::from_str_radix(owner, 16).ok().map(StoreId::new))?;
-    u32::from_str_radix(sequence, 16).ok().filter(|sequence| name(owner, *sequence) == file)
+/// The newest segment that the file names record, or zero.
+pub(crate) fn newest_segment(names: &[String], store: StoreId) -> u32 {
+    highest(names, store, SEGMENT).try_into().unwrap_or(0)
 }
 
-fn name(store: StoreId, sequence: u32) -> String {
-    format!("{:032x}-{sequence:08x}.newest", store.get())
+/// The last durable group that they record, or zero.
+pub(crate) fn last_group(names: &[String], store: StoreId) -> u64 {
+    highest(names, store, GROUP)
+}
+
+/// Whether this is such a file, of any store.
+pub(crate) fn is_record(file: &str) -> bool {
+    parse(file, SEGMENT).or(parse(file, GROUP)).is_some()
+}
+
+fn highest(names: &[String], store: StoreId, suffix: &str) -> u64 {
+    let own = names.iter().filter_map(|file| parse(file, suffix)).filter(|(owner, _)| *owner == store);
+    own.map(|(_, number)| number).max().unwrap_or(0)
+}
+
+fn parse(file: &str, suffix: &str) -> Option<(StoreId, u64)> {
+    let (owner, number) = file.strip_suffix(suffix)?.split_once('-')?;
+    let (owner, number) =
+        (StoreId::new(u128::from_str_radix(owner, 16).ok()?), u64::from_str_radix(number, 16).ok()?);
+    (name(owner, number, suffix) == file).then_some((owner, number))
+}
+
+fn name(store: StoreId, number: u64, suffix: &str) -> String {
+    format!("{:032x}-{number:08x}{suffix}", store.get())
 }
 
 impl<D: Disk> Log<D> {
@@ -23,13 +43,37 @@ impl<D: Disk> Log<D> {
     ///
     /// The first segment needs no record. A disk that is not concurrent keeps the operations that its seeds replay.
     pub(crate) fn record_newest(&mut self) {
-        if self.head <= self.newest.max(1) || !self.disk.concurrent() {
-            return;
+        if self.head > self.newest.max(1) && self.disk.concurrent() {
+            self.record(self.newest.into(), self.head.into(), SEGMENT);
+            self.newest = self.head;
         }
-        let (old, new) = (name(self.store, self.newest), name(self.store, self.head));
-        if self.disk.rename(&old, &new).is_err() {
+    }
+
+    /// Records the last durable group that has records, on any disk. For `quorate-raft`.
+    #[doc(hidden)]
+    pub fn record_end(&mut self) {
+        if self.recorded_end < self.last_with_records
+            && self.last_with_records <= self.durable
+            && !self.ended.get()
+        {
+            self.record(self.recorded_end, self.last_with_records, GROUP);
+            self.recorded_end = self.last_with_records;
+        }
+    }
+
+    pub(crate) fn record_end_if_concurrent(&mut self) {
+        if self.disk.concurrent() {
+            self.record_end();
+        }
+    }
+
+    fn record(&self, old: u64, new: u64, suffix: &str) {
+        let new = name(self.store, new, suffix);
+        if self.disk.rename(&name(self.store, old, suffix), &new).is_err() {
             let _ = self.disk.open(&new, Open::Empty);
         }
-        self.newest = self.head;
     }
 }
+
+const SEGMENT: &str = ".newest";
+const GROUP: &str = ".durable";

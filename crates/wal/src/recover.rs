@@ -10,7 +10,7 @@ use crate::error::is_full;
 use crate::format::{GROUP_HEADER, HeaderRead, SEGMENT_HEADER, SegmentHeader, salt};
 use crate::log::Segment;
 use crate::names::{STORE, TEMPORARY, is_temporary, sealed_name, segment_slot};
-use crate::newest::recorded;
+use crate::newest::{is_record, last_group, newest_segment};
 use crate::prepare::{Preparer, Spare};
 use crate::rewrite::rewrite_tail;
 use crate::scan::{End, NUMBER_END, Walker, Window, proof_of_damage, records};
@@ -20,12 +20,12 @@ use crate::stream::{Place, Replayed, Stream};
 use crate::{Claim, Config, Disk, Error, File, Log, Open, Sealed, StreamId};
 
 /// A segment file as it was found.
-struct Found<F> {
+pub(crate) struct Found<F> {
     name: String,
     file: F,
     length: u32,
     /// `None` if it is torn.
-    header: Option<SegmentHeader>,
+    pub(crate) header: Option<SegmentHeader>,
 }
 
 /// The combined contents of the live segments.
@@ -33,6 +33,7 @@ struct Replay {
     streams: BTreeMap<StreamId, Stream>,
     /// The end of each segment's last group.
     ends: Vec<End>,
+    last_with_records: u64,
 }
 
 /// Opens or creates a log. Nothing on disk changes until all of it has been read and verified.
@@ -66,9 +67,12 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
     if first_live == 0 || first_live > header.sequence {
         return Err(Error::damaged(&top.name, 0, "the oldest live segment is out of range"));
     }
-    let last = header.sequence.max(newest(&names, store));
+    let last = header.sequence.max(newest_segment(&names, store));
     if let Some(missing) = (first_live..=last).find(|sequence| !live.contains_key(sequence)) {
         return Err(Error::SegmentMissing { sequence: missing.into() });
+    }
+    if end.next_group <= last_group(&names, store) {
+        return Err(Error::damaged(&top.name, end.offset.into(), "a group that was synced is missing"));
     }
     let needed = live.split_off(&first_live);
     let replay = replay(&needed, store)?;
@@ -88,7 +92,7 @@ fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreI
         true => Error::Full { bytes: config.segment_length(1, 0).into(), outcome: Outcome::NotDone },
         false => Error::write("prepare", "the first segment", error),
     };
-    let stale = names.iter().filter(|name| is_temporary(name) || recorded(name, None).is_some());
+    let stale = names.iter().filter(|name| is_temporary(name) || is_record(name));
     for name in leftovers.into_iter().chain(stale) {
         disk.remove(name).map_err(failed)?;
     }
@@ -146,7 +150,7 @@ fn survey<D: Disk>(disk: &D, store: StoreId, names: &[String]) -> Result<Surveye
     Ok((live, others))
 }
 
-fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::File>, Error> {
+pub(crate) fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<Found<D::File>, Error> {
     let read = |error| Error::read("read", name, error);
     let file = disk.open(name, Open::Existing).map_err(read)?;
     let found = file.len().map_err(read)?;
@@ -190,7 +194,7 @@ fn is_possible_length(length: u32) -> bool {
     length % 512 == 0 && (512..=SEGMENT_LENGTH_MAX).contains(&length)
 }
 
-fn start(header: &SegmentHeader) -> End {
+pub(crate) fn start(header: &SegmentHeader) -> End {
     End {
         offset: SEGMENT_HEADER,
         next_group: header.first_group,
@@ -246,7 +250,7 @@ fn prove_tail<F: File>(
 fn replay<F: File>(needed: &Live<F>, store: StoreId) -> Result<Replay, Error> {
     let mut streams: BTreeMap<StreamId, Replayed> = BTreeMap::new();
     let mut ends: Vec<End> = Vec::new();
-    let mut last_name = "";
+    let (mut last_name, mut last_with_records) = ("", 0);
     for (sequence, found) in needed {
         let Some(header) = found.header else { continue };
         if let Some(end) = ends.last() {
@@ -257,7 +261,12 @@ fn replay<F: File>(needed: &Live<F>, store: StoreId) -> Result<Replay, Error> {
             }
         }
         let salt = salt(store, *sequence);
+        let mut group = header.first_group;
         let end = walk(found, store, start(&header), |offset, body| {
+            if !body.is_empty() {
+                last_with_records = group;
+            }
+            group += 1;
             for (offset, record) in records(body, offset, salt) {
                 let place = Place { segment: *sequence, offset, length: record.payload.len() as u32 };
                 let id = StreamId::new(record.stream);
@@ -278,7 +287,7 @@ fn replay<F: File>(needed: &Live<F>, store: StoreId) -> Result<Replay, Error> {
         Err(reason) => Err(Error::damaged(last_name, 0, reason)),
     };
     let streams = streams.into_iter().map(finish).collect::<Result<_, _>>()?;
-    Ok(Replay { streams, ends })
+    Ok(Replay { streams, ends, last_with_records })
 }
 
 #[expect(clippy::too_many_arguments, reason = "all that the opening found, taken apart once")]
@@ -317,7 +326,9 @@ fn start_log<D: Disk>(
         preparer: Preparer::new(disk.clone(), store, next_slot(names)),
         first_live: segments.front().map_or(1, |segment| segment.sequence),
         head: segments.back().map_or(1, |segment| segment.sequence),
-        newest: newest(names, store),
+        newest: newest_segment(names, store),
+        last_with_records: replay.last_with_records,
+        recorded_end: last_group(names, store),
         disk,
         config,
         store,
@@ -382,10 +393,6 @@ fn keep_spares<D: Disk>(
         let _ = log.disk.remove(name);
     }
     Ok(())
-}
-
-fn newest(names: &[String], store: StoreId) -> u32 {
-    names.iter().filter_map(|name| recorded(name, Some(store))).max().unwrap_or(0)
 }
 
 fn next_slot(names: &[String]) -> u32 {

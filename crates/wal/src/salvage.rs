@@ -13,7 +13,7 @@ use crate::format::{
     SegmentHeader, footprint, salt, u32_at, u64_at,
 };
 use crate::names::{STORE, segment_slot};
-use crate::newest::recorded;
+use crate::newest::{last_group, newest_segment};
 use crate::scan::records;
 use crate::sealed::unseal;
 use crate::stream::Place;
@@ -109,8 +109,7 @@ impl<D: Disk> Salvage<D> {
         let mut salvage =
             Self { store, files: BTreeMap::new(), streams: BTreeMap::new(), damage, _claim: claim };
         let starts = salvage.number(found)?;
-        let newest = names.iter().filter_map(|name| recorded(name, Some(store))).max().unwrap_or(1);
-        salvage.replay(&starts, newest)?;
+        salvage.replay(&starts, newest_segment(&names, store).max(1), last_group(&names, store))?;
         Ok(salvage)
     }
 
@@ -195,13 +194,21 @@ impl<D: Disk> Salvage<D> {
         Ok(starts)
     }
 
-    fn replay(&mut self, starts: &BTreeMap<u32, (Position, u32)>, newest: u32) -> Result<(), Error> {
+    fn replay(
+        &mut self,
+        starts: &BTreeMap<u32, (Position, u32)>,
+        newest: u32,
+        durable: u64,
+    ) -> Result<(), Error> {
         let (&top, &(start, first_live)) =
             starts.last_key_value().ok_or(Error::SegmentMissing { sequence: 1 })?;
         let (_, bytes) = self.contents(top)?;
         let last_groups = groups(&bytes, salt(self.store, top), start);
         drop(bytes);
-        let synced = last_groups.iter().map(|(_, group)| group.synced).max().unwrap_or(0);
+        let synced = last_groups
+            .iter()
+            .map(|(_, group)| group.synced)
+            .fold(if newest > top { 0 } else { durable }, u64::max);
         // A group that was never synced may be torn, and the segments that it retires are still there.
         let durable = last_groups.iter().filter(|(_, group)| group.sequence <= synced);
         let certain = durable.map(|(_, group)| group.first_live).fold(first_live, u32::max);
@@ -213,8 +220,10 @@ impl<D: Disk> Salvage<D> {
         for (&sequence, &(start, _)) in starts.range(expected..) {
             self.note_missing(expected..sequence);
             expected = sequence.saturating_add(1);
-            let next = starts.get(&expected).filter(|_| sequence < top).map(|(next, _)| next.group);
-            self.replay_segment(sequence, start, next, if sequence < top { u64::MAX } else { synced })?;
+            let next = starts.get(&expected).map(|(next, _)| next.group);
+            let (next, synced) =
+                if sequence < top { (next, u64::MAX) } else { (synced.checked_add(1), synced) };
+            self.replay_segment(sequence, start, next, synced)?;
         }
         self.note_missing(expected..newest.saturating_add(1));
         Ok(())

@@ -166,35 +166,57 @@ pub(crate) fn seal<D: Disk>(
 
 /// The store and contents of `file`; `None` if there is none.
 pub(crate) fn unseal<D: Disk>(disk: &D, file: &str, max: u64) -> Result<Option<(StoreId, Bytes)>, Error> {
-    let read = |error| Error::read("read", file, error);
-    let source = match disk.open(file, Open::Existing) {
-        Ok(source) => source,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(read(error)),
+    let Some(Opened { file: source, store, length, checksum }) = Opened::new(disk, file)? else {
+        return Ok(None);
     };
-    let found = source.len().map_err(read)?;
-    let mut header = [0; HEADER];
-    let count = read_full(&source, &mut header, 0).map_err(read)?;
-    if count < HEADER || &header[..8] != MAGIC || crc32c::crc32c(&header[12..]) != u32_at(&header, 8) {
-        return Err(Error::damaged(file, 0, "invalid sealed file header"));
-    }
-    if u32_at(&header, 12) != VERSION {
-        return Err(Error::Version { file: file.to_owned(), found: u32_at(&header, 12) });
-    }
-    let length = u64_at(&header, 32);
-    if Some(found) != length.checked_add(HEADER as u64) {
-        return Err(Error::damaged(file, found, "a sealed file has the wrong length"));
-    }
     if length > max {
         return Err(Error::TooLarge { what: "a sealed file", bytes: length, max });
     }
     let mut contents = vec![0; length as usize];
-    let count = read_full(&source, &mut contents, HEADER as u64).map_err(read)?;
-    if count < contents.len() || crc32c::crc32c(&contents) != u32_at(&header, 40) {
-        return Err(Error::damaged(file, HEADER as u64, "checksum mismatch in the contents"));
+    let count =
+        read_full(&source, &mut contents, HEADER as u64).map_err(|error| Error::read("read", file, error))?;
+    if count < contents.len() || crc32c::crc32c(&contents) != checksum {
+        return Err(checksum_mismatch(file));
     }
-    let store = u128::from(u64_at(&header, 16)) | (u128::from(u64_at(&header, 24)) << 64);
-    Ok(Some((StoreId::new(store), contents.into())))
+    Ok(Some((store, contents.into())))
+}
+
+/// A sealed file whose header and length are verified.
+pub(crate) struct Opened<F> {
+    pub(crate) file: F,
+    pub(crate) store: StoreId,
+    pub(crate) length: u64,
+    pub(crate) checksum: u32,
+}
+
+impl<F: File> Opened<F> {
+    pub(crate) fn new(disk: &impl Disk<File = F>, file: &str) -> Result<Option<Self>, Error> {
+        let read = |error| Error::read("read", file, error);
+        let source = match disk.open(file, Open::Existing) {
+            Ok(source) => source,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(read(error)),
+        };
+        let found = source.len().map_err(read)?;
+        let mut header = [0; HEADER];
+        let count = read_full(&source, &mut header, 0).map_err(read)?;
+        if count < HEADER || &header[..8] != MAGIC || crc32c::crc32c(&header[12..]) != u32_at(&header, 8) {
+            return Err(Error::damaged(file, 0, "invalid sealed file header"));
+        }
+        if u32_at(&header, 12) != VERSION {
+            return Err(Error::Version { file: file.to_owned(), found: u32_at(&header, 12) });
+        }
+        let length = u64_at(&header, 32);
+        if Some(found) != length.checked_add(HEADER as u64) {
+            return Err(Error::damaged(file, found, "a sealed file has the wrong length"));
+        }
+        let store = StoreId::new(u128::from(u64_at(&header, 16)) | (u128::from(u64_at(&header, 24)) << 64));
+        Ok(Some(Self { file: source, store, length, checksum: u32_at(&header, 40) }))
+    }
+}
+
+pub(crate) fn checksum_mismatch(file: &str) -> Error {
+    Error::damaged(file, HEADER as u64, "checksum mismatch in the contents")
 }
 
 fn header(store: StoreId, contents: &[u8]) -> [u8; HEADER] {
@@ -218,5 +240,5 @@ fn failed(action: &'static str, file: &str, outcome: Outcome, source: io::Error)
 }
 
 const MAGIC: &[u8; 8] = b"QRTESEAL";
-const HEADER: usize = 48;
+pub(crate) const HEADER: usize = 48;
 const CHUNK: usize = 1 << 20;

@@ -70,6 +70,7 @@ impl<D: Disk> Log<D> {
     #[doc(alias = "compaction")]
     pub fn maintain(&mut self) -> Result<(), Error> {
         self.commit()?;
+        self.record_end_if_concurrent();
         if self.stage.groups.is_empty() && (self.unmarked || self.cleaning_is_due()) {
             self.stage_group(0)?;
             self.clean(MAINTAIN_BYTES);
@@ -93,6 +94,7 @@ impl<D: Disk> Log<D> {
     /// As [`sync`](Log::sync).
     pub fn mark(&mut self) -> Result<(), Error> {
         self.alive()?;
+        self.record_end_if_concurrent();
         let head = self.segment(self.head);
         let settled = self.stage.groups.is_empty() && self.durable == self.written;
         if !self.unmarked || !settled || head.end as usize + footprint(0) > head.length as usize {
@@ -111,6 +113,7 @@ impl<D: Disk> Log<D> {
     /// As [`commit`](Log::commit).
     pub fn close(mut self) -> Result<(), Error> {
         self.commit()?;
+        self.record_end_if_concurrent();
         if self.unmarked {
             self.stage_group(0)?;
             self.write_groups()?;
@@ -157,6 +160,9 @@ impl<D: Disk> Log<D> {
             self.chain = crc32c::crc32c(&header);
             self.written = group.sequence;
             self.unmarked = group.count > 0;
+            if self.unmarked {
+                self.last_with_records = group.sequence;
+            }
             self.stage.size -= length;
             if group.bytes.capacity() <= BUFFER_KEPT {
                 self.stage.buffer = group.bytes;

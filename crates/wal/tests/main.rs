@@ -12,5 +12,6 @@ mod hostile;
 mod laws;
 mod log;
 mod restart;
+mod scrub;
 mod simulated;
 mod space;

@@ -1,0 +1,68 @@
+//! Finding damage in an open log, and at its end.
+
+use quorate_wal::{Config, Directory, Disk, Error, File, Log, Salvage, SimulatedDisk, StreamId};
+
+const STREAM: StreamId = StreamId::new(1);
+
+fn append(log: &mut Log<impl Disk>, indices: std::ops::Range<u64>) {
+    for index in indices {
+        log.append(STREAM, index, &[7; 300]).unwrap();
+        log.commit().unwrap();
+    }
+}
+
+fn scrub(log: &Log<SimulatedDisk>) -> Result<(), Error> {
+    let mut scrub = log.scrub()?;
+    while !scrub.step(700)? {}
+    Ok(())
+}
+
+#[test]
+fn it_finds_each_flipped_bit_that_would_fail_a_restart() {
+    let (disk, config) = (SimulatedDisk::new(1), Config::with_segment_bytes(4096));
+    let mut log = Log::with_disk(disk.clone(), config.clone()).unwrap();
+    append(&mut log, 1..25);
+    log.write_sealed("snapshot", &[1; 2000]).unwrap();
+    log.mark().unwrap();
+    let mut found = 0;
+    for name in disk.names() {
+        for bit in (0..8 * disk.contents(&name).unwrap().len() as u64).step_by(301) {
+            disk.flip_bit(&name, bit);
+            if Log::with_disk(disk.fork(2), config.clone())
+                .and_then(|log| log.read_sealed("snapshot"))
+                .is_err()
+            {
+                assert!(scrub(&log).is_err_and(|error| error.is_corruption()), "bit {bit} of {name}");
+                found += 1;
+            }
+            disk.flip_bit(&name, bit);
+        }
+    }
+    assert!(found > 200 && scrub(&log).is_ok(), "{found}");
+}
+
+#[test]
+fn files_that_are_reused_or_removed_meanwhile_raise_no_alarm() {
+    let mut log = Log::with_disk(SimulatedDisk::new(1), Config::with_segment_bytes(4096)).unwrap();
+    append(&mut log, 1..40);
+    log.write_sealed("snapshot", b"old").unwrap();
+    let mut scrub = log.scrub().unwrap();
+    assert!(!scrub.step(1).unwrap());
+    log.remove_sealed("snapshot").unwrap();
+    log.remove_prefix(STREAM, 40).unwrap();
+    append(&mut log, 40..80);
+    assert!(scrub.step(usize::MAX).unwrap());
+}
+
+#[test]
+fn zeros_over_the_last_commit_and_its_marker_are_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = Log::open(&directory).unwrap();
+    append(&mut log, 1..5);
+    log.mark().unwrap();
+    drop(log);
+    let segment = std::fs::File::options().write(true).open(directory.path().join("00000001.segment"));
+    segment.unwrap().write_at(&[0; 2048], 1024).unwrap();
+    assert!(Log::open(&directory).unwrap_err().is_corruption());
+    assert_eq!(Salvage::scan(&Directory::open(&directory).unwrap()).unwrap().damage().len(), 1);
+}
