@@ -3,8 +3,10 @@
 
 mod applier;
 mod disk;
+mod integrity;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod monitor;
 mod observer;
 mod queue;
 pub(crate) mod seed;
@@ -25,6 +27,8 @@ use tokio::time::Instant;
 use self::applier::Worker;
 pub(crate) use self::applier::guarded;
 use self::disk::{Disk, DiskJob};
+use self::integrity::{Policy, ScrubTimer};
+use self::monitor::Monitor;
 use self::observer::Observer;
 use self::seed::SeedRequest;
 pub(crate) use self::stop::Stop;
@@ -35,6 +39,7 @@ use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
 use crate::config::Config;
 use crate::engine::io::{Committed, ProposalId, ReadId};
+use crate::engine::tasks::{Damage, HealStep, SnapshotTask, Task};
 use crate::engine::{
     AdminRequest, Applier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
     Snapshots, Status, deferral,
@@ -46,7 +51,7 @@ use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
-use crate::storage::Storage;
+use crate::storage::{HealthCheck, Storage};
 
 /// Executes the engine's outputs, and holds the calls that wait for them.
 pub(crate) struct RaftHost<S: StateMachine> {
@@ -83,16 +88,28 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) feed: Arc<Buffer>,
 }
 
+/// A storage after its recovery.
+pub(crate) struct Opened {
+    pub(crate) storage: Box<dyn Storage>,
+    pub(crate) check: Option<HealthCheck>,
+    /// Why the recovery of a log that heals has failed.
+    pub(crate) damage: Option<String>,
+}
+
 /// Starts the links and the tasks of a node on the current runtime.
 pub(crate) fn start<S: StateMachine>(
     config: &Config,
     mut core: Engine,
-    storage: Box<dyn Storage>,
+    Opened { storage, check, damage }: Opened,
     mut applier: Applier<S>,
     links: Arc<dyn Links>,
 ) -> Result<Running<S>, StartError> {
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
-    core.run_in_node();
+    let healer = check.as_ref().and_then(HealthCheck::healer);
+    core.run_in_node(healer.is_some());
+    if let Some(cause) = damage {
+        core.handle(Time::ZERO, Damage::LogFailed(cause).into());
+    }
     // The first hellos carry the clock.
     core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
@@ -114,7 +131,12 @@ pub(crate) fn start<S: StateMachine>(
         snapshots: snapshots.clone(),
         writers: JoinSet::new(),
         on_thread: config.apply_on_thread || applier.is_on_disk(),
-        inline: !config.snapshot_on_thread && !config.apply_on_thread && !applier.is_on_disk(),
+        inline: !config.snapshot_on_thread
+            && !config.apply_on_thread
+            && (!applier.is_on_disk() || simulation::is_active()),
+        policy: Policy { quarantines: config.quarantine, has_known_path: applier.has_known_path() },
+        scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
+        is_damaged: applier.damage.is_some(),
         start: Instant::now(),
         check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
     };
@@ -137,7 +159,8 @@ pub(crate) fn start<S: StateMachine>(
         next_clock: Time::ZERO,
         start_time: config.start_time,
     };
-    let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), builder.inbox());
+    let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
+    let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), monitor, healer);
     Ok(Running { driver: builder.start(core, host, disk), published, token, quota, feed })
 }
 
@@ -165,6 +188,10 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
                 cx.handle(EngineInput::Read { id, level });
             }
+            Request::Local(job) if cx.core().is_quarantined() => job(Err(ReadError::Quarantined)),
+            Request::Backup(job) if cx.core().is_quarantined() => {
+                job(Vec::new(), Err(StopReason::StateMachine("it is quarantined".to_owned())))
+            }
             Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
             Request::Admin(mut request, reply) => {
                 if let AdminRequest::Change(change) = &mut request {
@@ -186,7 +213,11 @@ impl<S: StateMachine> Host for RaftHost<S> {
 
     fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
         // The token must cover this output before the state machine responds to a caller.
-        self.observer.token(cx.core().read_token());
+        // A replaced log starts again, but the token does not.
+        let token = cx.core().read_token();
+        if !cx.core().is_quarantined() || token.index > self.observer.published_token.index {
+            self.observer.token(token);
+        }
         match output {
             EngineOutput::Raft(output) => self.raft_output(output, cx),
             EngineOutput::Send { to, envelope } => {
@@ -205,6 +236,12 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 None => {}
             },
             EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
+            EngineOutput::Snapshot(SnapshotTask(Task::Heal(step))) => {
+                if let HealStep::Suspend = step {
+                    self.fail_calls(cx);
+                }
+                cx.submit(DiskJob::Heal(step));
+            }
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
             EngineOutput::SyncStateMachine => self.ask(Job::Sync),
             EngineOutput::Digest => self.ask(Job::Digest),
@@ -327,7 +364,27 @@ impl<S: StateMachine> RaftHost<S> {
                     job(Err(error));
                 }
             }
-            Output::Event(event) => self.observer.event(event),
+            Output::Event(event) => {
+                if let Event::Damaged { .. } = event {
+                    self.ask(Job::RewriteSessions);
+                }
+                self.observer.event(event);
+            }
+        }
+    }
+
+    /// Ends the calls that the engine has forgotten.
+    fn fail_calls(&mut self, cx: &mut Context<'_, Self>) {
+        self.proposals
+            .remove_all()
+            .into_iter()
+            .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken));
+        self.reads.remove_all().into_iter().for_each(|(job, _)| job(Err(ReadError::Quarantined)));
+        for reply in self.admin.remove_all() {
+            match reply {
+                Some(reply) => drop(reply.send(Err(AdminError::TimedOut))),
+                None => cx.stop(Stop::Shutdown),
+            }
         }
     }
 

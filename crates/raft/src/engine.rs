@@ -20,6 +20,7 @@ mod membership;
 mod proposals;
 mod readiness;
 mod reads;
+mod repair;
 mod replication;
 #[cfg(feature = "driver")]
 mod seeded;
@@ -61,6 +62,7 @@ use self::membership::{Membership, bootstrap};
 use self::proposals::Proposals;
 use self::readiness::Readiness;
 use self::reads::Reads;
+use self::repair::Repairs;
 use self::replication::{Chunk, Replication};
 use self::sleep::Sleep;
 use self::snapshots::Snapshotting;
@@ -140,6 +142,7 @@ pub struct Engine {
     verification: Verification,
     sleep: Sleep,
     rollback: Format1Rollback,
+    repairs: Option<Box<Repairs>>,
 }
 
 impl Engine {
@@ -208,6 +211,7 @@ impl Engine {
             verification: Verification::default(),
             sleep: Sleep::default(),
             rollback: Format1Rollback::default(),
+            repairs: None,
             state,
         })
     }
@@ -227,8 +231,7 @@ impl Engine {
         applier: &mut Applier<S>,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
-        let (applied, files, lineage) = (applier.applied(), storage.snapshot_files(), self.lineage());
-        let (state, snapshot) = (&mut self.state, self.applying.dispatched());
+        let (state, files) = (&mut self.state, storage.snapshot_files());
         state.attachment = Attachment {
             application_version: Some(applier.application_version),
             replaying: Some(state.log.last()).filter(|end| *end > 0),
@@ -237,30 +240,57 @@ impl Engine {
             has_digest: applier.has_digest,
             is_bincode: S::Command::IS_BINCODE,
             releases_entries: false,
+            heals: false,
         };
         if applier.machine().uses_time() {
             state.clocks.enable();
         }
         versions::check_own(state)?;
+        self.resume(applier)?;
+        applier.keep_sessions_in(files.clone());
+        Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
+    }
+
+    /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.
+    fn resume<S: StateMachine>(&mut self, applier: &mut Applier<S>) -> Result<(), Misconfiguration> {
+        let (applied, lineage) = (applier.applied(), self.lineage());
+        let (state, snapshot) = (&mut self.state, self.applying.dispatched());
+        let has_data = applied.index > 0 || applier.damage.is_some();
         let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
-        if is_from_backup && applied.index > 0 && applier.instance() != state.identity().instance {
+        if is_from_backup && has_data && applier.instance() != state.identity().instance {
             return Err(Misconfiguration::RestoreOverStateMachine);
+        }
+        if applier.on_disk && !has_data && snapshot == 0 {
+            // A new database replays the whole log.
+            state.set_identity(Identity { quarantined: false, ..state.identity() });
         }
         let is_behind = applied.index < snapshot;
         let is_related = applier.instance().is_none_or(|instance| lineage.contains(&instance));
-        if !is_related || !applier.bind(state.disk()) || !(is_behind || state.log.contains(applied)) {
+        let fits_log = is_behind || state.log.contains(applied) || state.is_quarantined();
+        if !is_related || !applier.bind(state.disk()) || !fits_log {
             return Err(Misconfiguration::ForeignStateMachine { applied, last: state.log.last_id() });
         }
-        if !is_behind {
-            state.outbox.cancel_restore();
-            state.log.set_commit(applied.index);
-            self.applying.resume(applied.index);
+        match applier.damage.clone() {
+            Some(damage) if !state.config.quarantine => {
+                return Err(Misconfiguration::Unrepairable {
+                    damage: format!("`quarantine` is off; {damage}"),
+                });
+            }
+            Some(cause) => self.quarantine(cause),
+            None if state.is_quarantined() => {
+                self.quarantine("its state was not rebuilt before it stopped".to_owned())
+            }
+            None if is_behind => {}
+            None => {
+                state.outbox.cancel_restore();
+                state.log.set_commit(applied.index);
+                self.applying.resume(applied.index);
+                if applied.index > snapshot {
+                    self.snapshots.resume(state);
+                }
+            }
         }
-        if applied.index > snapshot {
-            self.snapshots.resume(state);
-        }
-        applier.keep_sessions_in(files.clone());
-        Ok(Snapshots::new(files, state.boot, state.config.snapshot_part_bytes))
+        Ok(())
     }
 
     /// The node's current status.
@@ -283,6 +313,7 @@ impl Engine {
             format_revision: committed.revision.is_some().into(),
             application_version: committed.application_version(),
             has_bincode_data: self.snapshots.has_bincode_data(state),
+            has_damaged_log: self.has_damaged_log(),
             availability: self.readiness.availability(
                 state,
                 self.snapshots.download_progress(),
@@ -317,8 +348,14 @@ impl Engine {
     /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
     /// behind it is, for [`Status::availability`], and entries leave the cache early.
     #[cfg(feature = "driver")]
-    pub(crate) fn run_in_node(&mut self) {
+    pub(crate) fn run_in_node(&mut self, heals: bool) {
+        self.state.attachment.heals = heals;
         (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.state.is_quarantined()
     }
 
     /// Frees the empty queues of a sleeping group. A process may hold thousands.
@@ -392,6 +429,7 @@ impl Engine {
         match completion {
             Completion::Taken { last, data, bytes } => self.snapshots.taken(state, last, data, Some(bytes)),
             Completion::Synced(last) => self.snapshots.taken(state, last, IN_DATABASE, None),
+            Completion::Damage(damage) => self.damage_found(damage),
             Completion::NoData => self.snapshots.want_data(),
             Completion::Stored(download, bytes) => {
                 let installed = self.snapshots.part_stored(state, download, bytes);
@@ -406,6 +444,7 @@ impl Engine {
     fn snapshot_installed(&mut self, last: Option<EntryId>) {
         let Some(last) = last else { return };
         self.applying.restore(last.index);
+        self.state.rebuild_from = None;
         self.proposals.overtaken(&mut self.state, last.index);
         self.state.event(Event::SnapshotInstalled { last });
     }
@@ -425,6 +464,9 @@ impl Engine {
             .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
         if !self.sleep.is_asleep() {
             self.handshake.check_deadline(state, &self.admin);
+        }
+        if self.repair_deadline().is_some_and(|deadline| deadline <= now) {
+            self.continue_repair();
         }
     }
 }
@@ -467,7 +509,7 @@ impl Core for Engine {
                 }
             }
         }
-        self.snapshots.committed(self.state.log.commit());
+        self.snapshots.committed(self.state.useless_snapshot());
     }
 
     #[inline]
@@ -484,7 +526,8 @@ impl Core for Engine {
         let timers =
             [self.election.deadline(state), self.replication.deadline(state), self.handshake.deadline(state)];
         let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        earliest([earliest(timers), earliest(calls)]).filter(|_| !state.is_stopped() && !self.is_asleep())
+        earliest([earliest(timers), earliest(calls), self.repair_deadline()])
+            .filter(|_| !state.is_stopped() && !self.is_asleep())
     }
 
     fn fingerprint(&self) -> u64 {

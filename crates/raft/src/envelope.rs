@@ -94,7 +94,7 @@ pub(crate) struct ControlMessage {
     pub(crate) control: Control,
 }
 
-/// All but `Hello`, `Query` and `Report` are valid only in the term in which they were sent.
+/// All but `Hello`, `Query`, `Report` and `Repair` are valid only in the term in which they were sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Hello(Hello),
@@ -135,6 +135,24 @@ pub(crate) enum Control {
     Digest(Index, Option<(u32, u64)>),
     /// Announces that this node's digest differed.
     Diverged(Index, NodeId),
+    Repair(Repair),
+}
+
+/// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as undecodable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Repair {
+    /// From a leader: a quorum has another digest than the receiver at this index.
+    Contradicted(Index),
+    /// The sender needs a snapshot from this index on.
+    Quarantined(Index),
+    /// Asks the leader for a blank entry, unless its log reaches this index.
+    Extend(Index),
+    /// The sender's log is corrupt. It asks whether there is a quorum without it.
+    LogDamaged(BootId),
+    /// The leader's answer that there is.
+    Confirmed(BootId),
+    /// Any member's answer that there may be one later.
+    Wait(BootId),
 }
 
 /// Introduces a node to a peer that it has no working contact with.

@@ -107,6 +107,11 @@ pub enum ProposeError {
         /// The version that the cluster has committed.
         current: u32,
     },
+    /// Not committed: this node is [quarantined](crate::manual::repair).
+    #[error(
+        "not committed: this node is quarantined until its damaged data is rebuilt; retry on another node"
+    )]
+    Quarantined,
 }
 
 impl ProposeError {
@@ -119,6 +124,7 @@ impl ProposeError {
             | Self::Encode(_)
             | Self::LeaderChanged
             | Self::CatchingUp
+            | Self::Quarantined
             | Self::Misconfigured(_)
             | Self::Unsupported(_)
             | Self::VersionRequired { .. }
@@ -162,6 +168,11 @@ pub enum ReadError {
     /// its snapshot. The node runs on, and logs the cause.
     #[error("no backup was made: the state cannot be encoded; the node's log names the cause")]
     Unencodable,
+    /// This node is [quarantined](crate::manual::repair).
+    #[error(
+        "read refused: this node is quarantined until its damaged data is rebuilt; retry on another node"
+    )]
+    Quarantined,
 }
 
 impl ReadError {

@@ -49,6 +49,8 @@ pub(crate) struct Identity {
     pub(crate) joining: bool,
     /// Another cluster has replaced `instance`, or claims this node.
     pub(crate) fenced: bool,
+    /// The state machine's data is not to be used until a leader's snapshot has replaced it.
+    pub(crate) quarantined: bool,
     /// How long after a start this store may still be bound by a lease that it granted, in milliseconds.
     pub(crate) lease_ms: u32,
 }
@@ -63,15 +65,26 @@ impl Identity {
             instance: Instance::decode((cluster >> 64) as u64),
             joining: cluster & 1 != 0,
             fenced: cluster & 2 != 0,
+            quarantined: cluster & 4 != 0,
             lease_ms: (cluster >> 32) as u32,
         })
     }
 
     pub(crate) fn write(self, hard: &mut HardState) {
         let pack = |high: u64, low: u64| StoreId::new(u128::from(high) << 64 | u128::from(low));
-        let flags = u64::from(self.joining) | u64::from(self.fenced) << 1 | u64::from(self.lease_ms) << 32;
+        let flags = u64::from(self.joining)
+            | u64::from(self.fenced) << 1
+            | u64::from(self.quarantined) << 2
+            | u64::from(self.lease_ms) << 32;
         hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
         hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));
+    }
+
+    /// The hard state of an empty store that takes this one's place. It has no vote, and never bootstraps.
+    pub(crate) fn replacement(self, salt: u64) -> HardState {
+        let (Self { node, instance, .. }, mut hard) = (self, HardState::default());
+        Self { node, salt, instance, joining: true, quarantined: true, ..Self::default() }.write(&mut hard);
+        hard
     }
 
     /// The store ID that peers see.

@@ -28,6 +28,13 @@ pub mod deployment {}
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
+/// [replace a disk]: crate::manual::operations#replace-a-disk
+/// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
+/// [large state]: crate::manual::large_state
+///
+#[doc = include_str!("../docs/repair.md")]
+pub mod repair {}
+
 #[doc = include_str!("../docs/groups.md")]
 pub mod groups {}
 

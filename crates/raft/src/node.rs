@@ -24,7 +24,7 @@ pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::seed::{self, Seeding};
-use crate::driver::{self, Gauge, Quota, RaftHost, Running, Stop, StopReason};
+use crate::driver::{self, Gauge, Opened, Quota, RaftHost, Running, Stop, StopReason};
 use crate::engine::{Applier, Engine, Event, Status};
 use crate::error::{SettingError, StartError};
 use crate::feed::buffer::Buffer;
@@ -35,7 +35,7 @@ use crate::seed::Doubt;
 use crate::simulation::Interceptor;
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
-use crate::storage::{Recovered, Storage, StorageClaim, StorageError};
+use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError};
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
@@ -198,8 +198,9 @@ impl<S: StateMachine> Node<S> {
         }
         let claim = storage.claim()?;
         let (storage, recovered) = recover(Box::new(storage)).await?;
+        config.quarantine |= storage.check.as_ref().and_then(HealthCheck::healer).is_some();
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
-        if recovered.latest_membership().is_none() {
+        if recovered.latest_membership().is_none() && storage.damage.is_none() {
             repeated.map_or_else(|| crate::links::addresses::check_config(links.as_ref(), &config), Err)?;
         } else if let Some(error) = repeated {
             tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
@@ -238,7 +239,9 @@ impl<S: StateMachine> Node<S> {
             endpoint: AssertUnwindSafe(endpoint),
             _claim: claim,
         }));
-        node.wait(|status| status.applied >= snapshot).await.map_err(failed_to_start)?;
+        node.wait(|status| status.applied >= snapshot || status.availability == Availability::Quarantined)
+            .await
+            .map_err(failed_to_start)?;
         Ok(node)
     }
 
@@ -402,15 +405,30 @@ fn fit(config: &mut Config, message_bytes_max: usize, entry_bytes_max: usize) ->
 }
 
 /// Recovers the storage, on the blocking pool if it blocks. A thread would keep a simulation from replaying.
-async fn recover(mut storage: Box<dyn Storage>) -> Result<(Box<dyn Storage>, Recovered), StartError> {
+async fn recover(storage: Box<dyn Storage>) -> Result<(Opened, Recovered), StartError> {
     let blocks = storage.blocks() && !simulation::is_active();
-    let work = move || catch_unwind(AssertUnwindSafe(|| storage.recover().map(|found| (storage, found))));
+    let work = move || catch_unwind(AssertUnwindSafe(|| open(storage)));
     let found = if blocks { spawn_blocking(work).await } else { Ok(work()) };
     match found {
         Ok(Ok(found)) => Ok(found?),
         Ok(Err(_)) => Err(StorageError::Failed("Storage::recover panicked".to_owned()).into()),
         Err(_) => Err(StorageError::Failed("the runtime was shut down".to_owned()).into()),
     }
+}
+
+/// A corrupt log that heals yields an empty state, with the identity that it has recorded.
+fn open(mut storage: Box<dyn Storage>) -> Result<(Opened, Recovered), StorageError> {
+    let error = match storage.recover() {
+        Ok(recovered) => {
+            return Ok((Opened { check: storage.health_check(), storage, damage: None }, recovered));
+        }
+        Err(error) => error,
+    };
+    let damage = error.corrupt_data().map(str::to_owned);
+    let check = damage.as_ref().and_then(|_| storage.health_check());
+    let identity = check.as_ref().and_then(HealthCheck::healer).and_then(|(log, group)| log.identity(group));
+    let hard_state = identity.ok_or(error)?.replacement(0);
+    Ok((Opened { storage, check, damage }, Recovered { hard_state, ..Recovered::default() }))
 }
 
 /// Space reserved in a message for headers and for a snapshot chunk's configuration.

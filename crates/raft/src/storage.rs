@@ -12,6 +12,8 @@ pub(crate) mod streams;
 
 pub use claim::StorageClaim;
 pub use health::HealthCheck;
+#[cfg(feature = "driver")]
+pub(crate) use health::{Listener, Maintenance, TICK};
 #[cfg(feature = "wal")]
 #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
 pub use log::Log;

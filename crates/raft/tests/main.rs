@@ -21,6 +21,8 @@ mod model;
 #[cfg(feature = "driver")]
 mod operations;
 mod regressions;
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod repair;
 mod scripts;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 mod sessions;

@@ -90,6 +90,7 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
     config
         .divergence_check_interval
         .map_or(Ok(()), |interval| nonzero(interval, "divergence_check_interval"))?;
+    config.scrub_interval.map_or(Ok(()), |interval| nonzero(interval, "scrub_interval"))?;
     nonzero(config.session_timeout, "session_timeout")?;
     nonzero(config.after_entries(), "snapshot_after_entries")?;
     nonzero(config.snapshot_after_bytes, "snapshot_after_bytes")

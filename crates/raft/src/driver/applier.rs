@@ -15,11 +15,13 @@ use quorate_driver::handle::Publisher;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
+use super::integrity::{Policy, STEP_BYTES, ScrubTimer};
 use super::observer::publish;
 use super::stop::{Stop, StopReason, panic_text};
 use super::watchdog::Watchdog;
 use super::work::{Job, Quota, ReadJob, Replies};
 use super::{RaftHost, queue};
+use crate::engine::tasks::Damage;
 use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
 use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
@@ -52,6 +54,10 @@ pub(super) struct Worker<S: StateMachine> {
     /// The origin of deadlines, and how often to check them.
     pub(super) start: Instant,
     pub(super) check_interval: Duration,
+    pub(super) policy: Policy,
+    pub(super) scrub: Option<Box<ScrubTimer>>,
+    /// Whether the state machine has reported corruption. It is then only restored.
+    pub(super) is_damaged: bool,
 }
 
 impl<S: StateMachine> Worker<S> {
@@ -82,6 +88,9 @@ impl<S: StateMachine> Worker<S> {
             let mut polls = 0;
             let job = poll_fn(|cx| {
                 polls += 1;
+                if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
+                    return Poll::Ready(Some(Job::Scrub));
+                }
                 self.backlog.pop_front().map_or_else(|| self.jobs.poll_next(cx), |job| Poll::Ready(Some(job)))
             })
             .await;
@@ -99,16 +108,20 @@ impl<S: StateMachine> Worker<S> {
             let on_pool = on_pool || (reservation.is_none() && !self.inline);
             match job {
                 None => return Ok(()),
+                Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
                 Some(Job::Apply(batch, mut replies)) => {
-                    let (answers, events);
+                    let outcome;
                     let apply = |applier: &mut Applier<S>| buffer::collect(|| applier.apply(batch));
                     if on_pool {
-                        (applier, (answers, events)) =
-                            Box::pin(self.aside(applier, &mut replies, apply)).await?;
+                        (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
-                        (answers, events) = watchdog.run(|| guarded(|| apply(&mut applier)))?;
+                        outcome = Some(watchdog.run(|| guarded(|| apply(&mut applier)))?);
                     }
                     drop(reservation);
+                    let Some((answers, events)) = outcome else {
+                        self.refuse(Job::Apply(Vec::new(), replies));
+                        continue;
+                    };
                     let applied = applier.applied().index;
                     self.publish_applied(applied);
                     self.quota.release(replies.iter().flatten());
@@ -128,6 +141,38 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
+    fn refuse(&self, job: Job<S>) {
+        match job {
+            Job::Apply(_, replies) => replies
+                .into_iter()
+                .flatten()
+                .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken)),
+            Job::Read(read, _) => read(Err(ReadError::Quarantined)),
+            Job::Backup(lineage, job) => {
+                job(lineage, Err(StopReason::StateMachine("it is corrupt".to_owned())))
+            }
+            _ => {}
+        }
+    }
+
+    /// Passes a result on, or has the engine quarantine the node.
+    fn unless_damaged<R>(&mut self, result: Result<R, String>) -> Option<R> {
+        self.is_damaged = result.is_err();
+        result.map_err(|cause| self.inbox.complete(Damage::State(cause).into())).ok()
+    }
+
+    async fn scrub(&mut self, mut applier: Box<Applier<S>>) -> Result<Box<Applier<S>>, StopReason> {
+        let (checked, mut has_ended) = (guarded(|| self.policy.contain(applier.check_damage()))?, None);
+        if self.unless_damaged(checked).is_some()
+            && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
+        {
+            (applier, has_ended) =
+                self.aside(applier, &mut Vec::new(), |applier| applier.scrub(STEP_BYTES)).await?;
+        }
+        self.scrub.iter_mut().for_each(|scrub| scrub.schedule(has_ended == Some(true)));
+        Ok(applier)
+    }
+
     /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the index itself,
     /// together with the availability that follows from it.
     fn publish_applied(&self, index: Index) {
@@ -141,32 +186,38 @@ impl<S: StateMachine> Worker<S> {
 
     async fn run_slow(
         &mut self,
-        applier: Box<Applier<S>>,
+        mut applier: Box<Applier<S>>,
         job: Job<S>,
     ) -> Result<Box<Applier<S>>, StopReason> {
         let (inbox, none) = (self.inbox.clone(), &mut Vec::new());
         Ok(match job {
             Job::Apply(..) => applier,
+            Job::Scrub => self.scrub(applier).await?,
+            Job::RewriteSessions => {
+                applier.rewrite_sessions();
+                applier
+            }
             Job::Read(read, _) => {
                 let reads = self.reads_behind(read);
                 let work = |applier: &mut Applier<S>| {
                     reads.into_iter().for_each(|read| read(Ok(applier.machine())));
-                    Ok(())
+                    applier.check_damage()
                 };
                 self.aside(applier, none, work).await?.0
             }
             Job::Sync => {
                 let (applier, synced) = self.aside(applier, none, Applier::sync).await?;
-                inbox.complete(synced);
+                synced.into_iter().for_each(|synced| inbox.complete(synced));
                 applier
             }
             Job::Digest => {
                 let (applier, digest) = self.aside(applier, none, Applier::digest).await?;
-                inbox.complete(digest);
+                digest.into_iter().for_each(|digest| inbox.complete(digest));
                 applier
             }
             Job::TakeSnapshot => {
                 let (applier, view) = self.aside(applier, none, Applier::view).await?;
+                let Some(view) = view else { return Ok(applier) };
                 let snapshots = self.snapshots.clone();
                 if snapshots.is_ready(&view) {
                     inbox.complete(snapshots.write(view)?);
@@ -183,7 +234,9 @@ impl<S: StateMachine> Worker<S> {
                 let (applier, view) =
                     self.aside(applier, none, |applier| Ok(guarded(|| applier.view()))).await?;
                 self.spawn_writer(move || {
-                    job(lineage, view);
+                    if let Some(view) = view {
+                        job(lineage, view);
+                    }
                     Ok(())
                 });
                 applier
@@ -195,9 +248,12 @@ impl<S: StateMachine> Worker<S> {
                     self.backlog.clear();
                     return Ok(applier);
                 };
-                let (applier, ()) = self.aside(applier, none, |applier| applier.restore(snapshot)).await?;
-                self.feed.restart(applier.applied().index);
-                inbox.complete(Input::Applied(applier.applied().index).into());
+                let (applier, restored) =
+                    self.aside(applier, none, |applier| applier.restore(snapshot?)).await?;
+                if restored.is_some() {
+                    self.feed.restart(applier.applied().index);
+                    inbox.complete(Input::Applied(applier.applied().index).into());
+                }
                 applier
             }
         })
@@ -216,29 +272,34 @@ impl<S: StateMachine> Worker<S> {
 
     fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
         while self.writers.try_join_next().is_some() {}
-        let inbox = self.inbox.clone();
-        let write = move || guarded(write).unwrap_or_else(|reason| inbox.stop(Stop::Failed(reason)));
+        let (inbox, policy) = (self.inbox.clone(), self.policy);
+        let write = move || match guarded(|| policy.contain(write())) {
+            Ok(Ok(())) => {}
+            Ok(Err(cause)) => inbox.complete(Damage::State(cause).into()),
+            Err(reason) => inbox.stop(Stop::Failed(reason)),
+        };
         if self.inline {
             return write();
         }
         self.writers.spawn_blocking(write);
     }
 
-    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for.
+    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for. After corruption
+    /// there is no result.
     async fn aside<R: Send + 'static>(
         &mut self,
         mut applier: Box<Applier<S>>,
         replies: &mut Replies<S>,
         work: impl FnOnce(&mut Applier<S>) -> Result<R, ApplyError> + Send + 'static,
-    ) -> Result<(Box<Applier<S>>, R), StopReason> {
-        let work = move || guarded(|| work(&mut applier)).map(|result| (applier, result));
-        if self.inline {
-            return work();
-        }
-        self.expiring(spawn_blocking(work), replies).await.unwrap_or_else(|error| {
+    ) -> Result<(Box<Applier<S>>, Option<R>), StopReason> {
+        let policy = self.policy;
+        let work = move || guarded(|| policy.contain(work(&mut applier))).map(|result| (applier, result));
+        let ended = if self.inline { Ok(work()) } else { self.expiring(spawn_blocking(work), replies).await };
+        let (applier, result) = ended.unwrap_or_else(|error| {
             // `guarded` does not cover the destructor of a failed state machine.
             Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
-        })
+        })?;
+        Ok((applier, self.unless_damaged(result)))
     }
 
     /// Waits for `work`, and meanwhile fails the calls whose deadline passes.

@@ -1,19 +1,19 @@
-use std::sync::Weak;
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 
 use quorate_core::NodeId;
-use quorate_driver::{Inbox, SharedWriter, simulation};
+use quorate_driver::{SharedWriter, simulation};
 use tokio::sync::oneshot;
-use tokio::task::{AbortHandle, spawn_blocking};
 
-use super::{RaftHost, Stop, StopReason};
+use super::monitor::Monitor;
+use super::{RaftHost, StopReason};
 use crate::engine::io::{Input, LoadRequest};
-use crate::engine::{EngineInput, SnapshotReader, SnapshotTask, Snapshots};
+use crate::engine::tasks::{Damage, HealStep};
+use crate::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snapshots};
 use crate::entry::Entry;
 use crate::envelope::Envelope;
 use crate::links::Links;
 use crate::state_machine::StateMachine;
-use crate::storage::{HealthCheck, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use crate::storage::{Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 /// A storage operation.
 pub(crate) enum DiskJob {
@@ -21,7 +21,8 @@ pub(crate) enum DiskJob {
     Write(Write, Option<Acknowledgement>),
     Load(LoadRequest),
     Snapshot(SnapshotTask),
-    Restore(SnapshotMeta, oneshot::Sender<SnapshotReader>),
+    Restore(SnapshotMeta, oneshot::Sender<Result<SnapshotReader, ApplyError>>),
+    Heal(HealStep),
 }
 
 type Acknowledgement = Box<(NodeId, Envelope)>;
@@ -37,21 +38,21 @@ pub(super) struct Disk {
     acknowledgement: Option<Acknowledgement>,
     /// Weak, so that a stuck disk does not keep a stopped node's protocol registered.
     links: Weak<dyn Links>,
-    monitor: Option<AbortHandle>,
+    _monitor: Option<Monitor>,
+    /// Of a log that heals, with the group.
+    healer: Option<(Arc<dyn Maintenance>, u64)>,
+    /// Whether that log has failed. Jobs are dropped until it is replaced.
+    is_suspended: bool,
 }
 
 impl Disk {
-    /// Starts the storage's health check, if it has one.
-    pub(super) fn new<S: StateMachine>(
+    pub(super) fn new(
         storage: Box<dyn Storage>,
         snapshots: Snapshots,
         links: Weak<dyn Links>,
-        inbox: &Inbox<RaftHost<S>>,
+        monitor: Option<Monitor>,
+        healer: Option<(Arc<dyn Maintenance>, u64)>,
     ) -> Self {
-        let monitor = storage.health_check().map(|check| {
-            let inbox = inbox.clone();
-            tokio::spawn(async move { inbox.stop(Stop::Failed(failure(check).await.into())) }).abort_handle()
-        });
         Self {
             writer: storage.shared_writer().filter(|_| !simulation::is_active()),
             storage,
@@ -59,33 +60,56 @@ impl Disk {
             unsynced: None,
             acknowledgement: None,
             links,
-            monitor,
+            _monitor: monitor,
+            healer,
+            is_suspended: false,
         }
     }
-}
 
-impl Drop for Disk {
-    fn drop(&mut self) {
-        self.monitor.iter().for_each(AbortHandle::abort);
-    }
-}
-
-/// Waits until a check fails. Of the nodes that share it, one runs it, and the others wait without a timer.
-async fn failure(check: HealthCheck) -> StorageError {
-    let mut failure = check.turn.lock().await;
-    loop {
-        if let Some(error) = &*failure {
-            return error.clone();
-        }
-        let check = check.clone();
-        let run = move || check.run();
-        match if simulation::is_active() { Ok(run()) } else { spawn_blocking(run).await } {
-            Ok(Err(error)) => *failure = Some(error),
-            Err(error) if error.is_panic() => {
-                *failure = Some(StorageError::Failed(format!("its health check: {error}")))
+    fn run_job(&mut self, job: DiskJob, is_staged: bool) -> Result<Option<EngineInput>, StorageError> {
+        let storage = self.storage.as_mut();
+        match job {
+            DiskJob::Heal(HealStep::Suspend) => self.suspend(),
+            DiskJob::Heal(HealStep::Confirmed { is_suspended, valid_for }) => {
+                let Some((log, group)) = self.healer.as_ref().filter(|_| is_suspended == self.is_suspended)
+                else {
+                    return Ok(None);
+                };
+                if log.confirm(*group, is_suspended, valid_for)? && is_suspended {
+                    let recovered = storage.recover()?;
+                    self.is_suspended = false;
+                    return Ok(Some(Damage::LogReplaced(Box::new(recovered)).into()));
+                }
             }
-            _ => tokio::time::sleep(CHECK_INTERVAL).await,
+            DiskJob::Restore(_, reply) if self.is_suspended => {
+                drop(reply.send(Err(StorageError::corruption("the log has failed").into())))
+            }
+            _ if self.is_suspended => {}
+            DiskJob::Write(write, reply) => {
+                if is_staged { storage.stage(&write) } else { storage.write(&write) }?;
+                (self.unsynced, self.acknowledgement) =
+                    (Some(write.id), reply.or(self.acknowledgement.take()));
+            }
+            DiskJob::Load(request) => {
+                let entries = storage.entries(request.from, request.to, request.max_bytes)?;
+                return Ok(Some(Input::Loaded { request, entries }.into()));
+            }
+            DiskJob::Snapshot(task) => return self.snapshots.run(task, storage),
+            DiskJob::Restore(meta, reply) => drop(reply.send(self.snapshots.open(meta, storage))),
         }
+        Ok(None)
+    }
+
+    fn suspend(&mut self) {
+        (self.is_suspended, self.unsynced, self.acknowledgement) = (true, None, None);
+        self.snapshots.forget();
+    }
+
+    /// Corruption does not stop a node whose log heals.
+    fn contain(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+        let cause = error.corrupt_data().filter(|_| self.healer.is_some()).map(str::to_owned).ok_or(error)?;
+        self.suspend();
+        Ok(Some(Damage::LogFailed(cause).into()))
     }
 }
 
@@ -96,29 +120,18 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         jobs: impl Iterator<Item = DiskJob>,
         mut complete: impl FnMut(EngineInput),
     ) -> Result<(), StopReason> {
-        let Self { storage, snapshots, unsynced, acknowledgement, links, .. } = self;
         for job in merged(jobs) {
-            match job {
-                DiskJob::Write(write, reply) => {
-                    storage.write(&write)?;
-                    (*unsynced, *acknowledgement) = (Some(write.id), reply.or(acknowledgement.take()));
-                }
-                DiskJob::Load(request) => {
-                    let entries = storage.entries(request.from, request.to, request.max_bytes)?;
-                    complete(Input::Loaded { request, entries }.into());
-                }
-                DiskJob::Snapshot(task) => {
-                    snapshots.run(task, storage.as_mut())?.into_iter().for_each(&mut complete)
-                }
-                DiskJob::Restore(meta, reply) => drop(reply.send(snapshots.open(meta, storage.as_mut())?)),
-            }
+            self.run_job(job, false)
+                .or_else(|error| self.contain(error))?
+                .into_iter()
+                .for_each(&mut complete);
         }
-        if let Some(newest) = unsynced.take() {
-            storage.sync()?;
-            complete(Input::Persisted(newest).into());
-            if let Some((to, envelope)) = acknowledgement.take().map(|reply| *reply) {
+        if let Some(newest) = self.unsynced.take() {
+            let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest).into()));
+            synced.or_else(|error| self.contain(error))?.into_iter().for_each(complete);
+            if let Some((to, envelope)) = self.acknowledgement.take().map(|reply| *reply) {
                 // A refusal counts as message loss.
-                let _ = links.upgrade().map(|links| links.send_envelope(to, envelope));
+                let _ = self.links.upgrade().map(|links| links.send_envelope(to, envelope));
             }
         }
         Ok(())
@@ -133,11 +146,9 @@ impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
         self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. }, _)))
     }
 
-    fn stage(&mut self, jobs: Vec<DiskJob>, _: impl FnMut(EngineInput)) -> Result<(), StopReason> {
+    fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(EngineInput)) -> Result<(), StopReason> {
         for job in merged(jobs.into_iter()) {
-            let DiskJob::Write(write, reply) = job else { unreachable!("only writes have a shared writer") };
-            self.storage.stage(&write)?;
-            (self.unsynced, self.acknowledgement) = (Some(write.id), reply.or(self.acknowledgement.take()));
+            self.run_job(job, true).or_else(|error| self.contain(error))?.into_iter().for_each(&mut complete);
         }
         Ok(())
     }
@@ -180,6 +191,5 @@ fn appends(job: &DiskJob, bytes_max: usize) -> bool {
         && cost(write) <= bytes_max
 }
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.
 const MERGED_BYTES_MAX: usize = 8 << 20;

@@ -7,6 +7,7 @@ use quorate_core::NodeId;
 
 use crate::config::Config;
 use crate::engine::{Event, Status};
+use crate::status::Availability;
 
 pub(super) struct Metrics {
     labels: [(&'static str, String); 2],
@@ -17,6 +18,9 @@ pub(super) struct Metrics {
     snapshots_installed: Counter,
     snapshots_failed: Counter,
     divergences: Counter,
+    damage: Counter,
+    /// Whether a replica that is reported repairs itself, without a membership change.
+    quarantines: bool,
     /// The `diverged_index` of each replica that is reported.
     diverged: BTreeMap<NodeId, Gauge>,
     misconfigurations: Counter,
@@ -36,6 +40,8 @@ impl Metrics {
             snapshots_failed: counter!("quorate_raft_snapshots_failed_total", &labels),
             divergences: counter!("quorate_raft_divergences_total", &labels),
             diverged: BTreeMap::new(),
+            damage: counter!("quorate_raft_damage_total", &labels),
+            quarantines: config.quarantine,
             misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
             proposals: counter!("quorate_raft_proposals_total", &labels),
             proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
@@ -64,6 +70,8 @@ impl Metrics {
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
             Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
+            Event::Damaged { .. } | Event::Quarantined { .. } => self.damage.increment(1),
+            Event::Diverged { .. } if self.quarantines => self.divergences.increment(1),
             Event::Diverged { node, index } => {
                 self.divergences.increment(1);
                 let labels = [&self.labels[..], &[("replica", node.to_string())]].concat();
@@ -89,7 +97,9 @@ impl Drop for Metrics {
 
 type Reading = fn(&Status) -> u64;
 
-const STATUS: [(&str, Reading); 9] = [
+const STATUS: [(&str, Reading); 11] = [
+    ("quorate_raft_is_quarantined", |status| (status.availability == Availability::Quarantined).into()),
+    ("quorate_raft_has_damaged_log", |status| status.has_damaged_log.into()),
     ("quorate_raft_term", |status| status.term),
     ("quorate_raft_has_leader", |status| status.leader.is_some().into()),
     ("quorate_raft_is_leader", |status| (status.leader == Some(status.node)).into()),

@@ -22,7 +22,7 @@ pub(super) struct Observer {
     /// The engine's latest status. The published one may have a higher applied index.
     status: Status,
     pub(super) token: Arc<Mutex<ReadToken>>,
-    published_token: ReadToken,
+    pub(super) published_token: ReadToken,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
 }
@@ -106,6 +106,14 @@ impl Observer {
                 %node, %replica, index,
                 "a replica's state differs from the others'; make `apply` deterministic, and start that replica empty"
             ),
+            Event::Damaged { cause } => error!(%node, %cause, "stored data is corrupt; check the disk"),
+            Event::Quarantined { cause } => {
+                error!(%node, %cause, "quarantined until a peer rebuilds the state")
+            }
+            Event::LogSetAside => {
+                warn!(%node, "renamed the corrupt log's files; rejoining as a replaced disk")
+            }
+            Event::Rebuilt => info!(%node, "the state is rebuilt"),
             Event::SnapshotFailed { reason } => {
                 error!(%node, %reason, "no snapshot was taken, so the log keeps growing")
             }

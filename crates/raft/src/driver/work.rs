@@ -8,7 +8,9 @@ use super::StopReason;
 use super::seed::SeedRequest;
 use crate::config::Config;
 use crate::engine::io::Committed;
-use crate::engine::{AdminRequest, Answer, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView};
+use crate::engine::{
+    AdminRequest, Answer, ApplyError, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView,
+};
 use crate::error::{AdminError, ProposeError, ReadError};
 use crate::identity::Instance;
 use crate::membership::Members;
@@ -120,7 +122,9 @@ pub(crate) enum Job<S: StateMachine> {
     Sync,
     Digest,
     Backup(Vec<Instance>, BackupJob),
-    Restore(oneshot::Receiver<SnapshotReader>),
+    Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
+    Scrub,
+    RewriteSessions,
 }
 
 /// A non-blocking counting semaphore.
@@ -187,6 +191,11 @@ impl<T> Waiting<T> {
         if self.free.len() == self.slots.len() {
             *self = Self::new();
         }
+    }
+
+    pub(crate) fn remove_all(&mut self) -> Vec<T> {
+        self.free = (0..self.slots.len() as u32).collect();
+        self.slots.iter_mut().filter_map(|(_, kept)| kept.take()).collect()
     }
 
     /// Removes a call. Returns `None` for a stale ID.

@@ -51,6 +51,10 @@ pub(super) fn counts(state: &mut State, from: NodeId, store: StoreId, standing: 
 /// Whether the sender's log has the same origin as this node's. An empty log fits any.
 pub(super) fn shares_origin(state: &State, from: NodeId, store: StoreId, header: &Header) -> bool {
     let (ours, theirs) = (state.identity().instance, header.instance);
+    // A node that has set its log aside still belongs to its cluster.
+    if state.is_quarantined() && state.log.last() == 0 {
+        return ours.zip(theirs).is_none_or(|(ours, theirs)| ours == theirs);
+    }
     if (ours.is_some() && ours == theirs) || state.log.last() == 0 || header.log == LogState::Empty {
         return true;
     }

@@ -6,7 +6,7 @@ mod ledger;
 mod session_file;
 
 use std::fmt;
-use std::io::Read;
+use std::io::{self, Read};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
@@ -41,6 +41,8 @@ pub struct Applier<S: StateMachine> {
     pub(super) on_disk: bool,
     pub(super) has_digest: bool,
     pub(super) application_version: u32,
+    /// The corruption that was found at the start.
+    pub(crate) damage: Option<String>,
 }
 
 /// The answer to a proposal: a response, or `None` for opening and closing a session.
@@ -65,6 +67,23 @@ impl ApplyError {
     pub(crate) fn machine(error: impl fmt::Display) -> Self {
         Self::StateMachine(error.to_string())
     }
+
+    pub(crate) fn database(error: io::Error) -> Self {
+        Self::corruption(&error).unwrap_or_else(|| Self::machine(error))
+    }
+
+    fn corruption(error: &io::Error) -> Option<Self> {
+        error
+            .get_ref()?
+            .downcast_ref::<StorageError>()
+            .filter(|error| error.is_corruption())
+            .cloned()
+            .map(Self::Storage)
+    }
+
+    pub(crate) fn corrupt_data(&self) -> Option<&str> {
+        if let Self::Storage(error) = self { error.corrupt_data() } else { None }
+    }
 }
 
 /// Commands that are collected for one call of the state machine.
@@ -81,16 +100,23 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// # Errors
     ///
-    /// [`ApplyError::StateMachine`] if the checkpoint cannot be read.
+    /// [`ApplyError::StateMachine`] if the checkpoint cannot be read. Corruption is left to
+    /// [`Engine::attach`](super::Engine::attach).
     pub fn new(mut machine: S) -> Result<Self, ApplyError> {
+        let (on_disk, codec) = (machine.as_disk().is_some(), machine.response_codec());
         let stored =
-            machine.as_disk().map(|disk| disk.checkpoint()).transpose().map_err(ApplyError::machine)?;
-        let (on_disk, codec) = (stored.is_some(), machine.response_codec());
+            machine.as_disk().map_or(Ok(None), |disk| disk.checkpoint().map_err(ApplyError::database));
+        let (stored, has_digest, damage) = match stored.and_then(|stored| Ok((stored, digest(&mut machine)?)))
+        {
+            Ok((stored, digest)) => (stored, digest.is_some(), None),
+            Err(error) => (None, true, Some(error.corrupt_data().map(str::to_owned).ok_or(error)?)),
+        };
         Ok(Self {
-            has_digest: digest(&mut machine)?.is_some(),
+            has_digest,
+            damage,
             application_version: machine.application_version(),
             machine,
-            checkpoint: stored.flatten().unwrap_or_default(),
+            checkpoint: stored.unwrap_or_default(),
             codec,
             session_file: SessionFile::default(),
             interceptor: AssertUnwindSafe(None),
@@ -182,7 +208,7 @@ impl<S: StateMachine> Applier<S> {
         }
         let context = self.checkpoint.ledger.context(id.index);
         match (self.machine.as_disk(), &*self.interceptor) {
-            (Some(disk), _) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::machine)?,
+            (Some(disk), _) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::database)?,
             (None, Some(interceptor)) => interceptor.migrate(&mut self.machine, from + 1..=to, &context),
             (None, None) => self.machine.migrate(from + 1..=to, &context),
         }
@@ -255,7 +281,7 @@ impl<S: StateMachine> Applier<S> {
             return Ok(());
         }
         let responses = match (self.machine.as_disk(), &*self.interceptor) {
-            (Some(disk), _) => disk.apply(commands, &pending.contexts).map_err(ApplyError::machine)?,
+            (Some(disk), _) => disk.apply(commands, &pending.contexts).map_err(ApplyError::database)?,
             (None, Some(interceptor)) => interceptor.apply(&mut self.machine, commands, &pending.contexts),
             (None, None) => self.machine.apply_with(commands, &pending.contexts),
         };
@@ -284,7 +310,7 @@ impl<S: StateMachine> Applier<S> {
         let (index, ledger) = (self.checkpoint.applied.index, &mut self.checkpoint.ledger);
         self.session_file.load(ledger)?;
         let is_stored = self.session_file.store_if_due(ledger, index)?;
-        disk.commit(&self.checkpoint, sync || is_stored).map_err(ApplyError::machine)?;
+        disk.commit(&self.checkpoint, sync || is_stored).map_err(ApplyError::database)?;
         if is_stored {
             self.session_file.remove_others(index)?;
         }
@@ -322,7 +348,7 @@ impl<S: StateMachine> Applier<S> {
         self.session_file.load(&mut self.checkpoint.ledger)?;
         let is_revised = self.checkpoint.ledger.application.is_some();
         let state = match self.machine.as_disk() {
-            Some(disk) => disk.snapshot().map_err(ApplyError::machine)?,
+            Some(disk) => disk.snapshot().map_err(ApplyError::database)?,
             None if is_revised => self.machine.self_describing_snapshot(),
             None => self.machine.snapshot_writer(),
         };
@@ -366,11 +392,34 @@ impl<S: StateMachine> Applier<S> {
             ledger.application.max(configuration.revision.map(|revision| revision.application));
         self.check_version()?;
         let mut state = first.as_slice().chain(snapshot);
-        let restored = match self.machine.as_disk() {
-            Some(disk) => disk.restore(&mut state).map_err(RestoreError::from),
-            None => self.machine.restore_from(&mut state),
-        };
-        restored.map_err(ApplyError::machine)
+        match self.machine.as_disk() {
+            Some(disk) => disk.restore(&mut state).map_err(|error| {
+                ApplyError::corruption(&error)
+                    .unwrap_or_else(|| ApplyError::machine(RestoreError::from(error)))
+            }),
+            None => self.machine.restore_from(&mut state).map_err(ApplyError::machine),
+        }
+    }
+}
+
+/// What `Node` needs to find and repair corruption.
+#[cfg(feature = "driver")]
+impl<S: StateMachine> Applier<S> {
+    pub(crate) fn scrub(&mut self, bytes: usize) -> Result<bool, ApplyError> {
+        self.machine.as_disk().map_or(Ok(true), |disk| disk.scrub(bytes).map_err(ApplyError::database))
+    }
+
+    pub(crate) fn check_damage(&mut self) -> Result<(), ApplyError> {
+        self.machine.as_disk().map_or(Ok(()), |disk| disk.check_damage().map_err(ApplyError::database))
+    }
+
+    pub(crate) fn has_known_path(&mut self) -> bool {
+        self.machine.as_disk().is_some_and(|disk| disk.is_at_known_path())
+    }
+
+    /// Has the next commit write the file of idle sessions again, if there is one.
+    pub(crate) fn rewrite_sessions(&mut self) {
+        self.session_file.is_suspect = self.checkpoint.ledger.delta.is_some();
     }
 }
 
@@ -395,7 +444,7 @@ fn configuration(membership: &Membership) -> Result<Configuration, StorageError>
 
 fn digest(machine: &mut impl StateMachine) -> Result<Option<u64>, ApplyError> {
     match machine.as_disk() {
-        Some(disk) => disk.state_digest().map_err(ApplyError::machine),
+        Some(disk) => disk.state_digest().map_err(ApplyError::database),
         None => Ok(machine.state_digest()),
     }
 }

@@ -56,6 +56,11 @@ impl Applying {
         self.batches.clear();
     }
 
+    /// Hands nothing over until the next restore.
+    pub(super) fn suspend(&mut self) {
+        self.restoring = Some(Index::MAX);
+    }
+
     /// The state machine's database already holds the entries up to `index`.
     pub(super) fn resume(&mut self, index: Index) {
         (self.dispatched, self.applied, self.restoring) = (index, index, None);

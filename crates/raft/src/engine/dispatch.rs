@@ -13,6 +13,9 @@ use crate::message::{Message, Payload};
 impl Engine {
     /// Handles a peer's message, and sleeps or wakes accordingly.
     pub(super) fn receive(&mut self, from: NodeId, envelope: Envelope) {
+        if self.is_suspended() && !self.admit_while_suspended(from, &envelope) {
+            return;
+        }
         let is_last_heartbeat = sleep::is_last_heartbeat(&self.state, &envelope);
         if !sleep::is_reply(&self.state, &envelope) {
             self.wake(self.state.leader() != Some(from));
@@ -46,6 +49,7 @@ impl Engine {
                 }
                 return;
             }
+            Control::Repair(message) => return self.repair_received(sender, message),
             // A removed node hears of no new term, but must still learn how its calls ended.
             Control::Query { .. } => true,
             Control::Report { .. } => sender.term >= state.term(),

@@ -114,6 +114,22 @@ pub enum Event {
     /// On a leader with a [`Seed`](crate::Seed): it has changed the members, or tried to.
     #[doc(alias = "autopilot")]
     Decided(Box<Decision>),
+    /// A snapshot or an unneeded part of the log is corrupt. The node goes on serving while it [repairs](crate::manual::repair) that.
+    #[non_exhaustive]
+    Damaged {
+        /// The file, and what is wrong with it.
+        cause: String,
+    },
+    /// This node has stopped serving, because its state has diverged or is corrupt, or its log has failed.
+    #[non_exhaustive]
+    Quarantined {
+        /// What was found.
+        cause: String,
+    },
+    /// This node has renamed the files of its corrupt log, and rejoins as a replaced disk.
+    LogSetAside,
+    /// A leader's snapshot has replaced this node's quarantined state.
+    Rebuilt,
 }
 
 /// A node's Raft role (Raft, figure 4; Ongaro's thesis, section 9.6).

@@ -10,6 +10,9 @@ impl Engine {
         if let Err(problem) = versions::check_own(&self.state) {
             return self.state.stop(problem);
         }
+        if self.state.is_quarantined() {
+            self.flush_quarantine();
+        }
         let has_admin_work = self.state.attachment.replaying.is_some() || self.admin.deadline().is_some();
         if has_admin_work || !self.membership.is_settled(&self.state) {
             self.flush_membership();
@@ -27,6 +30,10 @@ impl Engine {
         if self.state.is_leader() {
             if self.state.attachment.has_digest && self.verification.advance(&mut self.state, &self.sleep) {
                 self.wake(false);
+                if let Some(index) = self.verification.take_own_contradiction() {
+                    self.contradicted(index);
+                    self.state.dirty = true;
+                }
             }
             replication::flush_appends(&mut self.state);
         }

@@ -128,7 +128,9 @@ impl Readiness {
             || self.unapplied.is_some_and(is_overdue)
             // Until it has its vote back, the cluster may not survive the next restart.
             || (state.config.promote_replaced_disks && state.configuration().is_replaced(state.node(), state.store()));
-        if self.is_removed(state) {
+        if state.is_quarantined() {
+            Availability::Quarantined
+        } else if self.is_removed(state) {
             Availability::NotMember
         } else if state.leader().is_none() {
             Availability::NoLeader
@@ -158,6 +160,9 @@ impl Readiness {
 
     /// The answer for proposals that have not left this node, if waiting would not help.
     pub(super) fn proposal_refusal(&self, state: &State, download: Download) -> Option<ProposeError> {
+        if state.is_quarantined() {
+            return Some(ProposeError::Quarantined);
+        }
         if self.is_removed(state) {
             return Some(ProposeError::Misconfigured(state.not_member()));
         }
@@ -166,6 +171,9 @@ impl Readiness {
 
     /// The same for reads.
     pub(super) fn read_refusal(&self, state: &State, download: Download) -> Option<ReadError> {
+        if state.is_quarantined() {
+            return Some(ReadError::Quarantined);
+        }
         if self.is_removed(state) {
             return Some(ReadError::Misconfigured);
         }

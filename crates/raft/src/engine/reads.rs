@@ -85,6 +85,9 @@ impl Reads {
     }
 
     pub(super) fn read(&mut self, state: &mut State, applying: &Applying, id: ReadId, level: ReadLevel) {
+        if state.is_quarantined() {
+            return state.outbox.push(Output::ReadFailed { id, error: ReadError::Quarantined });
+        }
         if self.count >= state.config.reads_max {
             return state.outbox.push(Output::ReadFailed { id, error: ReadError::Overloaded });
         }

@@ -17,7 +17,7 @@ use self::backlog::Backlog;
 pub(super) use self::leadership::Leadership;
 use self::progress::Mode;
 pub(super) use self::progress::Progress;
-pub(super) use self::snapshot::{Chunk, chunk_loaded, snapshot_window_received};
+pub(super) use self::snapshot::{Chunk, chunk_loaded, rebuild_requested, snapshot_window_received};
 use super::state::{Flags, State};
 use super::{Event, lease};
 use crate::entry::{EntryId, Index};
@@ -216,6 +216,12 @@ pub(super) fn call_forwarded(state: &mut State, from: NodeId) {
     let until = state.now + state.config.election_timeout_max;
     if let Some(peer) = peer(state, from) {
         peer.callers_until = until;
+    }
+}
+
+pub(super) fn peer_is_damaged(state: &mut State, node: NodeId, until: Time) {
+    if let Some(peer) = peer(state, node) {
+        peer.damaged_until = until;
     }
 }
 

@@ -29,6 +29,9 @@ pub(super) struct Snapshotting {
     incoming: Incoming,
     /// The calls that wait for a snapshot, each with the index that it must cover.
     requests: Vec<(u64, Index)>,
+    /// For a repair: an index that a snapshot must cover, and one through which the log is then to be discarded.
+    required: Index,
+    unwanted: Option<Index>,
 }
 
 impl Snapshotting {
@@ -49,11 +52,32 @@ impl Snapshotting {
 
     /// `bytes` is the snapshot's size, or `None` if the state machine's database stands in for its data.
     pub(super) fn taken(&mut self, state: &mut State, last: EntryId, data: Bytes, bytes: Option<u64>) {
-        self.compaction.finish(state, last, data, bytes);
+        if state.rebuild_from.is_none() {
+            self.compaction.finish(state, last, data, bytes);
+        }
+    }
+
+    pub(super) fn required(&self) -> Index {
+        self.required
+    }
+
+    pub(super) fn require(&mut self, index: Index) {
+        self.required = self.required.max(index);
+    }
+
+    pub(super) fn require_without_log(&mut self, index: Index) {
+        self.require(index);
+        self.unwanted = Some(index);
+    }
+
+    /// No snapshot will come of the one that was started.
+    pub(super) fn abort(&mut self) {
+        self.compaction.abort();
+        (self.required, self.unwanted) = (0, None);
     }
 
     pub(super) fn failed(&mut self, state: &mut State, reason: String) {
-        self.compaction.abort();
+        self.abort();
         for (id, _) in self.requests.drain(..) {
             state.outbox.push(EngineOutput::AdminDone {
                 id,
@@ -84,6 +108,11 @@ impl Snapshotting {
     pub(super) fn flush(&mut self, state: &mut State, applying: &Applying, membership: &Membership) {
         if state.attachment.is_bincode.is_some() {
             self.conversion.advance(state, applying, &mut self.compaction);
+        }
+        if self.required <= state.log.snapshot().index {
+            self.unwanted.take_if(|through| self.compaction.discard_unless_needed(state, *through));
+        } else if self.required <= applying.dispatched() {
+            self.compaction.start(state, applying);
         }
         if !self.requests.is_empty() {
             self.answer_requests(state, applying, membership);

@@ -42,6 +42,8 @@ pub(super) struct State {
     pub(super) outbox: Outbox,
     /// Whether the engine must flush before its next output.
     pub(super) dirty: bool,
+    /// While a quarantined node waits for a snapshot: the lowest index of one that it takes although its log has the entries.
+    pub(super) rebuild_from: Option<Index>,
     role: Role,
     leader: Option<NodeId>,
     disk: StoreId,
@@ -73,6 +75,8 @@ pub(super) struct Attachment {
     pub(super) is_bincode: Option<fn(&[u8]) -> bool>,
     /// Whether an entry leaves the cache once it is applied and, on a leader, replicated to all peers.
     pub(super) releases_entries: bool,
+    /// Whether the driver can replace a corrupt log.
+    pub(super) heals: bool,
 }
 
 impl Attachment {
@@ -114,6 +118,7 @@ impl State {
             clocks: Clocks::default(),
             outbox,
             dirty: true,
+            rebuild_from: None,
             role: Role::Follower,
             leader: None,
             disk,
@@ -140,6 +145,16 @@ impl State {
 
     pub(super) fn identity(&self) -> Identity {
         self.identity
+    }
+
+    pub(super) fn is_quarantined(&self) -> bool {
+        self.identity.quarantined
+    }
+
+    /// A leader's snapshot up to this index has nothing to add.
+    #[inline]
+    pub(super) fn useless_snapshot(&self) -> Index {
+        self.rebuild_from.map_or(self.log.commit(), |from| self.log.commit().min(from - 1))
     }
 
     pub(super) fn set_identity(&mut self, identity: Identity) {

@@ -41,6 +41,8 @@ pub struct Status {
     pub has_bincode_data: bool,
     /// Whether the node can answer proposals and linearizable reads.
     pub availability: Availability,
+    /// Whether its log is known to be corrupt, so that it would not open again.
+    pub has_damaged_log: bool,
 }
 
 /// Whether a node can answer proposals and linearizable reads, as far as it knows.
@@ -58,4 +60,6 @@ pub enum Availability {
     CatchingUp,
     /// The node was removed, or has not been added yet.
     NotMember,
+    /// The node's data is corrupt or has diverged. It answers no call until it is [rebuilt](crate::manual::repair).
+    Quarantined,
 }

@@ -1,10 +1,12 @@
 //! The engine's requests to [`Snapshots`](super::Snapshots), and their results.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::NodeId;
 
 use crate::entry::{EntryId, Index, Term};
-use crate::storage::SnapshotMeta;
+use crate::storage::{Recovered, SnapshotMeta};
 
 /// Work for [`Snapshots::run`](super::Snapshots::run).
 #[derive(Clone, Debug)]
@@ -24,12 +26,50 @@ pub(crate) enum Task {
     Sweep(Index),
     /// Removes one of them.
     Remove,
+    /// Only `Node` carries it out, and only its own inputs lead to it.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    Heal(HealStep),
+}
+
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "driver"), allow(dead_code))]
+pub(crate) enum HealStep {
+    /// The engine has forgotten its log, and its pending calls.
+    Suspend,
+    /// A leader has confirmed a quorum without this node.
+    Confirmed { is_suspended: bool, valid_for: Duration },
+}
+
+/// What a driver has found out about corruption, with a description.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "driver"), allow(dead_code))]
+pub(crate) enum Damage {
+    /// A snapshot up to this index is corrupt.
+    Snapshot(Index, String),
+    /// The state machine is corrupt, and ignores all work until a restore.
+    State(String),
+    /// The log still works but would not open again, or that is over.
+    Log(Option<String>),
+    /// A log that heals cannot be used any more.
+    LogFailed(String),
+    /// Such a log has been replaced.
+    LogReplaced(Box<Recovered>),
+}
+
+impl From<Damage> for super::EngineInput {
+    fn from(damage: Damage) -> Self {
+        Self::Snapshot(SnapshotDone(Completion::Damage(damage)))
+    }
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Completion {
     /// A local snapshot of `bytes` is written. `data` is what the log's storage must hold.
-    Taken { last: EntryId, data: Bytes, bytes: u64 },
+    Taken {
+        last: EntryId,
+        data: Bytes,
+        bytes: u64,
+    },
     /// The state machine's database is durable up to this entry.
     Synced(EntryId),
     /// The stored snapshot has no data to send, because the database stands in for it.
@@ -42,6 +82,7 @@ pub(crate) enum Completion {
     Failed(String),
     /// The state's digest at this index.
     Digest(Index, Option<u64>),
+    Damage(Damage),
 }
 
 /// Identifies a leader's snapshot. Two leaders may serialize the same state differently.

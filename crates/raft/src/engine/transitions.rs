@@ -12,8 +12,9 @@ use crate::envelope::{Control, Pulse};
 impl Engine {
     pub(super) fn election_timeout(&mut self) {
         if self.election.time_out(&mut self.state) {
+            let may_campaign = self.quarantine_allows_campaign();
             self.set_leader(None);
-            if self.election.start(&mut self.state) {
+            if may_campaign && self.election.start(&mut self.state) {
                 self.campaign(false);
             }
         }
@@ -21,6 +22,9 @@ impl Engine {
 
     /// Starts the election that the leader ordered when its log ended at `last`.
     pub(super) fn timeout_now(&mut self, last: Index) {
+        if self.state.is_quarantined() {
+            return;
+        }
         if last == self.state.log.last() && self.state.has_vote_in(self.state.configuration()) {
             self.election.reset_timer(&mut self.state);
             self.campaign(true);
@@ -148,6 +152,7 @@ impl Engine {
         let (log, calls) =
             (&self.state.log, [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()]);
         calls == [None; 3]
+            && self.repair_deadline().is_none()
             && !self.snapshots.is_converting(&self.state)
             && log.commit() == log.last()
             && log.stable() == log.commit()

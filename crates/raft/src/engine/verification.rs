@@ -9,12 +9,12 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use super::applying::Applying;
-use super::replication::Progress;
+use super::replication::{Leadership, Progress};
 use super::sleep::Sleep;
 use super::state::State;
 use super::{EngineOutput, Event};
 use crate::entry::{Index, Term};
-use crate::envelope::Control;
+use crate::envelope::{Control, Repair};
 
 /// An application version and a digest. States of different versions are not compared.
 type Digest = (u32, u64);
@@ -31,6 +31,8 @@ pub(super) struct Verification {
     /// The earliest time for the next round by the config, and by the cost of a digest.
     next_round: Time,
     affordable: Time,
+    /// The index of the last digest that this node gave, and whether its own round found a quorum against it.
+    answered: Option<(Index, bool)>,
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +46,25 @@ struct Round {
 }
 
 impl Round {
+    /// The digest that a quorum of voters has.
+    fn agreed(&self, state: &State) -> Option<Digest> {
+        let store = |node| {
+            if node == state.node() { Some(state.store()) } else { state.leadership()?.peer(node)?.store }
+        };
+        let has_quorum = |digest: &Digest| {
+            state
+                .configuration()
+                .has_quorum(|node| store(node).filter(|_| self.digests.get(&node) == Some(&Some(*digest))))
+        };
+        self.digests().map(|(_, digest)| digest).find(has_quorum)
+    }
+
+    fn differing_from(&self, reference: Digest) -> impl Iterator<Item = NodeId> {
+        self.digests()
+            .filter(move |(_, digest)| digest.0 == reference.0 && *digest != reference)
+            .map(|(node, _)| node)
+    }
+
     fn digests(&self) -> impl Iterator<Item = (NodeId, Digest)> {
         self.digests.iter().filter_map(|(node, digest)| Some((*node, (*digest)?)))
     }
@@ -68,6 +89,21 @@ impl Verification {
         self.verified.remove(&node);
     }
 
+    pub(super) fn gave_digest_at(&self, index: Index) -> bool {
+        self.answered.is_some_and(|(at, _)| at == index)
+    }
+
+    pub(super) fn take_own_contradiction(&mut self) -> Option<Index> {
+        self.answered
+            .as_mut()
+            .and_then(|(index, is_contradicted)| std::mem::take(is_contradicted).then_some(*index))
+    }
+
+    /// The state is about to be replaced.
+    pub(super) fn forget_digest(&mut self) {
+        (self.answered, self.target, self.round) = (None, None, None);
+    }
+
     /// The index beyond which nothing may be applied, because a digest is owed there.
     pub(super) fn target(&self) -> Option<Index> {
         self.target
@@ -79,13 +115,16 @@ impl Verification {
             return false;
         };
         let Some(interval) = state.config.divergence_check_interval else { return false };
+        // Snapshots wait for the first round of a term.
+        let is_urgent = state.config.quarantine && leadership.dissent.is_none();
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
             // A group that is about to sleep has no later chance.
             let is_due = self.next_round.max(state.started + interval) <= state.now
                 || (self.last != index && sleep.is_idle(state));
-            if is_due && self.affordable <= state.now && !sleep.is_asleep() && self.has_unverified_peer(state)
-            {
+            let is_due = (is_due && self.affordable <= state.now)
+                || (is_urgent && leadership.has_committed_in_term(state));
+            if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
                 self.last = index;
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
                 self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
@@ -99,20 +138,44 @@ impl Verification {
             .peers()
             .iter()
             .all(|(node, peer)| round.digests.contains_key(node) || !peer.is_reachable(state));
-        if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(interval) {
+        let patience = if is_urgent { state.config.election_timeout_max } else { interval };
+        if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
         let (index, outliers) = (round.index, round.outliers(state.node()));
-        let pause = if outliers.is_empty() { interval } else { interval.max(PAUSE_AFTER_ALARM) };
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        self.round = None;
-        self.next_round = state.now + pause;
+        let is_repaired =
+            self.round.take().is_some_and(|round| state.config.quarantine && self.judge(state, &round));
+        self.next_round = state.now
+            + if outliers.is_empty() || is_repaired { interval } else { interval.max(PAUSE_AFTER_ALARM) };
         self.affordable = state.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
         for &node in &outliers {
             broadcast(state, &Control::Diverged(index, node));
             state.event(Event::Diverged { node, index });
         }
         !outliers.is_empty()
+    }
+
+    /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
+    fn judge(&mut self, state: &mut State, round: &Round) -> bool {
+        let (agreed, own) = (round.agreed(state), round.digests.get(&state.node()).copied().flatten());
+        for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
+            // The message can be lost.
+            self.verified.remove(&node);
+            if node == state.node() {
+                self.answered = Some((round.index, true));
+            } else {
+                state.send_control(node, Control::Repair(Repair::Contradicted(round.index)));
+            }
+        }
+        if let Some(leadership) = state.leadership_mut() {
+            let dissent = leadership.dissent.get_or_insert_default();
+            dissent.retain(|node| agreed.is_none() && !round.digests.contains_key(node));
+            dissent.extend(
+                own.filter(|_| agreed.is_none()).into_iter().flat_map(|own| round.differing_from(own)),
+            );
+        }
+        agreed.is_some()
     }
 
     fn has_unverified_peer(&self, state: &State) -> bool {
@@ -136,7 +199,7 @@ impl Verification {
     }
 
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
-        if state.attachment.has_digest {
+        if state.attachment.has_digest && !state.is_quarantined() {
             self.target = Some(index);
         } else {
             self.digest_computed(state, index, None);
@@ -157,7 +220,8 @@ impl Verification {
     }
 
     pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<u64>) {
-        let digest = state.attachment.application_version.zip(digest);
+        let digest = state.attachment.application_version.zip(digest).filter(|_| !state.is_quarantined());
+        self.answered = digest.map(|_| (index, false));
         match state.leader() {
             Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
             Some(leader) => state.send_control(leader, Control::Digest(index, digest)),
@@ -183,6 +247,23 @@ impl Verification {
             round.digests.insert(from, digest);
         }
     }
+}
+
+/// A copy of a disputed state would count as a second witness for it, and could outvote the correct replica.
+pub(super) fn may_send_snapshot(state: &State) -> bool {
+    let is_checked = state.config.quarantine
+        && state.attachment.has_digest
+        && state.config.divergence_check_interval.is_some()
+        && state.log.committed_configuration().revision.is_some();
+    // The snapshot may be what the quorum lacks, so neither a stuck round nor a stopped dissenter holds it back for long.
+    let is_undisputed = |leadership: &Leadership| match &leadership.dissent {
+        None => state.now.since(leadership.elected()) >= state.config.election_timeout_max.saturating_mul(3),
+        Some(dissent) => dissent
+            .iter()
+            .filter_map(|node| leadership.peer(*node))
+            .all(|peer| !peer.is_reachable(state) && leadership.reaches_quorum(state)),
+    };
+    !state.is_quarantined() && (!is_checked || state.leadership().is_some_and(is_undisputed))
 }
 
 fn broadcast(state: &mut State, control: &Control) {

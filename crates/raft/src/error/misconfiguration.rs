@@ -132,6 +132,17 @@ pub enum Misconfiguration {
         /// The cluster's version.
         cluster: u32,
     },
+    /// This node's data is corrupt, and no peer can [repair](crate::manual::repair) it.
+    #[error(
+        "this node's data is damaged and was not repaired ({damage}); if a majority is intact, start those nodes and \
+         restart this one; otherwise run `quorate-admin recover` on a node that `quorate-admin verify` finds intact, or \
+         restore a backup"
+    )]
+    #[non_exhaustive]
+    Unrepairable {
+        /// What is corrupt, and what kept it from being repaired.
+        damage: String,
+    },
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {

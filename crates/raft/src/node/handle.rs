@@ -29,20 +29,32 @@ impl<S: StateMachine> Handle for Node<S> {
         self.0.driver.events(Node::events(self).into())
     }
 
-    /// Succeeds while the node runs and is [`Availability::Ready`]. It sends no message, so a partition is noticed
+    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log. It sends no message, so a partition is noticed
     /// after an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     ///
     /// With an [autopilot](crate::seed::Autopilot), a process that starts without a vote first waits until it has one, or
     /// is a stable spare beside a full set of voters. It is then safe to stop another node.
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.driver.health()?;
-        if let Some(doubt) = self.doubt() {
+        let status = Node::status(self);
+        if status.has_damaged_log {
+            return Err(Unhealthy::new(
+                "this node's log is corrupt; with `Log::open_healing` it is replaced once a majority works without this \
+                 node, and otherwise start the node on an empty directory; if no majority is intact, use \
+                 `quorate-admin recover` or restore a backup",
+            ));
+        }
+        if let Some(doubt) = self.doubt().filter(|_| status.availability != Availability::Quarantined) {
             return Err(Unhealthy::new(doubt.to_string()));
         }
-        Err(Unhealthy::new(match Node::status(self).availability {
+        Err(Unhealthy::new(match status.availability {
             Availability::Ready if self.0.seeding.as_ref().is_none_or(Seeding::is_settled) => return Ok(()),
             Availability::Ready => {
                 "the autopilot has yet to give this node a vote, or to find that it needs none"
+            }
+            Availability::Quarantined => {
+                "this node's state is corrupt or has diverged, and is quarantined until a leader rebuilds it; if no \
+                 intact node can lead, use `quorate-admin recover` or restore a backup"
             }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
             Availability::CatchingUp => {

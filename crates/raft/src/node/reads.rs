@@ -114,7 +114,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`ReadError::Overloaded`] or [`ReadError::Stopped`].
+    /// [`ReadError::Overloaded`], [`ReadError::Quarantined`] or [`ReadError::Stopped`].
     #[doc(alias = "stale read")]
     pub async fn local<R: Send + 'static>(
         &self,

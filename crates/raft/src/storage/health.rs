@@ -1,7 +1,9 @@
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::StorageError;
+use crate::identity::Identity;
 
 /// A test that a storage is still usable, from [`Storage::health_check`](super::Storage::health_check).
 ///
@@ -13,7 +15,50 @@ pub struct HealthCheck {
     /// Locked by the node that runs the check. It keeps the failure for the others.
     #[cfg(feature = "driver")]
     pub(crate) turn: Arc<tokio::sync::Mutex<Option<StorageError>>>,
+    /// What a `Log` adds, with the group that this value is for. It travels here because wrappers already forward the check.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    pub(crate) maintenance: Option<(Arc<dyn Maintenance>, u64)>,
+    /// Passes the findings to each group's node.
+    #[cfg(feature = "driver")]
+    pub(crate) listeners: Arc<std::sync::Mutex<std::collections::BTreeMap<u64, std::sync::Weak<Listener>>>>,
 }
+
+#[cfg(feature = "driver")]
+pub(crate) type Listener = dyn Fn(crate::engine::tasks::Damage) + Send + Sync;
+
+/// The background work on a log that groups may share. The calls block.
+#[cfg_attr(not(feature = "driver"), allow(dead_code))]
+pub(crate) trait Maintenance: Send + Sync {
+    /// Marks the end of an idle log, and scrubs a little. Called once in each [`TICK`].
+    fn tick(&self, scrub_interval: Option<Duration>) -> Findings;
+
+    /// Whether a corrupt log may be set aside. It does not block.
+    fn heals(&self) -> bool;
+
+    /// A group's node and cluster, from outside the log.
+    fn identity(&self, group: u64) -> Option<Identity>;
+
+    /// Records for a while that a group has a quorum without this log, and whether its node has stopped using the log. Once all
+    /// groups have the quorum, the log fails. Once all have also stopped, it is replaced. Returns whether the log is sound.
+    fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError>;
+}
+
+#[derive(Default)]
+#[cfg_attr(not(feature = "driver"), allow(dead_code))]
+pub(crate) struct Findings {
+    /// The known corruption of the log.
+    pub(crate) log: Option<String>,
+    /// Whether the previous tick reported some.
+    pub(crate) was_damaged: bool,
+
+    /// A group's corrupt snapshot file.
+    pub(crate) snapshot: Option<(u64, String)>,
+    /// Why a file could not be verified.
+    pub(crate) skipped: Option<String>,
+}
+
+#[cfg_attr(not(any(feature = "driver", feature = "wal")), allow(dead_code))]
+pub(crate) const TICK: Duration = Duration::from_millis(250);
 
 impl HealthCheck {
     /// Wraps a function that may block. It can run beside the storage's calls, and just after the storage is dropped,
@@ -23,7 +68,16 @@ impl HealthCheck {
             check: Arc::new(check),
             #[cfg(feature = "driver")]
             turn: Arc::default(),
+            maintenance: None,
+            #[cfg(feature = "driver")]
+            listeners: Arc::default(),
         }
+    }
+
+    /// The maintenance of a log that heals, and the group.
+    #[cfg(feature = "driver")]
+    pub(crate) fn healer(&self) -> Option<(Arc<dyn Maintenance>, u64)> {
+        self.maintenance.clone().filter(|(log, _)| log.heals())
     }
 
     /// Runs the check once.

@@ -1,15 +1,21 @@
+mod errors;
 mod files;
+mod healer;
+mod identities;
+mod maintenance;
 mod shared;
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use quorate_core::NodeId;
 use quorate_wal::{Directory, Disk, Error as WalError, StreamId};
 
-use self::files::Files;
-use self::shared::{Shared, lock};
+use self::errors::{damaged, failed, opening, reading};
+use self::files::{Files, root_cause};
+use self::healer::Healer;
+use self::shared::{Device, Shared, lock};
 use super::claim::Token;
 use super::layout::{
     ENTRY_HEAD_BYTES, decode_entry, decode_snapshot, decode_state, encode_entry, encode_snapshot,
@@ -44,7 +50,6 @@ use crate::identity::Identity;
 /// ```
 #[doc(alias("WAL", "write-ahead log"))]
 pub struct Log<D: Disk = Directory> {
-    wal: Arc<Mutex<quorate_wal::Log<D>>>,
     shared: Arc<Shared<D>>,
     token: Token,
     group: u64,
@@ -89,10 +94,21 @@ impl Log {
     /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
     /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        let config = quorate_wal::Config { sealed_bytes_max: SNAPSHOT_BYTES_MAX, ..Default::default() };
-        let limits = Limits::of(&config);
-        let wal = quorate_wal::Log::open_with(path, config).map_err(opening)?;
-        Ok(Self::first(wal, limits, true))
+        Self::with_disk(directory(path.as_ref())?, default_config())
+    }
+
+    /// Like [`open`](Log::open), for a node that [heals from its peers](crate::manual::repair) if the log is corrupt, now or later.
+    /// The node also turns [`quarantine`](crate::Config::quarantine) on.
+    ///
+    /// Once a leader of its cluster confirms a quorum without it, the node renames the log's files to `*.damaged-N` and rejoins as a
+    /// replaced disk. It deletes none of them.
+    ///
+    /// # Errors
+    ///
+    /// As for `open`, but corruption is an error only if nothing is left that names the node and its cluster.
+    #[doc(alias("self-healing", "repair"))]
+    pub fn open_healing(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        Self::with_disk_healing(directory(path.as_ref())?, default_config())
     }
 }
 
@@ -108,7 +124,22 @@ impl<D: Disk> Log<D> {
     pub fn with_disk(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
         let (limits, concurrent) = (Limits::of(&config), disk.concurrent());
         let wal = quorate_wal::Log::with_disk(disk, config).map_err(opening)?;
-        Ok(Self::first(wal, limits, concurrent))
+        Ok(Self::on(Arc::new(Shared::new(Device::new(Ok(wal), None), concurrent)), limits, 0))
+    }
+
+    /// [`Log::open_healing`] on any [`Disk`].
+    ///
+    /// # Errors
+    ///
+    /// As for [`Log::open_healing`].
+    pub fn with_disk_healing(disk: D, config: quorate_wal::Config) -> Result<Self, StorageError> {
+        let (limits, concurrent) = (Limits::of(&config), disk.concurrent());
+        let mut healer = Healer::new(disk, config)?;
+        let wal = match healer.open() {
+            Err(error) if error.is_corruption() && healer.salvage_identities()? => Err(error),
+            wal => Ok(wal?),
+        };
+        Ok(Self::on(Arc::new(Shared::new(Device::new(wal, Some(healer)), concurrent)), limits, 0))
     }
 
     /// Returns the storage of another group on the same log. Keep only one for each group, because two would
@@ -116,7 +147,7 @@ impl<D: Disk> Log<D> {
     ///
     /// The groups' nodes share one writer thread, and each sync makes all their writes durable.
     pub fn group(&self, group: u64) -> Self {
-        Self::on(Arc::clone(&self.wal), Arc::clone(&self.shared), self.limits, group)
+        Self::on(Arc::clone(&self.shared), self.limits, group)
     }
 
     /// An ID for the node that runs on this log, which needs no configuration: the one that the log records, or else one
@@ -128,7 +159,15 @@ impl<D: Disk> Log<D> {
     ///
     /// [`StorageError::Damaged`] if the recorded state cannot be read.
     pub fn node_id(&self) -> Result<NodeId, StorageError> {
-        let wal = lock(&self.wal);
+        let wal = lock(&self.shared.device.wal);
+        let wal = match &*wal {
+            Ok(wal) => wal,
+            Err(error) => {
+                let identities = self.shared.device.identities();
+                let identity = identities.get(&self.group).or(identities.values().next());
+                return identity.map(|identity| identity.node).ok_or_else(|| error.clone());
+            }
+        };
         for state in [self.stream()].into_iter().chain(wal.streams()).filter_map(|stream| wal.state(stream)) {
             let (hard, _) = decode_state(state).map_err(|error| damaged("the hard state", error))?;
             if let Some(identity) = Identity::read(&hard) {
@@ -140,7 +179,10 @@ impl<D: Disk> Log<D> {
 
     /// The groups that have stored data, in order.
     pub fn groups(&self) -> Vec<u64> {
-        lock(&self.wal).streams().map(StreamId::get).collect()
+        match &*lock(&self.shared.device.wal) {
+            Ok(wal) => wal.streams().map(StreamId::get).collect(),
+            Err(_) => self.shared.device.identities().into_keys().collect(),
+        }
     }
 
     /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the group:
@@ -154,23 +196,18 @@ impl<D: Disk> Log<D> {
         let _claim = log.claim()?;
         log.guarded(|log, wal| {
             // The hard state goes last: a snapshot without it would look like a store that never voted.
-            let files = Files::new(wal.sealed(), group);
+            let files = log.files();
             log.snapshot_names(wal)?
                 .iter()
                 .try_for_each(|(_, name)| wal.remove_sealed(name).map(drop).map_err(failed))?;
             files.list()?.iter().try_for_each(|name| files.remove(name))?;
-            wal.remove_stream(log.stream()).and_then(|()| wal.commit()).map_err(failed)
+            wal.remove_stream(log.stream()).and_then(|()| wal.commit()).map_err(failed)?;
+            log.shared.device.record(group, None)
         })
     }
 
-    fn first(wal: quorate_wal::Log<D>, limits: Limits, concurrent: bool) -> Self {
-        let shared = Arc::new(Shared::new(wal.sealed(), concurrent));
-        Self::on(Arc::new(Mutex::new(wal)), shared, limits, 0)
-    }
-
-    fn on(wal: Arc<Mutex<quorate_wal::Log<D>>>, shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
+    fn on(shared: Arc<Shared<D>>, limits: Limits, group: u64) -> Self {
         Self {
-            wal,
             shared,
             token: None,
             group,
@@ -188,6 +225,10 @@ impl<D: Disk> Log<D> {
         StreamId::new(self.group)
     }
 
+    fn files(&self) -> Files<D> {
+        Files::new(&self.shared.device.files, self.group)
+    }
+
     /// Runs an operation, and returns its error from all later ones.
     fn guarded<R>(
         &mut self,
@@ -196,18 +237,20 @@ impl<D: Disk> Log<D> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
-        let wal = Arc::clone(&self.wal);
-        let mut wal = lock(&wal);
+        let device = Arc::clone(&self.shared.device);
+        let mut wal = lock(&device.wal);
         // Under the lock, so that a previous owner's last write comes before the next one's recovery.
         self.shared.admit(self.group, &self.token)?;
-        let result = work(self, &mut wal);
-        self.failure = result.as_ref().err().cloned();
+        let wal = wal.as_mut().map_err(|error| error.clone())?;
+        let result = work(self, wal).map_err(|error| root_cause(&wal.sealed(), error));
+        self.failure = result.as_ref().err().inspect(|error| device.note(error)).cloned();
         result
     }
 
     fn take_in(&mut self, wal: &mut quorate_wal::Log<D>, write: &Write) -> Result<(), StorageError> {
         let stream = self.stream();
         if let Some(hard) = &write.hard_state {
+            self.shared.device.record(self.group, identities::recorded(hard))?;
             self.hard = hard.clone();
             self.put_state(wal)?;
         }
@@ -306,10 +349,9 @@ impl<D: Disk> Log<D> {
         self.scan(wal, floor, covered)?;
         let before_first = self.outline.before_first();
         if covered.index < before_first.index {
-            return Err(damaged(
-                "the log",
-                format!("no snapshot covers the discarded entries up to {before_first}"),
-            ));
+            return Err(StorageError::corruption(format!(
+                "the log: no snapshot covers the discarded entries up to {before_first}"
+            )));
         }
         // Before any write, because the disk may be full.
         for (_, name) in names.iter().rev().skip(1) {
@@ -388,13 +430,27 @@ impl<D: Disk> Log<D> {
         last: EntryId,
         name: &str,
     ) -> Result<Snapshot, StorageError> {
-        let missing = || damaged("the snapshot", format!("{name} is missing"));
+        let missing = || StorageError::corruption(format!("the snapshot: {name} is missing"));
         let bytes = wal.read_sealed(name).map_err(reading)?.ok_or_else(missing)?;
         let snapshot = decode_snapshot(bytes).map_err(|error| damaged("the snapshot", error))?;
         if snapshot.meta.last != last {
             return Err(damaged("the snapshot", format!("{name} covers {}", snapshot.meta.last)));
         }
         Ok(snapshot)
+    }
+
+    fn whole_snapshot(&mut self, wal: &quorate_wal::Log<D>) -> Result<Option<Snapshot>, StorageError> {
+        if let (None, Some(meta)) = (&self.read, &self.snapshot) {
+            self.read = Some(self.read_snapshot(wal, meta.last, &self.name(meta.last))?);
+        }
+        let Some(Snapshot { meta, .. }) = self.read.clone().filter(|read| is_marker(read, &IN_FILES)) else {
+            return Ok(self.read.clone());
+        };
+        let files = self.files();
+        let missing =
+            || StorageError::corruption(format!("the snapshot: the manifest of {} is missing", meta.last));
+        let data = Manifest::load(&files, meta.last)?.ok_or_else(missing)?.read_all(&files)?;
+        Ok(Some(Snapshot { meta, data }))
     }
 
     fn name(&self, last: EntryId) -> String {
@@ -404,6 +460,11 @@ impl<D: Disk> Log<D> {
 
 impl<D: Disk> Storage for Log<D> {
     fn recover(&mut self) -> Result<Recovered, StorageError> {
+        if self.shared.device.healer.is_some() {
+            // The WAL may have been replaced.
+            self.failure.take_if(|failure| failure.is_corruption());
+            self.hard = HardState::default();
+        }
         self.guarded(Self::recover_from)
     }
 
@@ -452,23 +513,15 @@ impl<D: Disk> Storage for Log<D> {
     }
 
     fn snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        self.guarded(|log, wal| {
-            if let (None, Some(meta)) = (&log.read, &log.snapshot) {
-                log.read = Some(log.read_snapshot(wal, meta.last, &log.name(meta.last))?);
-            }
-            let Some(Snapshot { meta, .. }) = log.read.clone().filter(|read| is_marker(read, &IN_FILES))
-            else {
-                return Ok(log.read.clone());
-            };
-            let files = Files::new(wal.sealed(), log.group);
-            let missing = || damaged("the snapshot", format!("the manifest of {} is missing", meta.last));
-            let data = Manifest::load(&files, meta.last)?.ok_or_else(missing)?.read_all(&files)?;
-            Ok(Some(Snapshot { meta, data }))
-        })
+        // A newer snapshot repairs a corrupt one, so that error is not final.
+        self.guarded(|log, wal| match log.whole_snapshot(wal) {
+            Err(error) if !error.is_corruption() => Err(error),
+            read => Ok(read),
+        })?
     }
 
     fn snapshot_files(&self) -> Option<Arc<dyn SnapshotFiles>> {
-        Some(Arc::new(Files::new(lock(&self.wal).sealed(), self.group)))
+        Some(Arc::new(self.files()))
     }
 
     fn entry_bytes_max(&self) -> usize {
@@ -480,7 +533,7 @@ impl<D: Disk> Storage for Log<D> {
     }
 
     fn health_check(&self) -> Option<HealthCheck> {
-        self.shared.health.0.clone()
+        self.shared.health_check(self.group)
     }
 
     #[cfg(feature = "driver")]
@@ -497,9 +550,9 @@ impl<D: Disk> Drop for Log<D> {
         if self.failure.is_some() || std::thread::panicking() {
             return;
         }
-        if let Some(wal) = Arc::get_mut(&mut self.wal) {
+        if let Some(shared) = Arc::get_mut(&mut self.shared) {
             // The records are durable without the mark.
-            let _ = wal.get_mut().unwrap_or_else(PoisonError::into_inner).mark();
+            let _ = lock(&shared.device.wal).as_mut().map(quorate_wal::Log::mark);
         }
     }
 }
@@ -515,43 +568,15 @@ impl<D: Disk> fmt::Debug for Log<D> {
     }
 }
 
-fn damaged(what: &str, error: impl fmt::Display) -> StorageError {
-    StorageError::Damaged(format!("{what}: {error}"))
+fn directory(path: &Path) -> Result<Directory, StorageError> {
+    Directory::open(path).map_err(|source| match source.kind() {
+        std::io::ErrorKind::WouldBlock => opening(WalError::Locked),
+        _ => opening(WalError::Read { action: "open", file: path.display().to_string(), source }),
+    })
 }
 
-/// Maps an error from a write or sync.
-fn failed(error: WalError) -> StorageError {
-    match error {
-        WalError::Full { .. } => StorageError::Full(error.to_string()),
-        error => StorageError::Failed(error.to_string()),
-    }
-}
-
-/// Maps an error from a read.
-fn reading(error: WalError) -> StorageError {
-    match error {
-        WalError::Damaged { .. } | WalError::Foreign { .. } | WalError::Version { .. } => {
-            StorageError::Damaged(error.to_string())
-        }
-        error => StorageError::Failed(error.to_string()),
-    }
-}
-
-/// Maps an error from opening the log.
-fn opening(error: WalError) -> StorageError {
-    match error {
-        WalError::Locked | WalError::Config { .. } | WalError::Read { .. } => {
-            StorageError::Unavailable(error.to_string())
-        }
-        WalError::Damaged { .. }
-        | WalError::SegmentLength { .. }
-        | WalError::SegmentMissing { .. }
-        | WalError::SegmentTwice { .. }
-        | WalError::Foreign { .. }
-        | WalError::StoreMissing
-        | WalError::Version { .. } => StorageError::Damaged(error.to_string()),
-        error => failed(error),
-    }
+fn default_config() -> quorate_wal::Config {
+    quorate_wal::Config { sealed_bytes_max: SNAPSHOT_BYTES_MAX, ..Default::default() }
 }
 
 /// The snapshot limit of [`Log::open`]: above the default `snapshot_bytes_max` plus a header.

@@ -20,7 +20,7 @@ pub(crate) use self::io::Pace;
 pub use self::io::SnapshotReader;
 use self::io::{PartWriter, Parts};
 use super::{Snapshot, SnapshotMeta, Storage, StorageError};
-use crate::engine::tasks::{Completion, Download, Task};
+use crate::engine::tasks::{Completion, Damage, Download, Task};
 use crate::engine::{ApplyError, EngineInput, Input, SnapshotDone, SnapshotTask, SnapshotView};
 use crate::entry::{EntryId, Index};
 use crate::error::Misconfiguration;
@@ -62,13 +62,6 @@ impl Files {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn store(&self) -> Result<&dyn SnapshotFiles, StorageError> {
-        if self.closed.load(Ordering::Relaxed) {
-            return Err(StorageError::Failed("the node has stopped".to_owned()));
-        }
-        Ok(self.store.as_ref())
-    }
 }
 
 impl Snapshots {
@@ -107,7 +100,7 @@ impl Snapshots {
             return Ok(inline(out.buffer.into()));
         }
         out.store_part()?;
-        out.parts.manifest.save(files.store()?, last)?;
+        out.parts.manifest.save(out.parts.store()?.as_ref(), last)?;
         files.lock().is_empty = false;
         Ok(done(Completion::Taken { last, data: IN_FILES, bytes: out.parts.manifest.len() }))
     }
@@ -152,14 +145,17 @@ impl Snapshots {
     ) -> Result<Option<EngineInput>, StorageError> {
         match (task.0, &self.files) {
             (Task::Load { to, meta, offset, max_bytes }, _) => {
-                self.load(storage, to, meta, offset, max_bytes).map(Some)
+                let index = meta.last.index;
+                self.load(storage, to, meta, offset, max_bytes)
+                    .map(Some)
+                    .or_else(|error| rewrite(index, error))
             }
             (Task::Store { download, offset, data }, Some(files)) => {
                 store(files, download, offset, &data).map(Some)
             }
-            (Task::Sweep(floor), Some(files)) => sweep(files, floor),
+            (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
             (Task::Remove, Some(files)) => remove(files),
-            (_, None) => Ok(None),
+            (Task::Heal(_), _) | (_, None) => Ok(None),
         }
     }
 
@@ -167,6 +163,14 @@ impl Snapshots {
     pub fn close(&self) {
         if let Some(files) = &self.files {
             files.closed.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Forgets the files, which are about to be set aside. A running write or restore fails at its next part.
+    #[cfg(feature = "driver")]
+    pub(crate) fn forget(&self) {
+        if let Some(files) = &self.files {
+            *files.lock() = State::default();
         }
     }
 
@@ -213,7 +217,7 @@ fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, S
         Some(stored) if stored.meta.last.index >= last.index && !is_marker(&stored, &IN_FILES) => {
             Ok(Some(stored).filter(|stored| !is_marker(stored, &IN_DATABASE)))
         }
-        _ => Err(StorageError::Damaged(format!("the snapshot at {last} is missing"))),
+        _ => Err(StorageError::corruption(format!("the snapshot at {last} is missing"))),
     }
 }
 
@@ -276,10 +280,18 @@ fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
     Ok((!files.lock().garbage.is_empty()).then(|| done(Completion::Garbage)))
 }
 
+/// The state machine still has what a corrupt snapshot held, so the node writes another.
+fn rewrite(index: Index, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+    match error.corrupt_data() {
+        Some(cause) => Ok(Some(Damage::Snapshot(index, cause.to_owned()).into())),
+        None => Err(error),
+    }
+}
+
 fn writer_failed(error: std::io::Error) -> Result<EngineInput, ApplyError> {
     match error.downcast::<Unencodable>() {
         Ok(Unencodable(reason)) => Ok(done(Completion::Failed(reason))),
-        Err(error) => Err(ApplyError::machine(error)),
+        Err(error) => Err(ApplyError::database(error)),
     }
 }
 

@@ -7,7 +7,9 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse};
+use crate::envelope::{
+    Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse, Repair,
+};
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
 use crate::message::{Message, Payload};
@@ -148,6 +150,18 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(21);
             out.put_u64_le(node.get());
         }
+        Control::Repair(repair) => {
+            let (kind, word) = match *repair {
+                Repair::Contradicted(index) => (22, index),
+                Repair::Quarantined(index) => (23, index),
+                Repair::Extend(index) => (24, index),
+                Repair::LogDamaged(boot) => (25, boot.get()),
+                Repair::Confirmed(boot) => (26, boot.get()),
+                Repair::Wait(boot) => (27, boot.get()),
+            };
+            out.put_u8(kind);
+            out.put_u64_le(word);
+        }
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -226,9 +240,38 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         12 => Control::Verify(reader.u64()?),
         13 => Control::Digest(reader.u64()?, reader.optional(|reader| Ok((reader.u32()?, reader.u64()?)))?),
         14 => Control::Diverged(reader.u64()?, reader.node()?),
+        22 => Control::Repair(Repair::Contradicted(reader.u64()?)),
+        23 => Control::Repair(Repair::Quarantined(reader.u64()?)),
+        24 => Control::Repair(Repair::Extend(reader.u64()?)),
+        25 => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
+        26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
+        27 => Control::Repair(Repair::Wait(BootId::new(reader.u64()?))),
         _ => return Err(WireError::Field("kind")),
     })
 }
 
 const VERSION: u8 = 2;
 const APPLICATION: &str = "application version";
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
+            let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
+            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::Wait].map(|new| new(BootId::new(word)));
+            for (kind, control) in (22..).zip(indexed.into_iter().chain(others).map(Control::Repair)) {
+                let mut out = BytesMut::new();
+                put_control(&mut out, &control);
+                let bytes = out.freeze();
+                prop_assert_eq!(&bytes, &[&[kind][..], &word.to_le_bytes()].concat());
+                prop_assert!(decode_control(&mut Reader::new(bytes.slice(..8))).is_err());
+                prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(control));
+            }
+        }
+    }
+}

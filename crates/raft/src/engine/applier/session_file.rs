@@ -22,6 +22,8 @@ pub(super) struct SessionFile {
     /// The bytes that checkpoints have spent on unchanged sessions since the file was written.
     repeated: usize,
     file_bytes: usize,
+    /// Whether the file may be corrupt.
+    pub(super) is_suspect: bool,
 }
 
 impl SessionFile {
@@ -29,16 +31,14 @@ impl SessionFile {
     pub(super) fn load(&mut self, ledger: &mut Ledger) -> Result<(), StorageError> {
         let Some(delta) = ledger.delta.as_ref().filter(|delta| delta.is_partial) else { return Ok(()) };
         let name = name(delta.base);
-        let damaged = |problem: String| {
-            StorageError::Damaged(format!(
-                "the session table {name} of the state machine's database {problem}"
-            ))
-        };
+        let table = format!("the session table {name} of the state machine's database");
         let bytes = self.files.as_ref().map(|files| files.read(&name)).transpose()?.flatten();
-        let bytes = bytes.ok_or_else(|| damaged("is missing; is the database an old copy?".to_owned()))?;
+        let bytes = bytes.ok_or_else(|| {
+            StorageError::corruption(format!("{table} is missing; is the database an old copy?"))
+        })?;
         self.file_bytes = bytes.len();
         let base = Ledger::decode(&mut Reader::new(bytes));
-        ledger.complete(base.map_err(|error| damaged(format!("is invalid: {error}")))?);
+        ledger.complete(base.map_err(|error| StorageError::Damaged(format!("{table} is invalid: {error}")))?);
         Ok(())
     }
 
@@ -53,7 +53,7 @@ impl SessionFile {
         if bytes > FREE_BYTES {
             self.repeated += bytes / count * unchanged;
         }
-        if self.repeated < self.file_bytes.max(REPEATED_BYTES_MIN) {
+        if !std::mem::take(&mut self.is_suspect) && self.repeated < self.file_bytes.max(REPEATED_BYTES_MIN) {
             return Ok(false);
         }
         let mut encoded = BytesMut::new();

@@ -106,5 +106,8 @@ pub(crate) fn successor(state: &State) -> Option<NodeId> {
 fn can_lead(state: &State, leadership: &Leadership, node: NodeId, peer: &Progress) -> bool {
     let current = state.configuration();
     let is_voter = peer.store.is_some_and(|store| current.binds(&current.voters, node, store));
-    !current.is_format_1() && is_voter && leadership.is_caught_up(state, peer)
+    !current.is_format_1()
+        && is_voter
+        && peer.damaged_until <= state.now
+        && leadership.is_caught_up(state, peer)
 }

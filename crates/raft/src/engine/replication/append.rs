@@ -44,7 +44,7 @@ fn send_append(state: &mut State, to: NodeId) -> bool {
     };
     let next = peer.next;
     if next <= before.index {
-        peer.mode = Mode::Snapshot(Transfer::new(now));
+        (peer.mode, peer.rebuild) = (Mode::Snapshot(Transfer::new(now)), None);
         peer.answered();
         snapshot::load_chunk(state, to);
         return false;

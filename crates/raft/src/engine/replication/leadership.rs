@@ -19,6 +19,8 @@ pub(crate) struct Leadership {
     catch_up_index: Index,
     /// The version of a configuration that needs no further step. It is cleared when a peer's store changes.
     pub(crate) settled: Option<Index>,
+    /// With quarantine, after the term's first divergence check: the peers that differ from the leader, with no quorum on either side.
+    pub(crate) dissent: Option<Vec<NodeId>>,
 }
 
 impl Leadership {
@@ -32,6 +34,7 @@ impl Leadership {
             lease_from: first,
             catch_up_index: first,
             settled: None,
+            dissent: None,
         }
     }
 

@@ -43,6 +43,11 @@ pub(crate) struct Progress {
     window: usize,
     /// How many loss checks were sent without an answer, and when the last was.
     checks: (u32, Time),
+    /// Until when it is taken to be damaged, and so is not asked to lead.
+    pub(crate) damaged_until: Time,
+    /// A snapshot for a quarantined peer, and whether a loss check is unanswered. It travels beside the entries, so that the peer
+    /// still counts for commits.
+    pub(super) rebuild: Option<Box<(Transfer, bool)>>,
 }
 
 /// How entries are sent to a peer.
@@ -76,6 +81,8 @@ impl Progress {
             removed: false,
             window: usize::MAX,
             checks: (0, Time::ZERO),
+            damaged_until: Time::ZERO,
+            rebuild: None,
         }
     }
 
@@ -93,6 +100,24 @@ impl Progress {
 
     pub(crate) fn receives_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot(_))
+    }
+
+    pub(crate) fn is_being_rebuilt(&self) -> bool {
+        self.rebuild.is_some() && self.heard < Some(self.damaged_until)
+    }
+
+    pub(super) fn transfer(&mut self) -> Option<&mut Transfer> {
+        match &mut self.mode {
+            Mode::Snapshot(transfer) => Some(transfer),
+            _ => self.rebuild.as_mut().map(|rebuild| &mut rebuild.0),
+        }
+    }
+
+    pub(super) fn transfer_answered(&mut self) {
+        match &mut self.rebuild {
+            Some(rebuild) => rebuild.1 = false,
+            None => self.answered(),
+        }
     }
 
     /// Returns to one append at a time, from `next` or after the last match.
@@ -118,7 +143,7 @@ impl Progress {
     }
 
     pub(super) fn is_checking(&self) -> bool {
-        self.checks.0 > 0
+        self.rebuild.as_ref().map_or(self.checks.0 > 0, |rebuild| rebuild.1)
     }
 
     pub(super) fn answered(&mut self) {

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::peer;
-use super::progress::Mode;
+
 use super::transfer::Transfer;
 use crate::engine::state::State;
 use crate::engine::tasks::Task;
-use crate::engine::{Event, Output};
-use crate::entry::EntryId;
+use crate::engine::{Event, Output, verification};
+use crate::entry::{EntryId, Index};
 use crate::membership::Configuration;
 use crate::message::{Payload, SnapshotProgress};
 use crate::storage::SnapshotMeta;
@@ -23,12 +23,37 @@ pub(crate) struct Chunk {
 }
 
 fn transfer(state: &mut State, to: NodeId) -> Option<&mut Transfer> {
-    let Mode::Snapshot(transfer) = &mut peer(state, to)?.mode else { return None };
-    Some(transfer)
+    peer(state, to)?.transfer()
+}
+
+/// Starts to send a snapshot from index `floor` on to a quarantined peer, once there is one. A repeated request checks for loss.
+pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
+    let (now, timeout, is_ready) =
+        (state.now, state.config.election_timeout_min, state.log.snapshot().index >= floor);
+    let Some(peer) = peer(state, to).filter(|peer| is_ready && !peer.receives_snapshot()) else { return };
+    let (transfer, is_checking) =
+        &mut **peer.rebuild.get_or_insert_with(|| Box::new((Transfer::new(now), false)));
+    match transfer.meta.clone() {
+        None if transfer.since <= now => load_chunk(state, to),
+        Some(meta) if now.since(transfer.since) >= timeout + transfer.round_trip => {
+            *is_checking = true;
+            let check = Payload::Snapshot {
+                meta,
+                total: transfer.total,
+                offset: transfer.offset,
+                data: Bytes::new(),
+            };
+            state.send(to, check);
+        }
+        _ => {}
+    }
 }
 
 /// Asks the storage for the chunk that a peer needs next.
 pub(super) fn load_chunk(state: &mut State, to: NodeId) {
+    if !verification::may_send_snapshot(state) {
+        return;
+    }
     let Some(transfer) = transfer(state, to) else { return };
     transfer.is_loading = true;
     let (offset, max_bytes) = (transfer.next, state.config.snapshot_chunk_bytes);
@@ -82,12 +107,15 @@ pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress:
     let (now, timeout, log_last) = (state.now, state.config.election_timeout_max, state.log.last());
     let Some(peer) = peer(state, from) else { return false };
     let is_checking = peer.is_checking();
-    let Mode::Snapshot(transfer) = &mut peer.mode else { return false };
+    let Some(transfer) = peer.transfer() else { return false };
     if transfer.meta.as_ref().is_none_or(|meta| meta.last != last) {
         return false;
     }
     match progress {
         SnapshotProgress::Installed => {
+            if peer.rebuild.take().is_some() {
+                return false;
+            }
             let matched = last.index.min(log_last);
             peer.acknowledged(matched);
             peer.probe(matched + 1);
@@ -105,13 +133,13 @@ pub(super) fn answered(state: &mut State, from: NodeId, last: EntryId, progress:
                 // With several chunks in flight, this may only be reordering. A loss check decides.
                 return false;
             }
-            peer.answered();
+            peer.transfer_answered();
             fill_window(state, from);
         }
         SnapshotProgress::Refused => {
             // An immediate retry would not help: the peer's limit must be raised first.
             *transfer = Transfer::new(now + timeout.saturating_mul(TIMEOUTS_AFTER_REFUSAL));
-            peer.answered();
+            peer.transfer_answered();
             state.event(Event::SnapshotRefused { node: from, last });
         }
     }

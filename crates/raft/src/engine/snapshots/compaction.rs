@@ -105,7 +105,7 @@ impl Compaction {
         let through = self.discard_through(&state.config, applying.dispatched());
         leadership.peers().iter().any(|(node, peer)| {
             let is_behind = peer.matched < through && self.catching_up.contains(node);
-            (is_behind || peer.receives_snapshot()) && peer.is_reachable(state)
+            (is_behind || peer.receives_snapshot() || peer.is_being_rebuilt()) && peer.is_reachable(state)
         })
     }
 

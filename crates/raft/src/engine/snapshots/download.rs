@@ -90,7 +90,7 @@ impl Incoming {
         Chunk { meta, total, offset, data }: Chunk,
     ) -> Option<Received> {
         let last = meta.last;
-        if last.index <= state.log.commit() {
+        if last.index <= state.useless_snapshot() {
             // What is committed here matches the leader's log, so the snapshot has nothing to add.
             let progress = SnapshotProgress::Installed;
             state.send_after_sync(from, Payload::SnapshotReply { last, progress });

@@ -230,7 +230,7 @@ impl LogView {
 
     /// Starts the log after a leader's snapshot.
     pub(super) fn install(&mut self, last: EntryId, configuration: Configuration) {
-        (self.snapshot, self.commit) = (last, last.index);
+        (self.snapshot, self.commit) = (last, self.commit.max(last.index));
         if self.contains(last) {
             self.compact(last.index);
         } else {

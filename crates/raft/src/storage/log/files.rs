@@ -1,25 +1,56 @@
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 use quorate_wal::{Disk, Sealed};
 
-use super::{failed, reading};
+use super::errors::{failed, reading};
+use super::shared::lock;
 use crate::storage::{SnapshotFiles, StorageError};
+
+/// The sealed files of the current WAL, or the reason why there is none.
+///
+/// Each call holds the outer lock, so that none writes while the files are set aside. It works on a clone from the inner
+/// one, because a disk need not be `Sync`.
+pub(super) struct CurrentFiles<D: Disk>(RwLock<Mutex<Result<Sealed<D>, StorageError>>>);
+
+impl<D: Disk> CurrentFiles<D> {
+    pub(super) fn new(sealed: Result<Sealed<D>, StorageError>) -> Self {
+        Self(RwLock::new(Mutex::new(sealed)))
+    }
+
+    pub(super) fn replace(&self, sealed: Result<Sealed<D>, StorageError>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Mutex::new(sealed);
+    }
+
+    pub(super) fn with<R>(
+        &self,
+        work: impl FnOnce(&Sealed<D>) -> Result<R, StorageError>,
+    ) -> Result<R, StorageError> {
+        let current = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let sealed = lock(&current).clone()?;
+        work(&sealed).map_err(|error| root_cause(&sealed, error))
+    }
+}
+
+/// Only the first call after the loss of a file names it. The later ones say that the WAL has stopped.
+pub(super) fn root_cause<D: Disk>(sealed: &Sealed<D>, error: StorageError) -> StorageError {
+    match error {
+        StorageError::Failed(_) => {
+            sealed.check().err().map(failed).filter(StorageError::is_corruption).unwrap_or(error)
+        }
+        error => error,
+    }
+}
 
 /// A group's snapshot parts, as checksummed files in the WAL's directory. They bypass the WAL's lock.
 pub(super) struct Files<D: Disk> {
-    /// A disk need not be `Sync`, so each call works on a clone.
-    sealed: Mutex<Sealed<D>>,
+    current: Arc<CurrentFiles<D>>,
     prefix: String,
 }
 
 impl<D: Disk> Files<D> {
-    pub(super) fn new(sealed: Sealed<D>, group: u64) -> Self {
-        Self { sealed: Mutex::new(sealed), prefix: format!("parts-{group}-") }
-    }
-
-    fn sealed(&self) -> Sealed<D> {
-        self.sealed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn new(current: &Arc<CurrentFiles<D>>, group: u64) -> Self {
+        Self { current: Arc::clone(current), prefix: format!("parts-{group}-") }
     }
 
     fn name(&self, name: &str) -> String {
@@ -29,19 +60,24 @@ impl<D: Disk> Files<D> {
 
 impl<D: Disk> SnapshotFiles for Files<D> {
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError> {
-        self.sealed().write(&self.name(name), contents).map_err(failed)
+        self.current.with(|sealed| sealed.write(&self.name(name), contents).map_err(failed))
     }
 
     fn read(&self, name: &str) -> Result<Option<Bytes>, StorageError> {
-        self.sealed().read(&self.name(name)).map_err(reading)
+        self.current.with(|sealed| sealed.read(&self.name(name)).map_err(reading))
     }
 
     fn remove(&self, name: &str) -> Result<(), StorageError> {
-        self.sealed().remove(&self.name(name)).map(drop).map_err(failed)
+        self.current.with(|sealed| sealed.remove(&self.name(name)).map(drop).map_err(failed))
     }
 
     fn list(&self) -> Result<Vec<String>, StorageError> {
-        let names = self.sealed().list().map_err(reading)?;
+        let names = self.current.with(|sealed| sealed.list().map_err(reading))?;
         Ok(names.iter().filter_map(|name| name.strip_prefix(&self.prefix)).map(str::to_owned).collect())
     }
+}
+
+/// The group whose snapshot a file belongs to.
+pub(super) fn group_of(file: &str) -> Option<u64> {
+    file.strip_prefix("parts-").or(file.strip_prefix("snapshot-"))?.split('-').next()?.parse().ok()
 }

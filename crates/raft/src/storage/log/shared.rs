@@ -2,37 +2,102 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_wal::{Disk, Sealed};
+use quorate_wal::Disk;
 
-use super::failed;
+use super::files::CurrentFiles;
+use super::healer::Healer;
+use super::maintenance::Maintainer;
+use crate::identity::Identity;
 use crate::storage::claim::{Owner, Token};
 use crate::storage::{HealthCheck, StorageClaim, StorageError};
 
-/// What the groups of a log share besides the WAL, whose lock may be held for a whole sync.
+/// A WAL, or the corruption that keeps a log that heals from having one.
+pub(super) type Wal<D> = Result<quorate_wal::Log<D>, StorageError>;
+
+/// The files that all groups of a log use. Lock the fields in their order.
+pub(super) struct Device<D: Disk> {
+    /// Its lock may be held for a whole sync.
+    pub(super) wal: Mutex<Wal<D>>,
+    pub(super) healer: Option<Mutex<Healer<D>>>,
+    pub(super) files: Arc<CurrentFiles<D>>,
+    /// In a log that heals: corruption that has failed a call.
+    damage: Mutex<Option<String>>,
+}
+
+impl<D: Disk> Device<D> {
+    pub(super) fn new(wal: Wal<D>, healer: Option<Healer<D>>) -> Self {
+        let (files, damage) = (Arc::new(CurrentFiles::new(sealed(&wal))), Mutex::new(damage(&wal)));
+        Self { wal: Mutex::new(wal), healer: healer.map(Mutex::new), files, damage }
+    }
+
+    /// Replaces the locked WAL.
+    pub(super) fn install(&self, current: &mut Wal<D>, new: Wal<D>) {
+        self.files.replace(sealed(&new));
+        *lock(&self.damage) = damage(&new);
+        *current = new;
+    }
+
+    pub(super) fn note(&self, error: &StorageError) {
+        if let Some(cause) = error.corrupt_data().filter(|_| self.healer.is_some()) {
+            lock(&self.damage).get_or_insert_with(|| cause.to_owned());
+        }
+    }
+
+    pub(super) fn damage(&self) -> Option<String> {
+        lock(&self.damage).clone()
+    }
+
+    pub(super) fn identities(&self) -> BTreeMap<u64, Identity> {
+        self.healer.as_ref().map(|healer| lock(healer).groups().clone()).unwrap_or_default()
+    }
+
+    pub(super) fn record(&self, group: u64, identity: Option<Identity>) -> Result<(), StorageError> {
+        self.healer.as_ref().map_or(Ok(()), |healer| lock(healer).record(group, identity))
+    }
+}
+
+fn sealed<D: Disk>(wal: &Wal<D>) -> Result<quorate_wal::Sealed<D>, StorageError> {
+    wal.as_ref().map(quorate_wal::Log::sealed).map_err(Clone::clone)
+}
+
+fn damage<D: Disk>(wal: &Wal<D>) -> Option<String> {
+    wal.as_ref().err()?.corrupt_data().map(str::to_owned)
+}
+
+/// What the groups of a log share.
 pub(super) struct Shared<D: Disk> {
+    pub(super) device: Arc<Device<D>>,
     owners: Mutex<BTreeMap<u64, Owner>>,
-    /// The health check's access to the WAL. It is taken away on drop, because it keeps the directory locked.
-    watched: Arc<Mutex<Option<Sealed<D>>>>,
+    maintainer: Arc<Maintainer<D>>,
     /// The wrapper keeps `Log` unwind safe.
-    pub(super) health: AssertUnwindSafe<Option<HealthCheck>>,
+    health: AssertUnwindSafe<Option<HealthCheck>>,
     #[cfg(feature = "driver")]
     pub(super) writer: quorate_driver::SharedWriter,
 }
 
 impl<D: Disk> Shared<D> {
-    /// Only a `concurrent` disk gets a health check: on another, the order of operations must stay deterministic.
-    pub(super) fn new(sealed: Sealed<D>, concurrent: bool) -> Self {
-        let watched = Arc::new(Mutex::new(Some(sealed)));
-        let sealed = Arc::clone(&watched);
-        let check = move || lock(&sealed).as_ref().map_or(Ok(()), Sealed::check).map_err(failed);
-        let health = AssertUnwindSafe(concurrent.then(|| HealthCheck::new(check)));
+    /// A disk that is not `concurrent` gets background work only if it heals. Otherwise its operations keep their order.
+    pub(super) fn new(device: Device<D>, concurrent: bool) -> Self {
+        let device = Arc::new(device);
+        let maintainer = Arc::new(Maintainer::new(Arc::clone(&device)));
+        let checked = Arc::clone(&maintainer);
+        let health = AssertUnwindSafe(
+            (concurrent || device.healer.is_some()).then(|| HealthCheck::new(move || checked.check())),
+        );
         Self {
+            device,
             owners: Mutex::default(),
-            watched,
+            maintainer,
             health,
             #[cfg(feature = "driver")]
             writer: quorate_driver::SharedWriter::new(),
         }
+    }
+
+    pub(super) fn health_check(&self, group: u64) -> Option<HealthCheck> {
+        let mut check = self.health.0.clone()?;
+        check.maintenance = Some((Arc::<Maintainer<D>>::clone(&self.maintainer), group));
+        Some(check)
     }
 
     pub(super) fn claim(&self, group: u64, token: &mut Token) -> Result<StorageClaim, StorageError> {
@@ -53,7 +118,7 @@ impl<D: Disk> Shared<D> {
 
 impl<D: Disk> Drop for Shared<D> {
     fn drop(&mut self) {
-        lock(&self.watched).take();
+        self.maintainer.close();
     }
 }
 

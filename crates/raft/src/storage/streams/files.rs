@@ -75,9 +75,9 @@ impl Manifest {
         let name = self.part_name(start, end);
         match files.read(&name)?.filter(|data| data.len() as u64 == end - start) {
             Some(data) => Ok(data.slice((offset - start) as usize..)),
-            None => {
-                Err(StorageError::Damaged(format!("snapshot part {name} is missing or has the wrong length")))
-            }
+            None => Err(StorageError::corruption(format!(
+                "snapshot part {name} is missing or has the wrong length"
+            ))),
         }
     }
 

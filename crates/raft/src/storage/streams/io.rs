@@ -1,11 +1,12 @@
 //! Reads and writes a snapshot as a stream, with one part in memory.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
 
-use super::{Files, Manifest};
+use super::{Files, Manifest, SnapshotFiles};
 use crate::storage::{SnapshotMeta, StorageError};
 
 /// A stored snapshot, opened for [`Applier::restore`](crate::engine::Applier::restore).
@@ -29,11 +30,24 @@ impl Parts {
         files.lock().in_use.push(manifest.stream.clone());
         Self { files: Arc::clone(files), manifest }
     }
+
+    pub(super) fn store(&self) -> Result<Arc<dyn SnapshotFiles>, StorageError> {
+        if self.files.closed.load(Ordering::Relaxed) {
+            return Err(StorageError::Failed("the node has stopped".to_owned()));
+        }
+        if !self.files.lock().in_use.contains(&self.manifest.stream) {
+            return Err(StorageError::corruption("the snapshot belongs to a corrupt log"));
+        }
+        Ok(Arc::clone(&self.files.store))
+    }
 }
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.files.lock().in_use.retain(|stream| *stream != self.manifest.stream);
+        let in_use = &mut self.files.lock().in_use;
+        if let Some(at) = in_use.iter().position(|stream| *stream == self.manifest.stream) {
+            in_use.remove(at);
+        }
     }
 }
 
@@ -45,8 +59,8 @@ impl SnapshotReader {
 
 impl io::Read for SnapshotReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Some(Parts { files, manifest }) = self.parts.as_ref().filter(|_| self.buffer.is_empty()) {
-            let read = files.store().and_then(|store| manifest.read(store, self.offset));
+        if let Some(parts) = self.parts.as_ref().filter(|_| self.buffer.is_empty()) {
+            let read = parts.store().and_then(|store| parts.manifest.read(store.as_ref(), self.offset));
             self.buffer = read.map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
             self.offset += self.buffer.len() as u64;
         }
@@ -76,7 +90,7 @@ pub(super) struct PartWriter {
 
 impl PartWriter {
     pub(super) fn store_part(&mut self) -> Result<(), StorageError> {
-        self.parts.manifest.append(self.parts.files.store()?, &self.buffer)?;
+        self.parts.manifest.append(self.parts.store()?.as_ref(), &self.buffer)?;
         self.buffer.clear();
         Ok(())
     }

@@ -1,0 +1,117 @@
+//! Keeps a state that is corrupt or has diverged out of use, until a leader's snapshot replaces it.
+//!
+//! The log is intact, so the node goes on voting and acknowledging entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::{NodeId, Time};
+
+use crate::engine::Event;
+use crate::engine::applying::Applying;
+use crate::engine::state::State;
+use crate::entry::Index;
+use crate::envelope::{Control, Repair};
+use crate::error::Misconfiguration;
+use crate::identity::Identity;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Quarantine {
+    /// The node serves again once it has applied this index. It is above all that it applied before, so no reader sees time
+    /// go back, and no late result of the old state is taken for one of the new.
+    floor: Index,
+    cause: String,
+    /// The election timeouts since it last had a leader.
+    timeouts: u32,
+    /// The recent rebuilds, the end of the last one, and the earliest start of the next.
+    rebuilds: u32,
+    rebuilt: Time,
+    next_rebuild: Time,
+    /// When each peer last said that it is quarantined.
+    peers: BTreeMap<NodeId, Time>,
+    /// Since when no voter has had a state to rebuild from.
+    no_source_since: Option<Time>,
+}
+
+impl Quarantine {
+    pub(super) fn floor(&self) -> Index {
+        self.floor
+    }
+
+    pub(super) fn begin(&mut self, state: &mut State, applying: &mut Applying, cause: String) {
+        if !state.is_quarantined() && state.now.since(self.rebuilt) > PAUSE_MAX {
+            self.rebuilds = 0;
+        }
+        // A nondeterministic state machine diverges again and again.
+        self.next_rebuild = state.now + Duration::from_secs((1 << self.rebuilds.min(16)) - 1).min(PAUSE_MAX);
+        (self.rebuilds, self.timeouts, self.no_source_since) = (self.rebuilds.saturating_add(1), 0, None);
+        self.cause.clone_from(&cause);
+        self.enforce(state, applying);
+        state.event(Event::Quarantined { cause });
+    }
+
+    pub(super) fn enforce(&mut self, state: &mut State, applying: &mut Applying) {
+        self.floor = self.floor.max(applying.dispatched() + 1);
+        state.rebuild_from = Some(self.floor);
+        state.set_identity(Identity { quarantined: true, ..state.identity() });
+        state.outbox.cancel_restore();
+        applying.suspend();
+    }
+
+    pub(super) fn end_if_rebuilt(&mut self, state: &mut State, applying: &Applying) {
+        if applying.is_restored() && applying.applied() >= self.floor {
+            self.rebuilt = state.now;
+            state.set_identity(Identity { quarantined: false, ..state.identity() });
+            state.event(Event::Rebuilt);
+        }
+    }
+
+    /// The node campaigns only when no other has won for a while, because its log may be the only one that can. It then
+    /// leads until another voter has caught up.
+    pub(super) fn may_campaign(&mut self, state: &State) -> bool {
+        self.timeouts = if state.leader().is_some() { 0 } else { self.timeouts.saturating_add(1) };
+        self.timeouts >= TIMEOUTS_BEFORE_CAMPAIGN
+    }
+
+    /// Tells all peers, and thereby asks the leader for a snapshot. Stops the node if no voter can give one.
+    pub(super) fn announce(&mut self, state: &mut State) {
+        let from = if state.now < self.next_rebuild { NOT_YET } else { self.floor };
+        let peers = BTreeSet::from_iter(state.peers().into_iter().chain(state.leader()));
+        for peer in peers {
+            if peer != state.node() {
+                state.send_control(peer, Control::Repair(Repair::Quarantined(from)));
+            }
+        }
+        let current = state.configuration();
+        let sources = || current.voters.keys().chain(current.outgoing.keys()).copied().chain(state.leader());
+        let has_none = state.has_vote_in(current)
+            && sources().all(|node| node == state.node() || self.holds(state, node));
+        self.no_source_since = has_none.then(|| self.no_source_since.unwrap_or(state.now));
+        if self.no_source_since.is_some_and(|since| state.now.since(since) > memory(state).saturating_mul(2))
+        {
+            state.stop(Misconfiguration::Unrepairable {
+                damage: format!("all voters are quarantined; here, {}", self.cause),
+            });
+        }
+    }
+
+    pub(super) fn peer_announced(&mut self, state: &State, node: NodeId) {
+        self.peers.insert(node, state.now);
+        self.peers.retain(|node, _| state.is_member(*node));
+    }
+
+    /// Whether a peer is quarantined.
+    pub(super) fn holds(&self, state: &State, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|at| state.now.since(*at) <= memory(state))
+    }
+}
+
+/// How long a peer's repeated message counts.
+pub(super) fn memory(state: &State) -> Duration {
+    state.config.election_timeout_max.saturating_mul(2)
+}
+
+/// In place of an index: the node pauses between two rebuilds.
+pub(super) const NOT_YET: Index = 0;
+const TIMEOUTS_BEFORE_CAMPAIGN: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(600);

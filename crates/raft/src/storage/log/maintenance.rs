@@ -1,0 +1,188 @@
+//! The background work on a WAL: the durability marker, the scrub, and the decision to replace it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_wal::{Disk, Error as WalError, Scrub};
+
+use super::errors::failed;
+use super::files::group_of;
+use super::shared::{Device, lock};
+use crate::identity::Identity;
+use crate::storage::StorageError;
+use crate::storage::health::{Findings, Maintenance, TICK};
+
+pub(super) struct Maintainer<D: Disk> {
+    /// Taken away when the log is dropped, because it keeps the directory locked.
+    work: Mutex<Option<Work<D>>>,
+    heals: bool,
+}
+
+struct Work<D: Disk> {
+    device: Arc<Device<D>>,
+    /// The sum of the ticks so far.
+    now: Duration,
+    /// The last written group at the previous tick.
+    written: u64,
+    pass: Option<Pass<D>>,
+    next_pass: Option<Duration>,
+    /// What the scrub has found in the segments. It ends when they are retired.
+    scrubbed: Option<String>,
+    was_damaged: bool,
+    /// Until when each group's confirmation holds, and whether its node has stopped using the log.
+    confirmations: BTreeMap<u64, (Duration, bool)>,
+}
+
+struct Pass<D: Disk> {
+    scrub: Scrub<D>,
+    began: Duration,
+    is_clean: bool,
+}
+
+impl<D: Disk> Maintainer<D> {
+    pub(super) fn new(device: Arc<Device<D>>) -> Self {
+        let (heals, confirmations) = (device.healer.is_some(), BTreeMap::new());
+        let work = Work {
+            device,
+            now: Duration::ZERO,
+            written: 0,
+            pass: None,
+            next_pass: None,
+            scrubbed: None,
+            was_damaged: false,
+            confirmations,
+        };
+        Self { work: Mutex::new(Some(work)), heals }
+    }
+
+    pub(super) fn check(&self) -> Result<(), StorageError> {
+        lock(&self.work).as_ref().map_or(Ok(()), Work::check)
+    }
+
+    pub(super) fn close(&self) {
+        lock(&self.work).take();
+    }
+}
+
+impl<D: Disk> Maintenance for Maintainer<D> {
+    fn tick(&self, scrub_interval: Option<Duration>) -> Findings {
+        let (mut work, mut findings) = (lock(&self.work), Findings::default());
+        let Some(work) = work.as_mut() else { return findings };
+        work.now += TICK;
+        work.mark_if_idle();
+        match scrub_interval.map_or(Ok(()), |interval| work.scrub(interval)) {
+            Err(error) if error.is_corruption() => findings.snapshot = work.classify(&error),
+            result => findings.skipped = result.err().map(|error| error.to_string()),
+        }
+        let log = work.damage();
+        Findings { was_damaged: std::mem::replace(&mut work.was_damaged, log.is_some()), log, ..findings }
+    }
+
+    fn heals(&self) -> bool {
+        self.heals
+    }
+
+    fn identity(&self, group: u64) -> Option<Identity> {
+        lock(&self.work)
+            .as_ref()?
+            .device
+            .identities()
+            .remove(&group)
+            .filter(|identity| identity.instance.is_some())
+    }
+
+    fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError> {
+        lock(&self.work).as_mut().map_or(Ok(false), |work| {
+            work.confirmations.insert(group, (work.now.saturating_add(valid_for), is_suspended));
+            work.replace_if_confirmed(is_suspended)
+        })
+    }
+}
+
+impl<D: Disk> Work<D> {
+    fn check(&self) -> Result<(), StorageError> {
+        self.device
+            .files
+            .with(|sealed| sealed.check().map_err(failed))
+            .inspect_err(|error| self.device.note(error))
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.device.damage().or_else(|| self.scrubbed.clone())
+    }
+
+    /// Without the marker, damage to the last write would look like a torn write after a crash.
+    fn mark_if_idle(&mut self) {
+        if let Ok(Ok(wal)) = self.device.wal.try_lock().as_deref_mut() {
+            if std::mem::replace(&mut self.written, wal.written()) == wal.written() {
+                // A failure stops the WAL, which the next check reports.
+                let _ = wal.mark();
+                wal.record_end();
+            }
+        }
+    }
+
+    fn scrub(&mut self, interval: Duration) -> Result<(), WalError> {
+        // Opening has just read the segments, so the first pass waits too.
+        if self.pass.is_none() && *self.next_pass.get_or_insert(self.now.saturating_add(interval)) <= self.now
+        {
+            self.next_pass = None;
+            let scrub = lock(&self.device.wal).as_ref().ok().map(|wal| wal.scrub()).transpose()?;
+            self.pass = scrub.map(|scrub| Pass { scrub, began: self.now, is_clean: true });
+        }
+        let Some(pass) = &mut self.pass else { return Ok(()) };
+        if pass.scrub.step(STEP_BYTES)? {
+            self.scrubbed.take_if(|_| pass.is_clean);
+            self.next_pass = Some(self.now.saturating_add(interval.max((self.now - pass.began) * 9)));
+            self.pass = None;
+            // The next pass tries again.
+            let _ = self.device.healer.as_ref().map(|healer| lock(healer).refresh());
+        }
+        Ok(())
+    }
+
+    /// Returns corruption that one group can repair by itself, and records any other.
+    fn classify(&mut self, error: &WalError) -> Option<(u64, String)> {
+        let (group, text) = match error {
+            WalError::Damaged { file, offset, reason } => {
+                (group_of(file), format!("{file} is damaged at byte {offset}: {reason}"))
+            }
+            error => (None, error.to_string()),
+        };
+        if group.is_none() {
+            self.pass.iter_mut().for_each(|pass| pass.is_clean = false);
+            self.scrubbed = Some(text.clone());
+        }
+        Some((group?, text))
+    }
+
+    fn replace_if_confirmed(&mut self, is_suspended: bool) -> Result<bool, StorageError> {
+        let checked = self.check();
+        let (Some(cause), Some(healer)) = (self.damage(), &self.device.healer) else {
+            self.confirmations.clear();
+            return checked.map(|()| true);
+        };
+        let (mut wal, mut healer) = (lock(&self.device.wal), lock(healer));
+        self.confirmations.retain(|_, (until, _)| *until >= self.now);
+        if !healer.groups().keys().all(|group| self.confirmations.contains_key(group)) {
+            return Ok(false);
+        }
+        let number = match healer.next_number(&cause) {
+            // A node that can still work is better left running.
+            Err(_) if !is_suspended => return Ok(false),
+            number => number?,
+        };
+        (self.pass, self.scrubbed) = (None, None);
+        self.device.install(&mut wal, Err(StorageError::corruption(cause)));
+        if !self.confirmations.values().all(|(_, is_suspended)| *is_suspended) {
+            return Ok(false);
+        }
+        self.confirmations.clear();
+        self.device.install(&mut wal, Ok(healer.replace(number)?));
+        Ok(true)
+    }
+}
+
+/// With four ticks a second, this is 4 MiB/s.
+const STEP_BYTES: usize = 1 << 20;

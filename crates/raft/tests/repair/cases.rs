@@ -1,0 +1,328 @@
+use quorate_raft::error::{ProposeError, ReadError};
+use quorate_raft::status::Availability;
+use quorate_raft::{Handle, Log, Node};
+use quorate_sim::Seeds;
+use quorate_sim::driver::{self, Plan};
+use quorate_wal::Disk;
+use tokio::time::sleep;
+
+use super::list::{DATABASE, List};
+use super::{Cluster, Hosts, SECOND, disk, failure, is_sound, kill, nodes, until};
+
+/// Runs a case on an idle cluster that holds the numbers below 30, with node 1 as its leader.
+fn case(hosts: impl Fn() -> Hosts + Sync, steps: impl AsyncFn(&Cluster) + Sync) {
+    Seeds::from_env(0..2, "cargo test -p quorate-raft repair").unwrap().check(|run| {
+        driver::simulate(run, &Plan::default(), hosts(), async |cluster| {
+            until(&cluster, "formed", is_sound).await;
+            node(&cluster, 1).transfer_leadership(1).await.unwrap();
+            write(&cluster, 1, 0..30).await;
+            sleep(3 * SECOND).await;
+            Box::pin(steps(&cluster)).await;
+            Ok(())
+        })
+    });
+}
+
+fn healing() -> Hosts {
+    Hosts { heals: true.into(), ..Hosts::default() }
+}
+
+fn quarantining() -> Hosts {
+    Hosts { quarantines: true, ..Hosts::default() }
+}
+
+fn node(cluster: &Cluster, id: u64) -> Node<List> {
+    nodes(cluster, id).remove(0)
+}
+
+async fn write(cluster: &Cluster, id: u64, values: std::ops::Range<u64>) {
+    for value in values {
+        node(cluster, id).propose(value).await.unwrap();
+    }
+}
+
+async fn all_hold(cluster: &Cluster, count: u64) {
+    until(cluster, "sound", is_sound).await;
+    for id in 1..=3 {
+        assert_eq!(
+            node(cluster, id).read(|list| list.values().unwrap()).await.unwrap(),
+            Vec::from_iter(0..count)
+        );
+    }
+}
+
+/// Flips a bit in the middle of the written part of the first file whose name contains `part`.
+fn flip(cluster: &Cluster, id: u64, part: &str) {
+    let disk = disk(cluster, id);
+    let name =
+        disk.names().into_iter().find(|name| name.contains(part) && !name.contains(".damaged")).unwrap();
+    let end = disk.contents(&name).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+    assert!(disk.flip_bit(&name, 4 * end as u64));
+}
+
+async fn restart_damaged(cluster: &Cluster, id: u64, part: &str) {
+    kill(cluster, id);
+    flip(cluster, id, part);
+    cluster.start(id).await.unwrap();
+}
+
+fn has_set_aside(cluster: &Cluster, id: u64) -> bool {
+    disk(cluster, id).names().iter().any(|name| name.contains(".damaged-"))
+}
+
+async fn replace_disk(cluster: &Cluster, id: u64) {
+    cluster.crash(id);
+    cluster.program().disks.borrow_mut().remove(&id.into());
+    cluster.start(id).await.unwrap();
+}
+
+async fn diverge(cluster: &Cluster, id: u64) {
+    node(cluster, id).local(|list| list.tail.lock().unwrap()[0] = 9000).await.unwrap();
+}
+
+async fn quarantined(cluster: &Cluster, id: u64) {
+    node(cluster, id).wait(|status| status.availability == Availability::Quarantined).await.unwrap();
+}
+
+#[test]
+fn a_leader_writes_a_new_snapshot_when_its_own_is_corrupt() {
+    for part in ["snapshot-", "parts-0-p", "parts-0-m"] {
+        case(
+            || Hosts { has_parts: part != "snapshot-", ..Hosts::default() },
+            async |cluster| {
+                flip(cluster, 1, part);
+                replace_disk(cluster, 3).await;
+                all_hold(cluster, 30).await;
+                cluster.crash(1);
+                cluster.start(1).await.unwrap();
+                all_hold(cluster, 30).await;
+            },
+        );
+    }
+}
+
+#[test]
+fn the_scrub_has_idle_nodes_rewrite_their_snapshots() {
+    case(healing, async |cluster| {
+        (1..=3).for_each(|id| flip(cluster, id, "snapshot-"));
+        sleep(5 * SECOND).await;
+        (1..=3).for_each(|id| cluster.crash(id));
+        cluster.heal().await.unwrap();
+        all_hold(cluster, 30).await;
+        assert!(!(1..=3).any(|id| has_set_aside(cluster, id)));
+    });
+}
+
+#[test]
+fn a_diverged_replica_is_quarantined_across_a_restart_and_rebuilt() {
+    for id in [1, 3] {
+        case(quarantining, async |cluster| {
+            for (value, restarts) in [(30, false), (31, true)] {
+                diverge(cluster, id).await;
+                write(cluster, 2, value..value + 1).await;
+                quarantined(cluster, id).await;
+                if restarts {
+                    sleep(SECOND / 10).await;
+                    cluster.crash(id);
+                    cluster.start(id).await.unwrap();
+                }
+                let node = node(cluster, id);
+                assert!(node.health().unwrap_err().to_string().contains("quarantined"));
+                let answers = tokio::join!(node.local(|_| ()), node.backup(), node.propose(99));
+                assert_eq!(
+                    answers,
+                    (
+                        Err(ReadError::Quarantined),
+                        Err(ReadError::Quarantined),
+                        Err(ProposeError::Quarantined)
+                    )
+                );
+                all_hold(cluster, value + 1).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_disputed_leader_seeds_no_new_disk() {
+    case(quarantining, async |cluster| {
+        cluster.crash(3);
+        diverge(cluster, 1).await;
+        write(cluster, 1, 30..60).await;
+        sleep(5 * SECOND).await;
+        replace_disk(cluster, 3).await;
+        sleep(40 * SECOND).await;
+        assert_eq!(node(cluster, 3).status().applied, 0);
+        assert_eq!(node(cluster, 2).read(|list| list.values().unwrap()[0]).await, Ok(0));
+    });
+}
+
+#[test]
+fn a_quarantined_node_with_the_longest_log_keeps_the_majority() {
+    case(
+        || Hosts { is_on_disk: true, ..quarantining() },
+        async |cluster| {
+            cluster.crash(3);
+            write(cluster, 1, 30..33).await;
+            cluster.crash(1);
+            restart_damaged(cluster, 2, DATABASE).await;
+            cluster.start(3).await.unwrap();
+            until(cluster, "rebuilt", |cluster| node(cluster, 2).health().is_ok()).await;
+            write(cluster, 3, 33..35).await;
+            cluster.start(1).await.unwrap();
+            all_hold(cluster, 35).await;
+        },
+    );
+}
+
+#[test]
+fn one_intact_database_rebuilds_two_and_with_none_all_stop() {
+    case(
+        || Hosts { is_on_disk: true, ..quarantining() },
+        async |cluster| {
+            (1..=2).for_each(|id| flip(cluster, id, DATABASE));
+            quarantined(cluster, 1).await;
+            sleep(5 * SECOND).await;
+            all_hold(cluster, 30).await;
+            (1..=3).for_each(|id| kill(cluster, id));
+            (1..=3).for_each(|id| flip(cluster, id, DATABASE));
+            cluster.heal().await.unwrap();
+            until(cluster, "stopped", |cluster| (1..=3).all(|id| failure(cluster, id).is_some())).await;
+            assert!(failure(cluster, 1).unwrap().contains("restore a backup"));
+        },
+    );
+}
+
+#[test]
+fn a_log_is_set_aside_only_once_there_is_a_quorum_without_it() {
+    case(Hosts::default, async |cluster| {
+        cluster.crash(2);
+        restart_damaged(cluster, 3, ".segment").await;
+        assert!(failure(cluster, 3).unwrap().contains("damaged"));
+        cluster.crash(3);
+        cluster.program().heals.set(true);
+        cluster.start(3).await.unwrap();
+        let disk = disk(cluster, 3);
+        let files = Vec::from_iter(disk.names().into_iter().map(|name| (disk.contents(&name), name)));
+        sleep(30 * SECOND).await;
+        assert_eq!((failure(cluster, 3), has_set_aside(cluster, 3)), (None, false));
+        cluster.start(2).await.unwrap();
+        all_hold(cluster, 30).await;
+        files
+            .iter()
+            .for_each(|(contents, name)| assert_eq!(&disk.contents(&format!("{name}.damaged-1")), contents));
+    });
+}
+
+#[test]
+fn running_nodes_whose_logs_are_all_corrupt_heal_one_at_a_time() {
+    for has_second_group in [false, true] {
+        case(
+            || Hosts { has_second_group, ..healing() },
+            async |cluster| {
+                (1..=3).for_each(|id| flip(cluster, id, ".segment"));
+                until(cluster, "set aside", |cluster| (1..=3).all(|id| has_set_aside(cluster, id))).await;
+                all_hold(cluster, 30).await;
+            },
+        );
+    }
+}
+
+#[test]
+fn a_damaged_majority_stops_with_the_remedy_which_works() {
+    case(healing, async |cluster| {
+        restart_damaged(cluster, 2, ".segment").await;
+        restart_damaged(cluster, 3, "snapshot-").await;
+        for id in [2, 3] {
+            assert!(node(cluster, id).stopped().await.to_string().contains("quorate-admin recover"));
+            assert!(!has_set_aside(cluster, id));
+        }
+        (1..=3).for_each(|id| cluster.crash(id));
+        let log = Log::with_disk(disk(cluster, 1), quorate_wal::Config::with_segment_bytes(16 << 10));
+        quorate_raft::recovery::force_recover(log.unwrap(), 1).unwrap();
+        cluster.heal().await.unwrap();
+        sleep(20 * SECOND).await;
+        assert_eq!(node(cluster, 1).read(|list| list.values().unwrap().len()).await, Ok(30));
+        assert!(!has_set_aside(cluster, 2), "the new cluster is not its own");
+    });
+}
+
+#[test]
+fn a_power_failure_at_each_step_of_the_replacement_is_survived() {
+    case(healing, async |cluster| {
+        for step in 0..40 {
+            restart_damaged(cluster, 3, "store").await;
+            let old = disk(cluster, 3);
+            old.stop_after(old.operations() + step);
+            node(cluster, 3).stopped().await;
+            cluster.crash(3);
+            cluster.start(3).await.unwrap();
+            all_hold(cluster, 30).await;
+            let disk = disk(cluster, 3);
+            assert!(disk.contents("store.damaged-1").is_some());
+            disk.names()
+                .iter()
+                .filter(|name| name.contains(".damaged"))
+                .for_each(|name| disk.remove(name).unwrap());
+        }
+    });
+}
+
+#[test]
+fn the_fourth_repair_is_refused() {
+    case(healing, async |cluster| {
+        for _ in 0..3 {
+            restart_damaged(cluster, 3, "store").await;
+            all_hold(cluster, 30).await;
+        }
+        restart_damaged(cluster, 3, "store").await;
+        assert!(node(cluster, 3).stopped().await.to_string().contains("set aside 3 times"));
+    });
+}
+
+#[test]
+fn a_newer_format_a_stray_file_and_an_io_error_are_not_damage() {
+    case(healing, async |cluster| {
+        let store = disk(cluster, 3).contents("store").unwrap();
+        let mut newer = store.clone();
+        newer[12] = 9;
+        let checksum = crc32c::crc32c(&newer[12..]);
+        newer[8..12].copy_from_slice(&checksum.to_le_bytes());
+        for (contents, problem) in
+            [(newer, "format version 9"), (disk(cluster, 2).contents("store").unwrap(), "belongs to store")]
+        {
+            kill(cluster, 3);
+            disk(cluster, 3).put("store", &contents);
+            cluster.start(3).await.unwrap();
+            assert!(failure(cluster, 3).unwrap().contains(problem));
+        }
+        disk(cluster, 2).fail_next_sync();
+        node(cluster, 1).propose(30).await.unwrap_err();
+        assert!(failure(cluster, 2).unwrap().contains("storage failed"));
+        assert!(!has_set_aside(cluster, 2) && !has_set_aside(cluster, 3));
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plain_log_marks_its_end_when_idle_and_reports_what_its_scrub_finds() {
+    let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
+    let (config, log) = (quorate_raft::Config::new(1).bootstrap([1]), Log::open(&directory).unwrap());
+    let node = Node::start(config, log, List::new(None), transport).await.unwrap();
+    node.propose(7).await.unwrap();
+    let segment = directory.path().join("00000001.segment");
+    let end = std::fs::read(&segment).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
+    sleep(SECOND).await;
+    let file = std::fs::File::options().write(true).open(segment).unwrap();
+    quorate_wal::File::write_at(&file, &[0; 512], end as u64).unwrap();
+
+    let names = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name());
+    for name in names.filter(|name| !name.to_string_lossy().ends_with(".new")) {
+        std::fs::copy(directory.path().join(&name), copy.path().join(name)).unwrap();
+    }
+    assert!(Log::open(&copy).unwrap_err().is_corruption());
+
+    sleep(70 * SECOND).await;
+    assert!(node.health().unwrap_err().to_string().contains("log is corrupt"));
+    assert_eq!(node.propose(8).await, Ok(1));
+}

@@ -1,0 +1,110 @@
+//! Damage, quarantine and healing, on simulated disks.
+
+mod cases;
+mod list;
+mod seeds;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_raft::{Config, Handle, Log, Node, NodeId, Seed, StartError};
+use quorate_sim::driver::{Boot, Program};
+use quorate_wal::{CrashFates, SimulatedDisk};
+use tokio::time::sleep;
+
+use self::list::List;
+
+type Cluster = quorate_sim::driver::Cluster<Hosts>;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+struct Hosts {
+    disks: RefCell<BTreeMap<NodeId, SimulatedDisk>>,
+    heals: Cell<bool>,
+    quarantines: bool,
+    is_on_disk: bool,
+    has_parts: bool,
+    has_seed: bool,
+    has_second_group: bool,
+}
+
+impl Program for Hosts {
+    /// The node of each group, or why they did not start.
+    type Node = Result<Vec<Node<List>>, String>;
+
+    async fn start(&self, boot: Boot) -> Result<Self::Node, String> {
+        Ok(self.start_nodes(boot).await.map_err(|error| error.to_string()))
+    }
+
+    /// The old tasks keep the old disk.
+    fn crash(&self, node: NodeId, _: Self::Node) {
+        self.disks.borrow_mut().entry(node).and_modify(|disk| {
+            disk.crash(CrashFates::Random);
+            *disk = disk.fork(disk.operations() << 8 | node.get());
+        });
+    }
+}
+
+impl Hosts {
+    async fn start_nodes(&self, boot: Boot) -> Result<Vec<Node<List>>, StartError> {
+        let disk = self.disks.borrow_mut().entry(boot.node).or_insert(SimulatedDisk::new(boot.seed)).clone();
+        let open = if self.heals.get() { Log::with_disk_healing } else { Log::with_disk };
+        let log = open(disk.clone(), quorate_wal::Config::with_segment_bytes(16 << 10))?;
+        let mut config = match self.has_seed {
+            true => Config::new(boot.node).seed(Seed::new("memory:1 memory:2 memory:3", 3)),
+            false => Config::new(boot.node).members((1..=3u64).map(|id| (id, format!("memory:{id}")))),
+        };
+        (config.snapshot_after_entries, config.snapshot_keep_entries) = (Some(20), 5);
+        (config.snapshot_part_bytes, config.snapshot_chunk_bytes) =
+            (if self.has_parts { 100 } else { 1 << 20 }, 64);
+        (config.scrub_interval, config.change_timeout) = (Some(2 * SECOND), 8 * SECOND);
+        (config.quarantine, config.heartbeat_interval) = (self.quarantines, SECOND / 10);
+        let mut nodes = Vec::new();
+        for group in 0..=u64::from(self.has_second_group) {
+            let list = List::new((self.is_on_disk && group == 0).then(|| disk.clone()));
+            nodes.push(
+                Node::start(config.clone().group(group), log.group(group), list, boot.transport.clone())
+                    .await?,
+            );
+        }
+        Ok(nodes)
+    }
+}
+
+fn disk(cluster: &Cluster, id: u64) -> SimulatedDisk {
+    cluster.program().disks.borrow()[&id.into()].clone()
+}
+
+fn nodes(cluster: &Cluster, id: u64) -> Vec<Node<List>> {
+    cluster.node(id).and_then(Result::ok).unwrap_or_default()
+}
+
+/// Why a host's nodes did not start, or one of them has stopped.
+fn failure(cluster: &Cluster, id: u64) -> Option<String> {
+    let stopped =
+        |node: &Node<List>| node.health().err().filter(|why| why.is_stopped()).map(|why| why.to_string());
+    cluster.node(id)?.map_or_else(Some, |nodes| nodes.iter().find_map(stopped))
+}
+
+fn is_sound(cluster: &Cluster) -> bool {
+    let is_sound = |node: &Node<List>| node.health().is_ok() && node.status().voter;
+    (1..=3).map(|id| nodes(cluster, id)).all(|nodes| !nodes.is_empty() && nodes.iter().all(is_sound))
+}
+
+async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&Cluster) -> bool) {
+    for _ in 0..6000 {
+        if holds(cluster) {
+            return;
+        }
+        sleep(SECOND / 50).await;
+    }
+    panic!("not {what}: {:?}\n{:?}", [1, 2, 3].map(|id| failure(cluster, id)), cluster.running());
+}
+
+/// Kills a process, so that its disk keeps all writes.
+fn kill(cluster: &Cluster, id: u64) {
+    disk(cluster, id).crash(CrashFates::KeepAll);
+    cluster.crash(id);
+}
