@@ -275,15 +275,18 @@ fn check_for_lost_majority(state: &mut State) {
     // it a vote.
     let is_newer = |hello: &Hello| hello.version > current.version;
     let is_informed = !current.members.keys().any(|node| state.recent_hello(*node).is_some_and(is_newer));
-    let is_wiped = |node: &NodeId| {
-        if *node == state.node() {
-            return is_informed && !current.has_vote(*node, state.store());
+    let is_wiped = |voters, node: NodeId| {
+        if node == state.node() {
+            return is_informed && !current.binds(voters, node, state.store());
         }
-        state.recent_hello(*node).is_some_and(|hello| is_informed || hello.version == 0)
-            && state.contacts.get(*node).is_some_and(|contact| !current.has_vote(*node, contact.store))
+        state.recent_hello(node).is_some_and(|hello| is_informed || hello.version == 0)
+            && state.contacts.get(node).is_some_and(|contact| !current.binds(voters, node, contact.store))
     };
-    let wiped: Vec<_> = current.voters.keys().copied().filter(is_wiped).collect();
-    if 2 * wiped.len() >= current.voters.len() {
+    let lost = [&current.voters, &current.outgoing].into_iter().find_map(|voters| {
+        let wiped = Vec::from_iter(voters.keys().copied().filter(|node| is_wiped(voters, *node)));
+        (2 * wiped.len() >= voters.len().max(1)).then_some(wiped)
+    });
+    if let Some(wiped) = lost {
         state.report_problem(Misconfiguration::MajorityLost { wiped });
     }
 }

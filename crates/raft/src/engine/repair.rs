@@ -23,7 +23,7 @@ use super::state::Attachment;
 use super::tasks::{Damage, HealStep, Task};
 use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
-use crate::envelope::{Contents, Control, Envelope, Repair};
+use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
 use crate::error::Misconfiguration;
 use crate::storage::Recovered;
 
@@ -232,6 +232,10 @@ impl Engine {
                 suspension.until = state.now + state.config.change_timeout
             }
             (Repair::LogDamaged(boot), None) => {
+                if sender.header.log == LogState::Empty {
+                    repairs.quarantine.peer_announced(state, from);
+                }
+
                 // Lower IDs heal first, and a leader cannot, so a damaged one hands over to a higher ID.
                 if !state.is_quarantined() && (repairs.log_damage.is_none() || from < state.node()) {
                     replication::peer_is_damaged(state, from, state.now + memory(state));

@@ -220,7 +220,7 @@ fn running_nodes_whose_logs_are_all_corrupt_heal_one_at_a_time() {
         case(
             || Hosts { has_second_group, ..healing() },
             async |cluster| {
-                (1..=3).for_each(|id| flip(cluster, id, ".segment"));
+                (1..=3).for_each(|id| flip(cluster, id, "store"));
                 until(cluster, "set aside", |cluster| (1..=3).all(|id| has_set_aside(cluster, id))).await;
                 all_hold(cluster, 30).await;
             },

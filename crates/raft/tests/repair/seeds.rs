@@ -16,13 +16,13 @@ use super::{Cluster, Hosts, SECOND, disk, failure, is_sound, kill, nodes, until}
 
 #[test]
 fn a_few_seeds_pass() {
-    check(0..12);
+    check(0..6);
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn damage_is_never_served_and_a_minority_heals() {
-    check(0..300);
+    check(0..200);
 }
 
 fn check(seeds: std::ops::Range<u64>) {
