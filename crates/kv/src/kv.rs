@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_raft::client::{Admin, Client, Consistency};
+use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
 use quorate_transport::Transport;
 use serde::Serialize;
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Size;
 use crate::member::Services;
-use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
+use crate::message::{Command, Query, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 use crate::txn::{Compare, TxnResult};
 use crate::{
     Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
@@ -202,7 +203,21 @@ impl Kv {
     }
 
     pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
-        accepted(self.client.query_with(consistency, StoreQuery(query)).await?)
+        past_damage(|| async {
+            accepted(self.client.query_with(consistency, StoreQuery(query.clone())).await?)
+        })
+        .await
+    }
+
+    pub(crate) async fn query_and_subscribe(
+        &self,
+        query: Query,
+    ) -> Result<(Reply, Subscription<StoreEvent>), Error> {
+        past_damage(|| async {
+            let (reply, feed) = self.client.query_and_subscribe(StoreQuery(query.clone())).await?;
+            Ok((accepted(reply)?, feed))
+        })
+        .await
     }
 
     async fn propose(&self, command: Command) -> Result<Reply, Error> {
@@ -222,6 +237,19 @@ impl From<Client<Store>> for Kv {
     fn from(client: Client<Store>) -> Self {
         Self::new(client, None)
     }
+}
+
+/// Repeats a read that a member's database failed, for 2.5 s. A damaged member is quarantined within a second, and the
+/// client then moves to another.
+async fn past_damage<T, F: Future<Output = Result<T, Error>>>(read: impl Fn() -> F) -> Result<T, Error> {
+    for attempt in 0..8 {
+        match read().await {
+            Err(Error::Storage(_)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(Duration::from_millis(10 << attempt)).await;
+    }
+    read().await
 }
 
 pub(crate) fn accepted(StoreReply(reply): StoreReply) -> Result<Reply, Error> {

@@ -15,6 +15,13 @@ pub mod manual;
 pub mod sharded;
 pub mod txn;
 
+/// Reads the file of a stopped member, for `quorate-admin`.
+#[cfg(feature = "redb")]
+#[doc(hidden)]
+pub mod offline {
+    pub use crate::store::disk::offline::{Summary, examine};
+}
+
 mod entry;
 mod kv;
 mod lease;

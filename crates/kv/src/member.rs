@@ -37,7 +37,8 @@ impl Member {
     /// Starts a member that keeps its data in memory. The arguments are those of [`Node::start`].
     ///
     /// It does not wait for the other members. The first calls do, within their timeout. The store's own
-    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`.
+    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the divergence check
+    /// are always on.
     ///
     /// # Cancel safety
     ///
@@ -68,6 +69,8 @@ impl Member {
     ) -> Result<Self, StartError> {
         // The store's own limits bound a snapshot. With a lower limit here, a member could never catch up.
         config.snapshot_bytes_max = u64::MAX;
+        config.quarantine = true;
+        config.divergence_check_interval.get_or_insert(DIVERGENCE_CHECK_INTERVAL);
         let until_expiry = store.until_expiry();
         let node = Node::start(config, log, store, transport).await?;
         let server = match Server::start(&node, server) {
@@ -155,4 +158,5 @@ async fn run_clock(node: Node<Store>, mut until_expiry: watch::Receiver<Option<D
 
 /// Regular ticks limit the time that is lost when a leader fails.
 pub(crate) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

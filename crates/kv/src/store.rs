@@ -1,12 +1,15 @@
 //! The replicated state machine.
 
+mod damage;
+#[cfg(feature = "redb")]
+pub(crate) mod disk;
+mod history;
 mod leases;
 #[cfg(feature = "sharded")]
 pub(crate) mod range;
 mod reads;
-#[cfg(feature = "redb")]
-mod redb;
 mod rows;
+mod snapshot;
 mod state;
 mod tables;
 
@@ -22,8 +25,9 @@ use quorate_raft::state_machine::{
 use quorate_raft::{ApplyContext, StateMachine};
 use tokio::sync::watch;
 
+use self::damage::Damage;
 use self::state::State;
-use self::tables::Tables;
+use self::tables::{Tables, View};
 use crate::error::Refusal;
 use crate::message::{Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 
@@ -35,6 +39,7 @@ pub struct Store(Machine);
 struct Machine {
     state: State,
     is_restoring: bool,
+    is_at_known_path: bool,
     /// The time from the last command to the next expiry of a lease.
     until_expiry: watch::Sender<Option<Duration>>,
 }
@@ -50,30 +55,53 @@ impl Store {
     /// `cache_bytes` is the memory to spend on caching. redb gets a quarter of it, because per-thread allocator arenas
     /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
     ///
+    /// A file of release 0.1.2 is verified and [converted](crate::manual::operations#upgrade-from-012), after which that
+    /// release refuses it. In a cluster, prefer [`open_healing`](Self::open_healing).
+    ///
     /// # Errors
     ///
-    /// If the file cannot be read or written, is open in another process, or is not such a store.
+    /// If the file cannot be read or written, is open in another process, is found to be corrupt, or is not such a store.
     #[cfg(feature = "redb")]
     #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
     pub fn open(path: impl AsRef<std::path::Path>, cache_bytes: usize) -> io::Result<Self> {
-        let open = || {
-            let mut tables = Tables::default();
-            tables.database = Some(Box::new(redb::Redb::open(path.as_ref(), cache_bytes)?));
-            let mut store = Self::on(tables);
-            store.0.load().map(|()| store)
+        Self::on_disk(path.as_ref(), cache_bytes, false)
+    }
+
+    /// Like [`open`](Self::open), but a member whose file is corrupt or lost starts, and
+    /// [copies the data from a peer](crate::manual::operations#damage).
+    ///
+    /// Both forms keep a file `NAME.marker` beside the store. Without it, a missing file counts as a wrong path.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read or written, is open in another process, or belongs to another program or a newer release.
+    #[cfg(feature = "redb")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
+    pub fn open_healing(path: impl AsRef<std::path::Path>, cache_bytes: usize) -> io::Result<Self> {
+        Self::on_disk(path.as_ref(), cache_bytes, true)
+    }
+
+    #[cfg(feature = "redb")]
+    fn on_disk(path: &std::path::Path, cache_bytes: usize, heals: bool) -> io::Result<Self> {
+        let named = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot open the store {}: {error}", path.display()))
         };
-        open().map_err(|error| {
-            io::Error::new(
-                error.kind(),
-                format!("cannot open the store {}: {error}", path.as_ref().display()),
-            )
-        })
+        let (disk, digest) = disk::Disk::open(path, cache_bytes).map_err(named)?;
+        let is_at_known_path = heals && disk.has_held_data();
+        let mut store = Self::on(Tables::on(disk, digest));
+        store.0.is_at_known_path = is_at_known_path;
+        match (store.0.load(), store.0.check_damage()) {
+            (_, Err(damage)) if !heals => Err(damage),
+            (Err(error), Ok(())) => Err(named(error)),
+            _ => Ok(store),
+        }
     }
 
     fn on(tables: Tables) -> Self {
         Self(Machine {
             state: State::new(tables),
             is_restoring: false,
+            is_at_known_path: false,
             until_expiry: watch::Sender::new(None),
         })
     }
@@ -122,15 +150,17 @@ impl DiskStateMachine for Machine {
     type Response = StoreReply;
 
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
+        self.check_damage()?;
         self.state.tables.database.as_ref().map_or(Ok(None), |database| database.checkpoint())
     }
 
     fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
+        self.check_damage()?;
         let mut replies = Vec::with_capacity(batch.len());
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
             let before = self.state.usage.revision;
             replies.push(StoreReply(match self.execute(command, context) {
-                Err(Refusal::Storage(cause)) => return Err(io::Error::other(cause)),
+                Err(Refusal::Storage(cause)) => return self.check_damage().and(Err(io::Error::other(cause))),
                 reply => reply.unwrap_or_else(Reply::Refused),
             }));
             for change in std::mem::take(&mut self.state.changes) {
@@ -141,24 +171,42 @@ impl DiskStateMachine for Machine {
                 Store::emit(context, &StoreEvent(Event::Progress(revision)));
             }
         }
-        self.state.save();
+        self.state.save()?;
         self.publish_expiry();
         Ok(replies)
     }
 
     fn commit(&mut self, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
         let is_restoring = std::mem::take(&mut self.is_restoring);
+        if !is_restoring {
+            self.check_damage()?;
+        }
         self.state.tables.commit(checkpoint, sync || is_restoring)?;
         if is_restoring { self.load() } else { Ok(()) }
     }
 
     fn snapshot(&self) -> io::Result<SnapshotWriter> {
-        Ok(self.state.tables.snapshot())
+        self.check_damage().map(|()| self.state.tables.snapshot())
     }
 
     fn restore(&mut self, snapshot: &mut dyn io::Read) -> io::Result<()> {
-        self.is_restoring = true;
-        self.state.tables.restore(snapshot)
+        self.state.tables.restore(snapshot).map(|()| self.is_restoring = true)
+    }
+
+    fn state_digest(&self) -> io::Result<Option<u64>> {
+        self.check_damage().map(|()| Some(self.state.tables.digest()))
+    }
+
+    fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
+        self.check_damage().and_then(|()| self.state.tables.scrub(bytes))
+    }
+
+    fn check_damage(&self) -> io::Result<()> {
+        self.state.tables.damage().map_or(Ok(()), Damage::check)
+    }
+
+    fn is_at_known_path(&self) -> bool {
+        self.is_at_known_path
     }
 
     fn buffers_commits(&self) -> bool {
@@ -197,6 +245,10 @@ impl StateMachine for Store {
         Ok(self.0.load()?)
     }
 
+    fn state_digest(&self) -> Option<u64> {
+        Some(self.0.state.tables.digest())
+    }
+
     fn uses_time(&self) -> bool {
         true
     }
@@ -217,7 +269,8 @@ impl Queryable for Store {
     type Answer = StoreReply;
 
     fn query(&self, StoreQuery(query): StoreQuery) -> StoreReply {
-        StoreReply(self.0.state.answer(query).unwrap_or_else(Reply::Refused))
+        let answer = self.0.check_damage().map_err(Refusal::from).and_then(|()| self.0.state.answer(query));
+        StoreReply(answer.unwrap_or_else(Reply::Refused))
     }
 }
 

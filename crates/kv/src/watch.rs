@@ -8,8 +8,8 @@ use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use quorate_raft::feed::{FeedError, Subscription};
 use quorate_raft::session::ReadToken;
 
-use crate::kv::{accepted, unexpected};
-use crate::message::{Event, Query, Reply, StoreEvent, StoreQuery};
+use crate::kv::unexpected;
+use crate::message::{Event, Query, Reply, StoreEvent};
 use crate::{Change, Error, Keys, Kv, Revision};
 
 /// Yields the changes of some keys: each revision once, whole and in order, across elections and failed servers.
@@ -36,8 +36,8 @@ struct Follower {
 
 impl Watch {
     pub(crate) async fn from_now(kv: Kv, keys: Keys) -> Result<Self, Error> {
-        let (reply, feed) = kv.client.query_and_subscribe(StoreQuery(Query::Usage)).await?;
-        let usage = match accepted(reply)? {
+        let (reply, feed) = kv.query_and_subscribe(Query::Usage).await?;
+        let usage = match reply {
             Reply::Usage(usage) => usage,
             other => return Err(unexpected(&other)),
         };
@@ -142,12 +142,12 @@ impl Follower {
     /// Reads one page. After the last, the feed continues exactly where that ends.
     async fn read_history(&mut self) -> Result<(), Error> {
         let query = Query::History { keys: self.keys.clone(), from: self.from.clone() };
-        let (reply, feed) = self.kv.client.query_and_subscribe(StoreQuery(query)).await?;
+        let (reply, feed) = self.kv.query_and_subscribe(query).await?;
         let log = self.kv.client.read_token();
         if std::mem::replace(&mut self.log, log).partial_cmp(&log).is_none() {
             return Err(Error::Restored);
         }
-        let (revision, changes, next) = match accepted(reply)? {
+        let (revision, changes, next) = match reply {
             Reply::History { revision, changes, next } => (revision, changes, next),
             other => return Err(unexpected(&other)),
         };

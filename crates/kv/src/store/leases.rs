@@ -7,7 +7,7 @@ use quorate_raft::ApplyContext;
 
 use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, numbered_row};
 use super::state::State;
-use super::tables::invalid;
+use super::tables::View;
 use crate::LeaseId;
 use crate::error::{Refusal, Size};
 use crate::message::Reply;
@@ -24,7 +24,7 @@ impl State {
             context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
         let (id, deadline) = (micros.max(self.last_lease + 1), self.now + ttl);
         self.atomically(|state| {
-            state.set_lease(id.into(), Some(&LeaseRecord { ttl, deadline, bytes: 0 }));
+            state.set_lease(id.into(), Some(&LeaseRecord { ttl, deadline, bytes: 0 }))?;
             (state.usage.leases, state.usage.bytes) =
                 (state.usage.leases + 1, state.usage.bytes + OVERHEAD_BYTES);
             Ok(())
@@ -39,7 +39,7 @@ impl State {
         self.deadlines.remove(&(lease.deadline, id));
         lease.deadline = self.now + lease.ttl;
         self.deadlines.insert((lease.deadline, id));
-        self.set_lease(id, Some(&lease));
+        self.set_lease(id, Some(&lease))?;
         self.tables.keep();
         Ok(Reply::Lease { id, remaining: lease.ttl })
     }
@@ -58,7 +58,7 @@ impl State {
             for (row, _) in attached.collect::<Result<Vec<_>, _>>()? {
                 state.write(rows::split_numbered(&row)?.1, None)?;
             }
-            state.set_lease(id, None);
+            state.set_lease(id, None)?;
             (state.usage.leases, state.usage.bytes) =
                 (state.usage.leases - 1, state.usage.bytes - OVERHEAD_BYTES);
             Ok(())
@@ -90,18 +90,18 @@ impl State {
         lease.bytes += record.cost(key);
         // The limit lets the lease end in one revision.
         Size::Lease.check(lease.bytes)?;
-        self.set_lease(id, Some(&lease));
-        self.tables.set(numbered_row(ATTACHED, id, key), Some(bytes::Bytes::new()));
+        self.set_lease(id, Some(&lease))?;
+        self.tables.replace(numbered_row(ATTACHED, id, key), None, Some(bytes::Bytes::new()));
         Ok(())
     }
 
     pub(super) fn detach(&mut self, key: &[u8], record: &Record) -> Result<(), Refusal> {
         let Some(id) = record.lease else { return Ok(()) };
         let lease = self.get::<LeaseRecord>(&numbered_row(LEASES, id, &[]))?;
-        let mut lease = lease.ok_or_else(|| invalid("a key's lease is missing"))?;
+        let mut lease = lease.ok_or_else(|| self.tables.report("a key's lease is missing"))?;
         lease.bytes -= record.cost(key);
-        self.set_lease(id, Some(&lease));
-        self.tables.set(numbered_row(ATTACHED, id, key), None);
+        self.set_lease(id, Some(&lease))?;
+        self.tables.replace(numbered_row(ATTACHED, id, key), Some(&[]), None);
         Ok(())
     }
 
@@ -113,8 +113,8 @@ impl State {
         Some(self.lease(id)?).filter(|lease| lease.deadline > self.now).ok_or(Refusal::LeaseNotFound(id))
     }
 
-    fn set_lease(&mut self, id: LeaseId, lease: Option<&LeaseRecord>) {
-        self.tables.set(numbered_row(LEASES, id, &[]), lease.map(wire::encode));
+    fn set_lease(&mut self, id: LeaseId, lease: Option<&LeaseRecord>) -> std::io::Result<()> {
+        self.tables.set(numbered_row(LEASES, id, &[]), lease.map(wire::encode))
     }
 }
 

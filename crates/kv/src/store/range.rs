@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 use super::rows::{self, KEYS, Record};
 use super::state::State;
-use super::tables::Tables;
+use super::tables::{Tables, View};
 use crate::error::Refusal;
 use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
 use crate::{Keys, Txn, wire};
@@ -24,7 +24,7 @@ impl Range {
         }
         let result = self.0.transact(txn);
         self.0.changes.clear();
-        self.0.save();
+        self.0.save()?;
         result.map(Reply::Txn)
     }
 
@@ -43,9 +43,9 @@ impl Range {
         for (key, record) in records {
             (state.usage.keys, state.usage.bytes) =
                 (state.usage.keys + 1, state.usage.bytes + record.cost(&key));
-            state.tables.set(rows::key_row(&key), Some(wire::encode(&record)));
+            state.tables.replace(rows::key_row(&key), None, Some(wire::encode(&record)));
         }
-        state.save();
+        state.save().expect(INTACT);
         Self(state)
     }
 }

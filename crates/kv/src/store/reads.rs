@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use super::history::{self, HistoryRow};
 use super::rows::{self, HISTORY, Record, numbered_row};
 use super::state::State;
-use super::tables::invalid;
+use super::tables::View;
 use crate::error::Refusal;
 use crate::message::{Query, Reply};
 use crate::{Keys, Revision};
@@ -36,12 +37,7 @@ impl State {
             let mut record = rows::decode::<Record>(value)?;
             // Each change holds the record that it replaced.
             while record.mod_revision > revision {
-                let change =
-                    self.get::<(Record, Option<Record>)>(&numbered_row(HISTORY, record.mod_revision, &key))?;
-                record = change
-                    .ok_or_else(|| invalid("a change is missing from the history"))?
-                    .1
-                    .unwrap_or_default();
+                record = history::replaced(&self.tables, record.mod_revision, &key)?;
                 page.count(0);
             }
             page.count(record.cost(&key));
@@ -52,23 +48,31 @@ impl State {
 
     fn history(&self, keys: &Keys, (from, key): (Revision, Bytes)) -> Result<Reply, Refusal> {
         self.check_retained(from)?;
-        let (revision, mut page, mut changes) = (self.usage.revision, Page::default(), Vec::new());
+        let (mut next, mut page, mut found) = (None, Page::default(), Vec::new());
         for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
             let (row, value) = row?;
-            let (changed, key) = rows::split_numbered(&row)?;
+            let mut change = HistoryRow::decode(&row, value)?;
             if page.is_full() {
-                return Ok(Reply::History { revision, changes, next: Some((changed, key)) });
+                next = Some((change.revision, change.key));
+                break;
             }
-            if keys.contains(&key) {
-                let (record, _) = rows::decode::<(Record, Option<Record>)>(value)?;
-                page.count(rows::cost(&key, &record.value));
-                changes.push(record.change(key));
+            if keys.contains(&change.key) {
+                page.count(rows::cost(&change.key, &[]) + change.record.put_bytes.unwrap_or(0));
+                // A record from before this page is not needed, and may be large. The key shares its buffer.
+                change
+                    .record
+                    .previous
+                    .take_if(|previous| (previous.mod_revision, &change.key) < (from, &key));
+                change.key = Bytes::copy_from_slice(&change.key);
+                found.push(change);
             } else {
                 // Skipping a large row takes as long as skipping many small ones.
-                page.rows += 1 + value.len() / 1024;
+                page.rows += 1 + change.record.full_bytes as usize / 1024;
             }
         }
-        Ok(Reply::History { revision, changes, next: None })
+        let records = history::written(&self.tables, &found)?;
+        let changes = records.into_iter().zip(found).map(|(record, row)| record.change(row.key)).collect();
+        Ok(Reply::History { revision: self.usage.revision, changes, next })
     }
 
     fn check_retained(&self, requested: Revision) -> Result<(), Refusal> {

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::tables::invalid;
 use crate::wire::{self, Wire, wire_struct};
@@ -11,7 +12,7 @@ use crate::{Change, Entry, Keys, LeaseId, Revision};
 
 /// A lease and a key, to nothing.
 pub(super) const ATTACHED: u8 = b'a';
-/// A revision and a key, to the new [`Record`] and the one before it.
+/// A revision and a key, to a [`HistoryRecord`](super::history::HistoryRecord).
 pub(super) const HISTORY: u8 = b'h';
 /// A key, to its latest [`Record`].
 pub(super) const KEYS: u8 = b'k';
@@ -19,6 +20,8 @@ pub(super) const KEYS: u8 = b'k';
 pub(super) const LEASES: u8 = b'l';
 /// The store's counters and limits.
 pub(super) const META: &[u8] = b"m";
+/// Above the key of any row.
+pub(super) const END: &[u8] = &[u8::MAX];
 
 /// What each key and lease counts for, beyond its bytes.
 pub(super) const OVERHEAD_BYTES: u64 = 128;
@@ -67,6 +70,11 @@ wire_struct!(LeaseRecord { ttl, deadline, bytes });
 
 pub(super) fn cost(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64 + OVERHEAD_BYTES
+}
+
+/// A row's checksum, and its part of the digest. Files store it and replicas compare it, so it cannot change.
+pub(super) fn hash(key: &[u8], value: &[u8]) -> u64 {
+    xxh3_64_with_seed(key, xxh3_64(value))
 }
 
 pub(super) fn key_row(key: &[u8]) -> Bytes {

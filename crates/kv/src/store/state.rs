@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::history::HistoryRecord;
 use super::rows::{self, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row};
-use super::tables::Tables;
+use super::tables::{Tables, View};
 use crate::error::{Refusal, Size};
 use crate::txn::{Kind, OpResult, TxnResult};
 use crate::wire::{self, Wire};
@@ -54,10 +55,9 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn save(&mut self) {
-        self.tables
-            .set(Bytes::from_static(META), Some(wire::encode(&(self.usage, (self.last_lease, self.now)))));
-        self.tables.keep();
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        let meta = wire::encode(&(self.usage, (self.last_lease, self.now)));
+        self.tables.set(Bytes::from_static(META), Some(meta)).map(|()| self.tables.keep())
     }
 
     pub(super) fn get<T: Wire>(&self, row: &[u8]) -> io::Result<Option<T>> {
@@ -135,7 +135,8 @@ impl State {
     /// Puts a key or deletes an existing one, in the next revision.
     pub(super) fn write(&mut self, key: Bytes, put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
         let (row, revision) = (key_row(&key), self.usage.revision + 1);
-        let previous = self.get::<Record>(&row)?;
+        let stored = self.tables.get(&row)?;
+        let previous = stored.clone().map(rows::decode::<Record>).transpose()?;
         let old = previous.clone().filter(Record::exists).unwrap_or_default();
         let new = match put {
             Some((value, lease)) => {
@@ -146,14 +147,16 @@ impl State {
         };
         self.detach(&key, &old)?;
         self.attach(&key, &new)?;
-        let (change_row, change) =
-            (numbered_row(HISTORY, revision, &key), wire::encode(&(new.clone(), previous)));
+        let (change_row, encoded) = (numbered_row(HISTORY, revision, &key), wire::encode(&new));
+        // In a snapshot, the option's flag takes the place of the second record's version byte.
+        let change =
+            HistoryRecord::new(encoded.len() + stored.as_ref().map_or(1, Bytes::len), &new, previous);
         let usage = &mut self.usage;
         usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.exists());
         usage.bytes = usage.bytes + new.cost(&key) - old.cost(&key);
-        usage.history_bytes += rows::cost(&change_row, &change);
-        self.tables.set(change_row, Some(change));
-        self.tables.set(row, Some(wire::encode(&new)));
+        usage.history_bytes += change.cost(&change_row);
+        self.tables.replace(change_row, None, Some(wire::encode(&change)));
+        self.tables.replace(row, stored.as_deref(), Some(encoded));
         self.changes.push(new.change(key));
         Ok(())
     }
@@ -176,16 +179,16 @@ impl State {
             if freed >= wanted && changed >= oldest {
                 break;
             }
-            (freed, oldest) = (freed + rows::cost(&row, &value), changed + 1);
-            if !rows::decode::<(Record, Option<Record>)>(value)?.0.exists() {
+            let change = rows::decode::<HistoryRecord>(value.clone())?;
+            (freed, oldest) = (freed + change.cost(&row), changed + 1);
+            if change.put_bytes.is_none() {
                 let latest = key_row(&key);
-                let is_latest =
-                    self.get::<Record>(&latest)?.is_some_and(|record| record.mod_revision == changed);
-                dropped.extend(is_latest.then_some(latest));
+                let deletion = self.get::<Record>(&latest)?.filter(|record| record.mod_revision == changed);
+                dropped.extend(deletion.map(|record| (latest, wire::encode(&record))));
             }
-            dropped.push(row);
+            dropped.push((row, value));
         }
-        dropped.into_iter().for_each(|row| self.tables.set(row, None));
+        dropped.into_iter().for_each(|(row, old)| self.tables.replace(row, Some(&old), None));
         (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);
         Ok(())
     }

@@ -1,12 +1,16 @@
 //! One ordered map of bytes: in memory, or a write buffer in front of a database.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_raft::state_machine::{Checkpoint, SnapshotWriter};
+
+use super::damage::Damage;
+use super::rows::{self, END};
+use super::snapshot;
 
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
 /// `None` hides a row of the database.
@@ -16,17 +20,28 @@ pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
-    /// Stores the changes with their checkpoint, atomically. It waits for the previous write, and with `sync` for this one.
-    fn write(&mut self, changes: Buffer, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
+    /// Stores the changes with their digest and checkpoint, atomically. It waits for the previous write, and with `sync`
+    /// for this one.
+    fn write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint, sync: bool) -> io::Result<()>;
     /// Frees the changes of a write that has finished, or returns its error.
     fn poll(&mut self) -> io::Result<()>;
-    /// Replaces all rows, together with the next write.
-    fn replace(&mut self, rows: Rows<'_>) -> io::Result<()>;
+    /// Replaces all rows, together with the next write, which must sync. Returns their digest.
+    fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
+    /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
+    fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
 }
 
 pub(super) trait View: Send + Sync {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
+    /// The rows in `start..end`.
     fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>>;
+    /// `None` in memory.
+    fn damage(&self) -> Option<&Damage>;
+
+    /// The error for rows that contradict each other.
+    fn report(&self, what: &str) -> io::Error {
+        self.damage().map_or_else(|| invalid(what), |damage| damage.report(what))
+    }
 }
 
 #[derive(Default)]
@@ -35,30 +50,73 @@ pub(super) struct Tables {
     /// The bytes that were set since the buffer was last written.
     buffered: usize,
     pub(super) database: Option<Box<dyn Database>>,
-    /// What the current command has replaced in the buffer.
-    undo: Vec<(Bytes, Option<Option<Bytes>>)>,
+    /// What the current command has replaced in the buffer, and what that added to the digest.
+    undo: Vec<(Bytes, Option<Option<Bytes>>, u64)>,
+    /// The wrapping sum of the [hashes](rows::hash) of all rows.
+    digest: u64,
+    scrub: Scrub,
 }
 
-impl Tables {
-    pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        match (self.buffer.get(key), self.view()) {
-            (None, Some(view)) => view.get(key),
-            (buffered, _) => Ok(buffered.cloned().flatten()),
-        }
+/// A pass over the rows, which writes keep up to date.
+#[derive(Default)]
+struct Scrub {
+    next: Vec<u8>,
+    /// The digest of the rows before `next`.
+    digest: u64,
+    /// The bytes that were inserted ahead in the same table. The next step reads as many more, or it might never catch up.
+    inserted: usize,
+}
+
+impl View for Tables {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        lookup(&self.buffer, self.view().map(Arc::as_ref), key)
     }
 
-    /// The rows in `start..end`.
-    pub(super) fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
+    fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
         merged(&self.buffer, self.view().map(Arc::as_ref), start, end)
     }
 
-    pub(super) fn set(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.buffered = self.buffered.saturating_add(key.len() + value.as_ref().map_or(0, Bytes::len) + 64);
+    fn damage(&self) -> Option<&Damage> {
+        self.view()?.damage()
+    }
+}
+
+impl Tables {
+    #[cfg(feature = "redb")]
+    pub(super) fn on(database: impl Database + 'static, digest: u64) -> Self {
+        Self { database: Some(Box::new(database)), digest, ..Self::default() }
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub(super) fn set(&mut self, key: Bytes, value: Option<Bytes>) -> io::Result<()> {
+        self.get(&key).map(|old| self.replace(key, old.as_deref(), value))
+    }
+
+    /// Sets a row without a lookup. `old` must be its current value.
+    pub(super) fn replace(&mut self, key: Bytes, old: Option<&[u8]>, value: Option<Bytes>) {
+        let hash = |value: Option<&[u8]>| value.map_or(0, |value| rows::hash(&key, value));
+        let added = hash(value.as_deref()).wrapping_sub(hash(old));
+        self.add_to_digest(&key, added);
+        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
+        if old.is_none() && key.first() == self.scrub.next.first() && key >= self.scrub.next {
+            self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
+        }
+        self.buffered = self.buffered.saturating_add(bytes + 64);
         let replaced = match (value, &self.database) {
             (None, None) => self.buffer.remove(&key),
             (value, _) => self.buffer.insert(key.clone(), value),
         };
-        self.undo.push((key, replaced));
+        self.undo.push((key, replaced, added));
+    }
+
+    fn add_to_digest(&mut self, key: &[u8], added: u64) {
+        self.digest = self.digest.wrapping_add(added);
+        if !self.scrub.next.is_empty() && *key < *self.scrub.next {
+            self.scrub.digest = self.scrub.digest.wrapping_add(added);
+        }
     }
 
     /// Makes the changes so far final.
@@ -69,7 +127,8 @@ impl Tables {
 
     /// Takes back the changes since [`keep`](Self::keep).
     pub(super) fn undo(&mut self) {
-        while let Some((key, replaced)) = self.undo.pop() {
+        while let Some((key, replaced, added)) = self.undo.pop() {
+            self.add_to_digest(&key, added.wrapping_neg());
             match replaced {
                 Some(value) => self.buffer.insert(key, value),
                 None => self.buffer.remove(&key),
@@ -82,42 +141,59 @@ impl Tables {
         match &mut self.database {
             Some(database) if sync || self.buffered >= BUFFER_BYTES => {
                 self.buffered = 0;
-                database.write(std::mem::take(&mut self.buffer), checkpoint, sync)
+                database.write(std::mem::take(&mut self.buffer), self.digest, checkpoint, sync)
             }
             Some(database) => database.poll(),
             None => Ok(()),
         }
     }
 
-    pub(super) fn snapshot(&self) -> SnapshotWriter {
-        let (buffer, view) = (self.buffer.clone(), self.view().cloned());
-        SnapshotWriter::new(move |out| {
-            out.write_all(MAGIC)?;
-            for row in merged(&buffer, view.as_deref(), &[], &[u8::MAX])? {
-                let (key, value) = row?;
-                write_field(out, &key).and_then(|()| write_field(out, &value))?;
+    /// Recomputes the digest over about `bytes` more, then lets the database scrub. Returns true at the end of both.
+    pub(super) fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
+        if self.scrub.next == END {
+            let is_done = self.database.as_mut().map_or(Ok(true), |database| database.scrub(bytes))?;
+            if is_done {
+                self.scrub = Scrub::default();
             }
-            write_field(out, &[])
-        })
+            return Ok(is_done);
+        }
+        let mut left = bytes.max(1).saturating_add(self.scrub.inserted);
+        let mut scrub = Scrub { next: END.to_vec(), digest: self.scrub.digest, inserted: 0 };
+        for row in self.range(&self.scrub.next, END)? {
+            let (key, value) = row?;
+            if left == 0 {
+                scrub.next = key.to_vec();
+                break;
+            }
+            scrub.digest = scrub.digest.wrapping_add(rows::hash(&key, &value));
+            left = left.saturating_sub(key.len() + value.len());
+        }
+        if scrub.next == END && scrub.digest != self.digest {
+            return Err(self.report(WRONG_DIGEST));
+        }
+        self.scrub = scrub;
+        Ok(false)
+    }
+
+    pub(super) fn snapshot(&self) -> SnapshotWriter {
+        let view = Layer { changes: Arc::new(self.buffer.clone()), below: self.view().cloned() };
+        // In memory, a batch shares its values with the rows.
+        let (digest, batch_bytes) = (self.digest, if view.below.is_some() { 2 << 20 } else { 128 << 20 });
+        SnapshotWriter::new(move |out| snapshot::write(&view, digest, batch_bytes, out))
     }
 
     /// With a database, the rows can be read only after the next commit.
     pub(super) fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
-        let mut magic = [0; MAGIC.len()];
-        if snapshot.read_exact(&mut magic).is_err() || magic != *MAGIC {
-            return Err(invalid("it is not a snapshot of this release of quorate-kv"));
-        }
-        let mut next = || {
-            let key = read_field(snapshot)?;
-            if key.is_empty() { Ok(None) } else { Ok(Some((key, read_field(snapshot)?))) }
-        };
-        let rows = std::iter::from_fn(|| next().transpose());
-        (self.buffer, self.buffered) = Default::default();
+        let rows = snapshot::read(snapshot)?;
+        *self = Self { database: self.database.take(), ..Self::default() };
         match &mut self.database {
-            Some(database) => database.replace(Box::new(rows))?,
+            Some(database) => self.digest = database.replace(rows)?,
             None => {
-                self.buffer =
-                    rows.map(|row| row.map(|(key, value)| (key, Some(value)))).collect::<io::Result<_>>()?
+                let mut add = |(key, value): (Bytes, Bytes)| {
+                    self.digest = self.digest.wrapping_add(rows::hash(&key, &value));
+                    (key, Some(value))
+                };
+                self.buffer = rows.map(|row| row.map(&mut add)).collect::<io::Result<_>>()?;
             }
         }
         Ok(())
@@ -128,7 +204,34 @@ impl Tables {
     }
 }
 
-pub(super) fn merged<'a>(
+/// Changes that no longer change, over the rows before them.
+pub(super) struct Layer {
+    pub(super) changes: Arc<Buffer>,
+    pub(super) below: Option<Arc<dyn View>>,
+}
+
+impl View for Layer {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        lookup(&self.changes, self.below.as_deref(), key)
+    }
+
+    fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
+        merged(&self.changes, self.below.as_deref(), start, end)
+    }
+
+    fn damage(&self) -> Option<&Damage> {
+        self.below.as_ref()?.damage()
+    }
+}
+
+fn lookup(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Option<Bytes>> {
+    match (buffer.get(key), view) {
+        (None, Some(view)) => view.get(key),
+        (buffered, _) => Ok(buffered.cloned().flatten()),
+    }
+}
+
+fn merged<'a>(
     buffer: &'a Buffer,
     view: Option<&'a dyn View>,
     start: &[u8],
@@ -153,29 +256,10 @@ pub(super) fn merged<'a>(
     })))
 }
 
-fn write_field(out: &mut dyn Write, field: &[u8]) -> io::Result<()> {
-    out.write_all(&(field.len() as u32).to_le_bytes())?;
-    out.write_all(field)
-}
-
-fn read_field(snapshot: &mut dyn Read) -> io::Result<Bytes> {
-    let mut length = [0; 4];
-    snapshot.read_exact(&mut length)?;
-    let length = u32::from_le_bytes(length) as usize;
-    if length > FIELD_BYTES_MAX {
-        return Err(invalid("a row of the snapshot is too long"));
-    }
-    let mut field = vec![0; length];
-    snapshot.read_exact(&mut field).map(|()| field.into())
-}
-
 pub(super) fn invalid(problem: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, problem.to_string())
 }
 
-/// Its last byte is the version.
-const MAGIC: &[u8; 11] = b"quorate-kv\x01";
+pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";
 /// Each write rewrites the pages of its keys, so a larger buffer writes less in all. Two can be in memory.
-const BUFFER_BYTES: usize = 16 << 20;
-/// Above a change's two values.
-const FIELD_BYTES_MAX: usize = 2 << 20;
+pub(super) const BUFFER_BYTES: usize = 16 << 20;

@@ -1,0 +1,188 @@
+//! The tables on disk: opening, writing in the background, and replacing the file.
+
+mod blocks;
+mod files;
+mod format_1;
+mod layout;
+pub(crate) mod offline;
+mod overlay;
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use bytes::Bytes;
+use quorate_raft::state_machine::Checkpoint;
+
+use self::files::{Files, Format, Locked};
+use self::format_1::Format1;
+use self::layout::Redb;
+use self::overlay::Overlay;
+use super::damage::Damage;
+use super::tables::{Buffer, Database, Layer, Rows, View};
+
+/// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
+///
+/// The fields are dropped in order, and the transactions must end before the database.
+pub(super) struct Disk {
+    /// The write in progress, which returns the view after it.
+    writing: Option<JoinHandle<io::Result<Arc<dyn View>>>>,
+    view: Arc<dyn View>,
+    /// `None` if the file is too damaged to open.
+    current: Option<Arc<Redb>>,
+    /// The file that takes its place with the next write.
+    restored: Option<Redb>,
+    damage: Damage,
+    cache_bytes: usize,
+    files: Files,
+}
+
+impl Disk {
+    /// Also returns the digest. Corruption is no error here: the view reports it.
+    pub(super) fn open(path: &Path, cache_bytes: usize) -> io::Result<(Self, u64)> {
+        let (files, damage, cache_bytes) = (Files::lock(path)?, Damage::of(path), cache_bytes / CACHE_SHARE);
+        let view = Arc::new(Unopened(damage.clone()));
+        let mut disk =
+            Self { writing: None, view, current: None, restored: None, damage, cache_bytes, files };
+        match disk.load() {
+            Err(error) if disk.damage.check().is_ok() => {
+                disk.files.abandon();
+                Err(error)
+            }
+            digest => Ok((disk, digest.unwrap_or(0))),
+        }
+    }
+
+    pub(super) fn has_held_data(&self) -> bool {
+        self.files.has_held_data
+    }
+
+    fn load(&mut self) -> io::Result<u64> {
+        let file = Locked::exclusive(&self.files.path)?;
+        match file.format(self.files.was_marked, &self.damage)? {
+            Format::Empty => self.install(self.create()?, 0, None)?,
+            Format::One => {
+                let old = Format1::open(Overlay::new(file, None)?, &self.damage)?;
+                let new = self.create()?;
+                let digest = new.fill(old.rows(&[])?)?;
+                self.install(new, digest, old.checkpoint.as_deref())?;
+            }
+            Format::Two => self.adopt(Redb::open(file, self.cache_bytes, &self.damage)?)?,
+        }
+        let (digest, checkpoint) = self.current()?.head()?;
+        if checkpoint.is_some() {
+            self.files.mark()?;
+        }
+        Ok(digest)
+    }
+
+    fn create(&self) -> io::Result<Redb> {
+        Redb::open(self.files.create_partial()?, self.cache_bytes, &Damage::of(&self.files.path))
+    }
+
+    /// Completes a new file, and only then gives it the store's name.
+    fn install(&mut self, new: Redb, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
+        new.write(&Buffer::new(), digest, checkpoint)?;
+        self.files.install_partial(self.damage.check().is_err())?;
+        self.adopt(new)
+    }
+
+    fn adopt(&mut self, new: Redb) -> io::Result<()> {
+        (self.view, self.damage) = (new.view()?, new.damage.clone());
+        if let Some(old) = self.current.replace(Arc::new(new)).and_then(Arc::into_inner) {
+            old.close_after_views();
+        }
+        Ok(())
+    }
+
+    fn current(&self) -> io::Result<&Arc<Redb>> {
+        self.current.as_ref().ok_or_else(|| self.damage.report(UNOPENED))
+    }
+
+    fn finish_write(&mut self) -> io::Result<()> {
+        let Some(writing) = self.writing.take() else { return Ok(()) };
+        let panicked = |_| self.damage.explain(io::Error::other("the database's writer has panicked"));
+        self.view = writing.join().map_err(panicked)??;
+        self.files.mark()
+    }
+}
+
+impl Drop for Disk {
+    /// Releases the file before it returns. The log still has what a failed write held.
+    fn drop(&mut self) {
+        let _ = self.finish_write();
+    }
+}
+
+impl Database for Disk {
+    fn view(&self) -> &Arc<dyn View> {
+        &self.view
+    }
+
+    fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
+        self.current()?.head()?.1.map(|stored| Checkpoint::from_bytes(&stored)).transpose()
+    }
+
+    fn write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint, sync: bool) -> io::Result<()> {
+        self.finish_write()?;
+        let (changes, checkpoint) = (Arc::new(changes), checkpoint.to_bytes());
+        if let Some(restored) = self.restored.take() {
+            debug_assert!(changes.is_empty(), "a commit follows a restore");
+            return self.install(restored, digest, Some(&checkpoint)).and_then(|()| self.files.mark());
+        }
+        self.view = Arc::new(Layer { changes: Arc::clone(&changes), below: Some(Arc::clone(&self.view)) });
+        let file = Arc::clone(self.current()?);
+        let write = move || file.write(&changes, digest, Some(&checkpoint)).and_then(|()| file.view());
+        self.writing = Some(thread::Builder::new().name("kv-writer".to_owned()).spawn(write)?);
+        if sync { self.finish_write() } else { Ok(()) }
+    }
+
+    fn poll(&mut self) -> io::Result<()> {
+        if self.writing.as_ref().is_some_and(JoinHandle::is_finished) { self.finish_write() } else { Ok(()) }
+    }
+
+    fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64> {
+        self.restored = None;
+        // A damaged file is kept and counted, even if a restart has forgotten its damage.
+        let verified = self.finish_write().and_then(|()| self.current()?.verify());
+        if self.damage.check().is_ok() {
+            verified?;
+        } else {
+            self.files.name_for_damaged()?;
+        }
+        let new = self.create()?;
+        let digest = new.fill(rows)?;
+        self.restored = Some(new);
+        Ok(digest)
+    }
+
+    fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
+        self.current()?.blocks.scrub(bytes)
+    }
+}
+
+/// The view of a file that is too damaged to open.
+struct Unopened(Damage);
+
+impl View for Unopened {
+    fn get(&self, _: &[u8]) -> io::Result<Option<Bytes>> {
+        Err(self.report(UNOPENED))
+    }
+
+    fn range(&self, _: &[u8], _: &[u8]) -> io::Result<Rows<'_>> {
+        Err(self.report(UNOPENED))
+    }
+
+    fn damage(&self) -> Option<&Damage> {
+        Some(&self.0)
+    }
+}
+
+const UNOPENED: &str = "the file does not open";
+const FOREIGN: &str = "the file belongs to another program, or to a newer release of quorate-kv";
+/// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc, the cache
+/// was measured to hold about three times its size.
+const CACHE_SHARE: usize = 4;
+/// The cache for reading a file once, in order.
+const SCAN_CACHE_BYTES: usize = 4 << 20;

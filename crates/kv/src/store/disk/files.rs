@@ -1,0 +1,203 @@
+//! The store's file and those beside it: their names, locks and formats.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Bound::Unbounded;
+use std::path::{Path, PathBuf};
+
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+
+use super::FOREIGN;
+use super::blocks::{BLOCK, MAGIC};
+use crate::store::damage::Damage;
+use crate::store::tables::invalid;
+
+pub(super) struct Files {
+    pub(super) path: PathBuf,
+    /// Its lock lasts while the store's file is replaced. It is empty until the store has a checkpoint, so that repeated
+    /// starts do not make a wrong path a known one.
+    marker: Locked,
+    pub(super) was_marked: bool,
+    pub(super) has_held_data: bool,
+}
+
+impl Files {
+    pub(super) fn lock(path: &Path) -> io::Result<Self> {
+        let path = resolve(path)?;
+        fs::create_dir_all(path.with_file_name(""))?;
+        let was_marked = is_marked(&path)?;
+        let marker = Locked::exclusive(&beside(&path, MARKER))?;
+        remove(&beside(&path, PARTIAL))?;
+        Ok(Self { path, was_marked, has_held_data: marker.len()? > 0, marker })
+    }
+
+    /// Removes what a failed open has created.
+    pub(super) fn abandon(&self) {
+        let _ = remove(&beside(&self.path, PARTIAL));
+        if !self.was_marked {
+            let _ = remove(&beside(&self.path, MARKER));
+        }
+    }
+
+    /// Records that the store has a checkpoint.
+    pub(super) fn mark(&mut self) -> io::Result<()> {
+        if !self.has_held_data {
+            self.marker.write(0, b"A quorate-kv store has kept its data beside this file.\n")?;
+            self.marker.sync_data().and_then(|()| self.sync_names())?;
+            self.has_held_data = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn create_partial(&self) -> io::Result<Locked> {
+        let partial = beside(&self.path, PARTIAL);
+        remove(&partial).and_then(|()| Locked::exclusive(&partial))
+    }
+
+    pub(super) fn install_partial(&self, is_damaged: bool) -> io::Result<()> {
+        if let Some(aside) = if is_damaged { self.name_for_damaged()? } else { None } {
+            fs::rename(&self.path, aside).and_then(|()| self.sync_names())?;
+        }
+        fs::rename(beside(&self.path, PARTIAL), &self.path).and_then(|()| self.sync_names())
+    }
+
+    /// The name under which to keep the file, or `None` if it is gone.
+    pub(super) fn name_for_damaged(&self) -> io::Result<Option<PathBuf>> {
+        for number in 1..=DAMAGED_MAX {
+            let name = beside(&self.path, &format!("damaged-{number}"));
+            if !name.try_exists()? {
+                return Ok(self.path.try_exists()?.then_some(name));
+            }
+        }
+        Err(io::Error::other(format!(
+            "the store {0} is damaged again after {DAMAGED_MAX} repairs; check or replace the disk, remove the files \
+             {0}.damaged-*, and restart the member",
+            self.path.display()
+        )))
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        if cfg!(unix) { File::open(self.path.with_file_name("."))?.sync_all() } else { Ok(()) }
+    }
+}
+
+pub(super) fn is_marked(path: &Path) -> io::Result<bool> {
+    beside(&resolve(path)?, MARKER).try_exists()
+}
+
+/// Follows symbolic links, also to a missing file, so that a replacement stays on the same device.
+fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let mut path = std::path::absolute(path)?;
+    for _ in 0..40 {
+        let Ok(target) = fs::read_link(&path) else { break };
+        path = path.with_file_name("").join(target);
+    }
+    Ok(path)
+}
+
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{suffix}"));
+    name.into()
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)
+        .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+pub(super) enum Format {
+    Empty,
+    One,
+    /// Or newer, which its header tells.
+    Two,
+}
+
+/// A file with a lock that also excludes redb's own, and so release 0.1.2.
+#[derive(Debug)]
+pub(super) struct Locked(FileBackend, File);
+
+impl Locked {
+    /// Creates the file if it is missing.
+    pub(super) fn exclusive(path: &Path) -> io::Result<Self> {
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
+        Self::new(file, |file| file.try_lock_range(Unbounded, Unbounded))
+    }
+
+    pub(super) fn read_only(path: &Path) -> io::Result<Self> {
+        Self::new(File::open(path)?, |file| file.try_lock_shared_range(Unbounded, Unbounded))
+    }
+
+    fn new(file: File, lock: fn(&FileBackend) -> Result<bool, BackendError>) -> io::Result<Self> {
+        let backend = FileBackend::new(file.try_clone()?).map_err(io::Error::other)?;
+        match lock(&backend) {
+            Ok(true) | Err(BackendError::Unsupported) => Ok(Self(backend, file)),
+            Ok(false) => Err(io::Error::new(ErrorKind::WouldBlock, "it is in use; stop its member first")),
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    /// A file that has lost its start counts as ours only beside a marker.
+    pub(super) fn format(&self, is_marked: bool, damage: &Damage) -> io::Result<Format> {
+        let mut start = vec![0; self.len()?.min(2 * BLOCK as u64) as usize];
+        self.read(0, &mut start)?;
+        if start.is_empty() {
+            Ok(Format::Empty)
+        } else if start.starts_with(b"redb\x1a\n\xa9\r\n") {
+            Ok(Format::One)
+        } else if start.chunks(BLOCK).any(|header| header.starts_with(MAGIC)) {
+            Ok(Format::Two)
+        } else if is_marked && start.iter().zip(MAGIC).all(|(byte, own)| byte == own || *byte == 0) {
+            Err(damage.report("the header is missing"))
+        } else {
+            Err(invalid(FOREIGN))
+        }
+    }
+}
+
+impl StorageBackend for Locked {
+    /// Fails with `NotFound` for a deleted file, to which writes would still succeed.
+    fn len(&self) -> io::Result<u64> {
+        let metadata = self.1.metadata()?;
+        #[cfg(unix)]
+        if std::os::unix::fs::MetadataExt::nlink(&metadata) == 0 {
+            return Err(ErrorKind::NotFound.into());
+        }
+        Ok(metadata.len())
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.0.set_len(length)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write(offset, data)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.0.close()
+    }
+}
+
+impl Drop for Locked {
+    /// A child process may share the descriptor, so closing that does not release the lock.
+    fn drop(&mut self) {
+        let _ = self.close();
+    }
+}
+
+const MARKER: &str = "marker";
+const PARTIAL: &str = "partial";
+const DAMAGED_MAX: usize = 3;

@@ -1,0 +1,86 @@
+//! Reads the file of a stopped member.
+
+use std::path::Path;
+use std::sync::mpsc::{self, Sender};
+use std::{io, panic, thread};
+
+use quorate_raft::state_machine::Checkpoint;
+use redb::StorageBackend;
+
+use super::SCAN_CACHE_BYTES;
+use super::blocks::{Blocks, TRUNCATED, VERSION};
+use super::files::{self, Format, Locked};
+use super::format_1::Format1;
+use super::layout::Redb;
+use super::overlay::Overlay;
+use crate::Usage;
+use crate::store::damage::Damage;
+use crate::store::rows::META;
+use crate::store::state::State;
+use crate::store::tables::{Tables, invalid};
+
+/// What a store's file holds. The log may have later commands.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The version of the file's format.
+    pub format: u8,
+    /// `None` before the first write.
+    pub checkpoint: Option<Checkpoint>,
+    /// The revision, the size and the limits at the checkpoint.
+    pub usage: Usage,
+    /// The digest at the checkpoint. Format 1 has none.
+    pub digest: Option<u64>,
+}
+
+/// Reads a store's file, also after a crash, and changes nothing. With `verify` it checks all pages and rows. The pages
+/// of format 1 are always checked. `progress` gets the bytes read so far, up to the file's length.
+///
+/// # Errors
+///
+/// [`io::ErrorKind::WouldBlock`] if the file is in use. For damage, the error wraps a `StorageError` that `is_corruption`.
+pub fn examine(path: &Path, verify: bool, progress: &mut dyn FnMut(u64)) -> io::Result<Summary> {
+    let (file, (sender, reads)) = (Locked::read_only(path)?, mpsc::channel());
+    let (length, mut read) = (file.len()?, 0);
+    // redb's backend cannot borrow `progress`.
+    thread::scope(|scope| {
+        let reader = thread::Builder::new().spawn_scoped(scope, || summarize(path, file, verify, sender))?;
+        for bytes in reads {
+            read += bytes as u64;
+            progress(read.min(length));
+        }
+        reader.join().unwrap_or_else(|cause| panic::resume_unwind(cause))
+    })
+}
+
+fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> io::Result<Summary> {
+    let (damage, is_marked) = (Damage::of(path), files::is_marked(path)?);
+    let (format, digest, checkpoint, meta) = match file.format(is_marked, &damage)? {
+        Format::Empty if is_marked => return Err(damage.report(TRUNCATED)),
+        Format::Empty => return Err(invalid("the file is empty")),
+        Format::One => {
+            let (old, mut meta) = (Format1::open(Overlay::new(file, Some(reads))?, &damage)?, None);
+            for row in old.rows(if verify { &[] } else { META })? {
+                meta = row.map(|(key, value)| (key == META).then_some(value))?.or(meta);
+            }
+            (1, None, old.checkpoint.clone(), meta)
+        }
+        Format::Two => {
+            let blocks = Blocks::open(file, &damage)?;
+            let database = redb::Database::builder()
+                .set_cache_size(SCAN_CACHE_BYTES)
+                .set_check_integrity_on_open(verify)
+                .create_with_backend(Overlay::new(blocks.clone(), Some(reads))?);
+            let file = Redb::new(database.map_err(|error| damage.explain(error))?, blocks, &damage);
+            if verify {
+                file.verify()?;
+            }
+            let (digest, checkpoint) = file.head()?;
+            (VERSION, Some(digest), checkpoint.map(Vec::from), file.view()?.get(META)?)
+        }
+    };
+    let mut state = State::new(Tables::default());
+    state.tables.set(META.into(), meta).and_then(|()| state.load())?;
+    let checkpoint = checkpoint.map(|stored| Checkpoint::from_bytes(&stored)).transpose()?;
+    Ok(Summary { format, checkpoint, usage: state.usage, digest })
+}

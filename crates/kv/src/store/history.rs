@@ -1,0 +1,97 @@
+//! The rows of the history. A row holds only the record that its change replaced. The record that it wrote is in the row
+//! of the key's next change, or is still current.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+
+use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
+use super::tables::View;
+use crate::Revision;
+use crate::wire::wire_struct;
+
+pub(super) struct HistoryRecord {
+    /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.
+    pub(super) full_bytes: u64,
+    /// The length of the value that was put, or `None` for a deletion.
+    pub(super) put_bytes: Option<u64>,
+    pub(super) previous: Option<Record>,
+}
+
+wire_struct!(HistoryRecord { full_bytes, put_bytes, previous });
+
+impl HistoryRecord {
+    pub(super) fn new(full_bytes: usize, new: &Record, previous: Option<Record>) -> Self {
+        let put_bytes = new.exists().then_some(new.value.len() as u64);
+        Self { full_bytes: full_bytes as u64, put_bytes, previous }
+    }
+
+    /// What it counts against the limit of the history.
+    pub(super) fn cost(&self, row: &[u8]) -> u64 {
+        row.len() as u64 + self.full_bytes + OVERHEAD_BYTES
+    }
+}
+
+/// A decoded row.
+pub(super) struct HistoryRow {
+    pub(super) revision: Revision,
+    pub(super) key: Bytes,
+    pub(super) record: HistoryRecord,
+}
+
+impl HistoryRow {
+    pub(super) fn decode(row: &Bytes, value: Bytes) -> io::Result<Self> {
+        let (revision, key) = rows::split_numbered(row)?;
+        Ok(Self { revision, key, record: rows::decode(value)? })
+    }
+}
+
+/// The record that a change replaced, or the default if the key had none.
+pub(super) fn replaced(view: &dyn View, revision: Revision, key: &[u8]) -> io::Result<Record> {
+    let row = view.get(&numbered_row(HISTORY, revision, key))?.ok_or_else(|| view.report(MISSING))?;
+    Ok(rows::decode::<HistoryRecord>(row)?.previous.unwrap_or_default())
+}
+
+/// The records that these changes wrote. They must be in order, and omit no change of their keys in between.
+///
+/// A busy key's next change is near, and a quiet key has few changes. So it searches in turns forwards through the history
+/// and backwards from the current records.
+pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec<Record>> {
+    let Some(last) = changes.last() else { return Ok(Vec::new()) };
+    let (mut records, mut open) = (vec![Record::default(); changes.len()], BTreeMap::new());
+    for (at, change) in changes.iter().enumerate() {
+        if let Some(earlier) = open.insert(&change.key[..], at) {
+            records[earlier] = change.record.previous.clone().unwrap_or_default();
+        }
+    }
+    for (key, &at) in &open {
+        records[at] = view.get(&key_row(key))?.map(rows::decode).transpose()?.unwrap_or_default();
+    }
+    let after = [&numbered_row(HISTORY, last.revision, &last.key)[..], &[0]].concat();
+    let mut later = view.range(&after, &[HISTORY + 1])?.fuse();
+    while !open.is_empty() {
+        open.retain(|_, at| records[*at].mod_revision > changes[*at].revision);
+        let mut passed = 0;
+        while passed < open.len() * ROWS_PER_LOOKUP {
+            let Some((row, value)) = later.next().transpose()? else { break };
+            passed += 1 + value.len() / 1024;
+            if let Some(at) = open.remove(&rows::split_numbered(&row)?.1[..]) {
+                records[at] = rows::decode::<HistoryRecord>(value)?.previous.unwrap_or_default();
+            }
+        }
+        for (key, &at) in &open {
+            let revision = records[at].mod_revision;
+            records[at] = replaced(view, revision, key)?;
+            if records[at].mod_revision >= revision {
+                return Err(view.report(MISSING));
+            }
+        }
+    }
+    let is_whole = records.iter().zip(changes).all(|(record, change)| record.mod_revision == change.revision);
+    if is_whole { Ok(records) } else { Err(view.report(MISSING)) }
+}
+
+const MISSING: &str = "a change is missing from the history";
+/// Reading this many adjacent rows takes about as long as one lookup.
+const ROWS_PER_LOOKUP: usize = 8;
