@@ -91,6 +91,11 @@ async fn a_released_file_and_log_keep_keys_leases_history_and_limits() -> Result
     crate::since("f24fc02", async |data| {
         assert_eq!(raft_state::check_format(&data.join("kv-disk"))?, 0, "the file is the snapshot");
         assert!(crate::occurrences(&data.join("kv.redb"), b"quorate-kv rows 1")? > 0);
+        let examine = || quorate_kv::offline::examine(&data.join("kv.redb"), true, &mut drop);
+        let released = examine()?;
+        drop(Store::open(data.join("kv.redb"), 1 << 20)?);
+        let migrated = examine()?;
+        assert_eq!((migrated.format, migrated.usage), (2, released.usage));
         check(&data.join("kv-disk"), Store::open(data.join("kv.redb"), 1 << 20)?).await
     })
     .await

@@ -6,6 +6,8 @@ mod format_1;
 mod layout;
 pub(crate) mod offline;
 mod overlay;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::path::Path;

@@ -185,17 +185,19 @@ impl Tables {
     /// With a database, the rows can be read only after the next commit.
     pub(super) fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()> {
         let rows = snapshot::read(snapshot)?;
-        *self = Self { database: self.database.take(), ..Self::default() };
+        let mut new = Self::default();
         match &mut self.database {
-            Some(database) => self.digest = database.replace(rows)?,
+            Some(database) => new.digest = database.replace(rows)?,
             None => {
+                self.buffer.clear();
                 let mut add = |(key, value): (Bytes, Bytes)| {
-                    self.digest = self.digest.wrapping_add(rows::hash(&key, &value));
+                    new.digest = new.digest.wrapping_add(rows::hash(&key, &value));
                     (key, Some(value))
                 };
-                self.buffer = rows.map(|row| row.map(&mut add)).collect::<io::Result<_>>()?;
+                new.buffer = rows.map(|row| row.map(&mut add)).collect::<io::Result<_>>()?;
             }
         }
+        *self = Self { database: self.database.take(), ..new };
         Ok(())
     }
 

@@ -163,11 +163,18 @@ fn append_history<'a>(
 }
 
 pub(super) fn decode_block(block: Bytes) -> io::Result<Block> {
-    let (mut reader, mut rows) = (wire::Reader::new(block), Vec::new());
-    while !reader.is_empty() {
-        rows.push(Wire::read(&mut reader).map_err(invalid)?);
-    }
-    Ok(rows)
+    rows_of(&block)
+        .map(|row| row.map(|(key, value)| (block.slice_ref(key), block.slice_ref(value))))
+        .collect()
+}
+
+fn rows_of(block: &[u8]) -> impl Iterator<Item = io::Result<(&[u8], &[u8])>> {
+    let mut reader = quorate_core::wire::Reader::<&[u8]>::new(block);
+    std::iter::from_fn(move || {
+        reader.unread().first()?;
+        let mut field = || reader.varint().and_then(|length| reader.bytes(length as usize));
+        Some(field().and_then(|key| Ok((key, field()?))).map_err(invalid))
+    })
 }
 
 fn insert(table: &mut Table<'_>, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> redb::Result {
@@ -224,12 +231,13 @@ impl Stored {
 
 impl View for Stored {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        if key.starts_with(&[HISTORY]) {
-            let row = self.range(key, &[key, &[0]].concat())?.next().transpose()?;
-            // The copy frees the block.
-            return Ok(row.map(|(_, value)| Bytes::copy_from_slice(&value)));
-        }
         let table = &self.tables[TABLES[1..].partition_point(|(_, start, _)| start.first() <= key.first())];
+        if key.starts_with(&[HISTORY]) {
+            let mut blocks = table.range(key..).map_err(|error| self.damage.explain(error))?;
+            let (_, block) = blocks.next().map(|block| self.row(block)).transpose()?.unwrap_or_default();
+            let row = rows_of(&block).find(|row| !row.as_ref().is_ok_and(|(other, _)| *other != key));
+            return Ok(row.transpose()?.map(|(_, value)| Bytes::copy_from_slice(value)));
+        }
         let stored = ReadableTable::get(table, key).map_err(|error| self.damage.explain(error))?;
         stored.map(|stored| verified(key, stored.value(), &self.damage)).transpose()
     }

@@ -1,0 +1,293 @@
+//! Compares a store on disk with one in memory, without a node.
+
+mod crashes;
+mod damage;
+#[path = "../../../tests/harm.rs"]
+mod harm;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+use std::{fs, io};
+
+use bytes::{Buf, Bytes};
+use proptest::prelude::{any, prop_assert, prop_oneof, proptest};
+use quorate_core::Rng;
+use quorate_raft::client::Queryable;
+use quorate_raft::state_machine::{Checkpoint, DiskStateMachine};
+use quorate_raft::storage::StorageError;
+use quorate_raft::{ApplyContext, StateMachine};
+use quorate_sim::Seeds;
+use redb::{ReadableDatabase, ReadableTable, TableDefinition, TableHandle};
+use tempfile::TempDir;
+
+use super::blocks::Blocks;
+use super::files::Locked;
+use super::offline::examine;
+use super::{format_1, layout};
+use crate::error::Refusal;
+use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery};
+use crate::store::damage::Damage;
+use crate::store::snapshot;
+use crate::{Keys, Limits, Op, Store, Txn};
+
+/// The store in memory, and the place for the other.
+struct Model {
+    memory: Store,
+    rng: Rng,
+    path: PathBuf,
+    _directory: TempDir,
+}
+
+impl Model {
+    fn new(seed: u64) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, rng) = (directory.path().join("store"), Rng::from_seed(seed));
+        Self { memory: Store::in_memory(), rng, path, _directory: directory }
+    }
+
+    fn open(&self) -> Store {
+        Store::open_healing(&self.path, 1 << 20).unwrap()
+    }
+
+    fn filled(&mut self) -> Store {
+        let mut store = self.open();
+        self.apply(&mut store, 80).and_then(|()| flush(&mut store)).unwrap();
+        store
+    }
+
+    fn key(&mut self) -> [u8; 1] {
+        let keys = [3, 60][self.rng.index(2)];
+        [self.rng.index(keys) as u8]
+    }
+
+    fn command(&mut self) -> Command {
+        let (key, other, lease) = (self.key(), self.key(), self.memory.0.state.last_lease.into());
+        let longest = if self.rng.index(20) == 0 { 20_000 } else { 600 };
+        let value = vec![self.rng.next_u64() as u8; self.rng.index(longest)];
+        Command::Txn(match self.rng.index(20) {
+            0 => return Command::Grant(Duration::from_secs(1)),
+            1 => {
+                return Command::SetLimits(
+                    Limits::default().with_history_bytes_max(self.rng.range(0..99_000)),
+                );
+            }
+            2 | 3 => Txn::new().then(Op::delete(Keys::range(key, [key[0] + 4]))),
+            // If the lease has ended, the first put is undone.
+            4..9 => Txn::new().then(Op::put(other, "")).then(Op::put_with_lease(key, value, lease)),
+            _ => Txn::new().then(Op::get(other)).then(Op::put(key, value)),
+        })
+    }
+
+    fn apply(&mut self, store: &mut Store, commands: usize) -> io::Result<()> {
+        for _ in 0..commands {
+            let (command, now) = (self.command(), self.memory.0.state.now + Duration::from_millis(50));
+            let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, now)];
+            let expected = self.memory.apply_with(vec![StoreCommand(command.clone())], &context);
+            assert_eq!(store.0.apply(vec![StoreCommand(command)], &context)?[0].0, expected[0].0);
+        }
+        Ok(())
+    }
+
+    /// Panics at a wrong answer.
+    fn compare(&mut self, store: &Store) -> io::Result<()> {
+        let usage = self.memory.0.state.usage;
+        let revision = self.rng.range(usage.oldest_revision..usage.revision + 1);
+        let history = |keys| Query::History { keys, from: (revision, Bytes::new()) };
+        let range = Query::Range { keys: Keys::all(), revision: Some(revision), limit: 100 };
+        let gets = (0..60).map(|key| Query::Get(vec![key].into()));
+        for query in gets.chain([Query::Usage, range, history(self.key().into()), history(Keys::all())]) {
+            match store.query(StoreQuery(query.clone())).0 {
+                Reply::Refused(Refusal::Storage(cause)) => {
+                    return Err(store.0.check_damage().expect_err(&cause));
+                }
+                reply => assert_eq!(reply, self.memory.query(StoreQuery(query)).0),
+            }
+        }
+        assert_eq!(store.0.state_digest()?, self.memory.state_digest());
+        assert!(store.0.snapshot()?.into_bytes()? == self.memory.snapshot());
+        Ok(())
+    }
+
+    fn restore(&self, store: &mut Store) -> io::Result<()> {
+        store.0.restore(&mut self.memory.snapshot().reader()).and_then(|()| flush(store))
+    }
+
+    /// Replaces the file with what release 0.1.2 leaves after a crash.
+    fn write_format_1(&self) {
+        let _ = fs::remove_file(&self.path);
+        let (database, mut rest) =
+            (redb::Database::create(&self.path).unwrap(), self.memory.snapshot().slice(11..));
+        let mut transaction = database.begin_write().unwrap();
+        transaction.set_quick_repair(true);
+        let mut rows = transaction.open_table(format_1::ROWS).unwrap();
+        while rest.len() > 4 {
+            let [key, value] = [(); 2].map(|()| {
+                let length = rest.get_u32_le();
+                rest.split_to(length as usize)
+            });
+            rows.insert(&key[..], &value[..]).unwrap();
+        }
+        drop(rows);
+        let checkpoint = Checkpoint::default().to_bytes();
+        transaction.open_table(format_1::CHECKPOINT).unwrap().insert((), &checkpoint[..]).unwrap();
+        transaction.commit().unwrap();
+        let crashed = fs::read(&self.path).unwrap();
+        drop(database);
+        fs::write(&self.path, crashed).unwrap();
+    }
+}
+
+fn seeds(count: u64) -> impl Iterator<Item = u64> {
+    Seeds::from_env(0..count, "").unwrap().range().inspect(|seed| println!("QUORATE_SEED={seed}"))
+}
+
+fn flush(store: &mut Store) -> io::Result<()> {
+    store.0.commit(&Checkpoint::default(), true)
+}
+
+fn scrub(store: &mut Store) -> io::Result<()> {
+    while !store.0.scrub(20_000)? {}
+    Ok(())
+}
+
+fn is_corruption(error: &io::Error) -> bool {
+    error.get_ref().and_then(|error| error.downcast_ref()).is_some_and(StorageError::is_corruption)
+}
+
+/// The database inside a file.
+fn raw(path: &Path) -> redb::Database {
+    let blocks = Blocks::open(Locked::exclusive(path).unwrap(), &Damage::of(path)).unwrap();
+    redb::Database::builder().create_with_backend(blocks).unwrap()
+}
+
+fn table(name: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
+    TableDefinition::new(name)
+}
+
+#[test]
+fn answers_and_digests_do_not_depend_on_flushes_restores_migrations_or_the_scrub() {
+    for seed in seeds(2) {
+        let mut model = Model::new(seed);
+        let mut store = model.open();
+        for round in 0..12 {
+            let mut steps = 0..2000;
+            while !store.0.scrub(3000).unwrap() {
+                model.apply(&mut store, 1).unwrap();
+                if model.rng.index(40) == 0 {
+                    flush(&mut store).unwrap();
+                }
+                assert!(steps.next().is_some(), "the pass ends");
+            }
+            model.compare(&store).unwrap();
+            if round % 4 == 1 {
+                let earlier = store.0.snapshot().unwrap();
+                model.restore(&mut store).unwrap();
+                model.memory.restore(earlier.into_bytes().unwrap()).unwrap();
+            } else if round % 4 > 1 {
+                flush(&mut store).unwrap();
+                drop(store);
+                if round % 4 == 3 {
+                    model.write_format_1();
+                }
+                store = model.open();
+            }
+        }
+        assert!(!model.path.with_extension("damaged-1").exists());
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_depend_on_the_size_of_its_batches() {
+    let mut model = Model::new(1);
+    for _ in 0..8 {
+        let mut store = Store::in_memory();
+        store.restore(model.memory.snapshot()).unwrap();
+        model.apply(&mut store, 60).unwrap();
+        for batch_bytes in [1, 5000] {
+            let (tables, mut out) = (&store.0.state.tables, Vec::new());
+            snapshot::write(tables, tables.digest(), batch_bytes, &mut out).unwrap();
+            assert!(out == model.memory.snapshot());
+        }
+    }
+}
+
+#[test]
+fn examine_reads_both_formats_after_a_crash_and_changes_nothing() {
+    let mut model = Model::new(1);
+    let store = model.filled();
+    assert_eq!(examine(&model.path, false, &mut drop).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    let crashed = fs::read(&model.path).unwrap();
+    drop(store);
+    fs::write(&model.path, crashed).unwrap();
+    for (format, digest) in [(2, model.memory.state_digest()), (1, None)] {
+        for verify in [false, true] {
+            let (before, mut read) = (fs::read(&model.path).unwrap(), 0);
+            let found = examine(&model.path, verify, &mut |bytes| read = bytes).unwrap();
+            assert_eq!(
+                (found.format, found.digest, found.usage),
+                (format, digest, model.memory.0.state.usage)
+            );
+            assert!(found.checkpoint.is_some() && read > 0 && fs::read(&model.path).unwrap() == before);
+        }
+        model.write_format_1();
+    }
+    let _released = redb::Database::open(&model.path).unwrap();
+    assert_eq!(examine(&model.path, false, &mut drop).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    assert_eq!(Store::open_healing(&model.path, 0).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+}
+
+#[test]
+fn the_layout_of_the_file_is_frozen() {
+    let model = Model::new(1);
+    let (mut store, put) = (model.open(), |op| Command::Txn(Txn::new().then(op)));
+    let grant = Command::Grant(Duration::from_secs(1));
+    let commands = [grant, put(Op::put("a", "u")), put(Op::put_with_lease("a", "v", 1.into()))];
+    store.0.apply(commands.map(StoreCommand).into(), &[ApplyContext::default(); 3]).unwrap();
+    flush(&mut store).unwrap();
+    drop(store);
+
+    let file = fs::read(&model.path).unwrap();
+    let blocks = Vec::from_iter(file.chunks(4096));
+    let checksum = |bytes, seed| (xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed) as u32).to_le_bytes();
+    let length = (file.len() as u64 - 2 * 4096).to_le_bytes();
+    assert_eq!(file[..28], [&b"quorate-kv file\x02"[..], &length, b"redb"].concat());
+    assert!(blocks[0] == blocks[1] && file[4092..4096] == checksum(&file[..4092], 0));
+    assert_eq!(blocks[2][4..8], checksum(blocks[4], 1));
+
+    let (database, mut rows) = (raw(&model.path), Vec::new());
+    let read = database.begin_read().unwrap();
+    for name in read.list_tables().unwrap() {
+        for (key, value) in read.open_table(table(name.name())).unwrap().iter().unwrap().map(Result::unwrap) {
+            let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
+            // Raft's tests freeze the checkpoint, which follows the digest.
+            let value = if name.name() == "head" { &value.value()[..12] } else { value.value() };
+            rows.push(format!("{} {} {}", name.name(), hex(key.value()), hex(value)));
+        }
+    }
+    assert_eq!(
+        rows,
+        [
+            "attached 61000000000000000161 19fb6406",
+            "head  01a8e9a3be94fae38e360141",
+            "history 68000000000000000361 0a680000000000000002610501080101000a680000000000000003610b\
+             010f01010102020100017537177808",
+            "keys 6b61 0103020201010176082b48cc",
+            "state 6c0000000000000001 018094ebdc038094ebdc0382016ef39176",
+            "state 6d 01030101018202ab0280808080088080802001008a24e52b"
+        ]
+    );
+}
+
+proptest! {
+    #[test]
+    fn arbitrary_blocks_and_rows_decode_to_no_more_than_their_size(
+        bytes in proptest::collection::vec(prop_oneof![0..3u8, 0..3u8, any::<u8>()], 0..30),
+    ) {
+        let rows = layout::decode_block(bytes.clone().into()).unwrap_or_default();
+        prop_assert!(rows.iter().map(|(key, value)| key.len() + value.len() + 2).sum::<usize>() <= bytes.len());
+        let value = Bytes::from([&[1], &bytes[..]].concat());
+        let _ = crate::store::history::HistoryRow::decode(&bytes.into(), value.clone());
+        let (_, converted) = snapshot::convert("h".into(), value.clone()).unwrap_or_default();
+        prop_assert!(converted.len() <= value.len());
+    }
+}

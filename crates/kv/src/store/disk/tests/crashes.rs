@@ -1,0 +1,131 @@
+use std::sync::{Arc, Mutex};
+
+use redb::StorageBackend;
+
+use super::layout::Redb;
+use super::*;
+use crate::store::rows;
+use crate::store::tables::Buffer;
+
+#[derive(Clone, Debug)]
+struct Device(Arc<Mutex<Contents>>);
+
+#[derive(Debug)]
+struct Contents {
+    current: Vec<u8>,
+    /// What a power loss would leave: some parts of the unsynced writes, and either length.
+    survivor: Vec<u8>,
+    syncs_left: usize,
+    rng: Rng,
+}
+
+impl StorageBackend for Device {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.lock().unwrap().current.len() as u64)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        io::Read::read_exact(&mut &self.0.lock().unwrap().current[offset as usize..], out)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        let Contents { current, survivor, rng, .. } = &mut *self.0.lock().unwrap();
+        for bytes in [current, survivor].into_iter().take(1 + rng.index(2)) {
+            bytes.truncate(length as usize);
+            bytes.append(&mut vec![0; length as usize - bytes.len()]);
+        }
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        let Contents { current, survivor, syncs_left, .. } = &mut *self.0.lock().unwrap();
+        *syncs_left = syncs_left.checked_sub(1).ok_or_else(|| io::Error::other("no power"))?;
+        survivor.clone_from(current);
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let Contents { current, survivor, rng, .. } = &mut *self.0.lock().unwrap();
+        current[offset as usize..][..data.len()].copy_from_slice(data);
+        let cut = rng.index(data.len());
+        let part = [0..0, 0..cut, cut..data.len(), 0..data.len()][rng.index(4)].clone();
+        survivor[offset as usize..][part.clone()].copy_from_slice(&data[part]);
+        Ok(())
+    }
+}
+
+#[test]
+fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
+    for seed in seeds(1) {
+        let mut model = Model::new(seed);
+        drop(model.open());
+        let (mut image, mut digests) = (fs::read(&model.path).unwrap(), vec![0]);
+        for _ in 0..12 {
+            let (damage, rng) = (Damage::of(&model.path), &mut model.rng);
+            let syncs_left = [rng.index(4), rng.index(32)][rng.index(3).min(1)];
+            let contents = Contents { current: image.clone(), survivor: image, syncs_left, rng: rng.fork() };
+            let device = Device(Arc::new(Mutex::new(contents)));
+            let mut run = || {
+                let file = Redb::open(device.clone(), 1 << 16, &damage)?;
+                assert!(digests.contains(&file.head()?.0));
+                digests = vec![file.head()?.0];
+                for _ in 0..3 {
+                    file.verify().and_then(|()| file.blocks.scrub(usize::MAX))?;
+                    // The file grows beyond one group of pages, and shrinks.
+                    let longest = [9000, 9000, 1 << 20][rng.index(3)];
+                    let row = |key| (rows::key_row(&[key]), Some(vec![key; rng.index(longest)].into()));
+                    let changes = Buffer::from_iter((1..5).map(row));
+                    let hashes = changes.iter().map(|(key, value)| rows::hash(key, value.as_ref().unwrap()));
+                    digests.push(hashes.fold(0, u64::wrapping_add));
+                    file.write(&changes, digests[1], None)?;
+                    digests.remove(0);
+                }
+                io::Result::Ok(())
+            };
+            if let Err(error) = run() {
+                assert_eq!(device.0.lock().unwrap().syncs_left, 0, "{error}");
+            }
+            damage.check().unwrap();
+            image = std::mem::take(&mut device.0.lock().unwrap().survivor);
+        }
+    }
+}
+
+/// The old file does not change, so a crash before the rename leaves it and some part of the new one.
+#[test]
+fn an_interrupted_migration_starts_again() {
+    let mut model = Model::new(1);
+    drop(model.filled());
+    let (new, [partial, link]) =
+        (fs::read(&model.path).unwrap(), ["partial", "link"].map(|it| model.path.with_extension(it)));
+    for length in [0, 5000, new.len() / 2, new.len()] {
+        model.write_format_1();
+        let old = fs::read(&model.path).unwrap();
+        fs::write(&partial, &new[..length]).and_then(|()| fs::hard_link(&model.path, &link)).unwrap();
+        model.compare(&model.open()).unwrap();
+        assert!(!partial.exists() && fs::read(&link).unwrap() == old);
+        fs::remove_file(&link).unwrap();
+    }
+}
+
+#[test]
+fn an_interrupted_repair_can_be_repeated() {
+    let mut model = Model::new(1);
+    drop(model.filled());
+    let (damaged, aside) =
+        (fs::read(&model.path).unwrap()[..9000].to_vec(), model.path.with_extension("damaged-1"));
+    fs::write(&model.path, &damaged).unwrap();
+    let snapshot = model.memory.snapshot();
+    // During the restore, and before its commit.
+    for length in [snapshot.len() / 2, snapshot.len()] {
+        assert_eq!(model.open().0.restore(&mut &snapshot[..length]).is_ok(), length == snapshot.len());
+        assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()) && !aside.exists());
+    }
+    // Between the two renames.
+    model.restore(&mut model.open()).unwrap();
+    fs::rename(&model.path, model.path.with_extension("partial")).unwrap();
+    let mut store = model.open();
+    assert!(store.0.is_at_known_path() && store.0.checkpoint().unwrap().is_none());
+    model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
+    assert!(fs::read(aside).unwrap() == damaged && !model.path.with_extension("damaged-2").exists());
+}
