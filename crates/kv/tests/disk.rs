@@ -65,8 +65,8 @@ async fn a_member_moves_from_memory_to_disk_and_refuses_a_missing_file() {
 async fn a_deleted_file_stops_the_member_before_its_log_is_compacted() {
     let directory = tempfile::tempdir().unwrap();
     let member = start(directory.path(), true).await.unwrap();
-    std::fs::remove_file(directory.path().join("store.redb")).unwrap();
     member.put("a", "kept").await.unwrap();
+    std::fs::remove_file(directory.path().join("store.redb")).unwrap();
     assert!(member.node().snapshot().await.is_err());
     assert!(member.stopped().await.to_string().contains("deleted"));
     drop(member);

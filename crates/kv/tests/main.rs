@@ -4,7 +4,12 @@
 
 mod api;
 mod cluster;
+#[cfg(unix)]
+mod damaged_files;
 mod disk;
+#[cfg(unix)]
+mod harm;
+mod healing;
 mod leases;
 mod model;
 #[cfg(unix)]

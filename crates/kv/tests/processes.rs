@@ -85,7 +85,7 @@ async fn serve(role: &str) -> ! {
 }
 
 /// Dropping it sends SIGKILL.
-struct Process(Child);
+pub(crate) struct Process(pub(crate) Child);
 
 impl Process {
     fn start(directory: &Path, at: usize, addresses: &str) -> Self {

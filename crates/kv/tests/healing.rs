@@ -1,0 +1,102 @@
+//! Three members on redb in this process, one of which has a damaged store.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_kv::raft::recovery::Backup;
+use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
+use quorate_transport::MemoryNetwork;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::SECOND;
+
+async fn start(network: &MemoryNetwork, directory: &Path, id: u64, members: u64) -> Member {
+    let mut config = Config::new(id).members((1..=members).map(|id| (id, format!("memory:{id}"))));
+    // Without the scrub and a cache, it is a call that meets the damage.
+    (config.snapshot_keep_entries, config.scrub_interval) = (0, None);
+    let store = Store::open_healing(directory.join(format!("store{id}")), 0).unwrap();
+    let (log, transport) =
+        (Log::open_healing(directory.join(format!("log{id}"))).unwrap(), network.join(id.into()));
+    Member::start_with(config, log, Arc::new(transport), store, ServerConfig::default()).await.unwrap()
+}
+
+/// One bit turns 1000 into 9000.
+fn flip(file: &Path) {
+    let mut bytes = fs::read(file).unwrap();
+    let at = bytes.windows(8).position(|window| window == b"EUR 1000").unwrap();
+    bytes[at + 4] ^= 8;
+    fs::write(file, bytes).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flipped_value_is_not_served_applied_or_backed_up_and_its_member_heals() {
+    for first_use in ["restart", "get", "watch", "write", "backup"] {
+        println!("{first_use}");
+        timeout(300 * SECOND, heal(first_use, tempfile::tempdir().unwrap().path())).await.unwrap();
+    }
+}
+
+async fn heal(first_use: &str, directory: &Path) {
+    let (network, mut members) = (MemoryNetwork::new(1.into()), Vec::new());
+    for id in 1..=3 {
+        members.push(start(&network, directory, id, 3).await);
+    }
+    let kv = Kv::connect(Arc::new(network.join(9.into())), "memory:1,memory:2,memory:3").unwrap();
+    // An open reads the root of each table, so the value gets a leaf below it.
+    kv.put("other", [0; 9000]).await.unwrap();
+    kv.put("balance", "EUR 1000").await.unwrap();
+    sleep(5 * SECOND).await;
+    let id = members[0].status().leader.unwrap().get();
+    let (at, file) = (id as usize - 1, directory.join(format!("store{id}")));
+    members[at].node().snapshot().await.unwrap();
+    if first_use == "restart" {
+        members.remove(at).shutdown().await;
+        network.crash(id.into());
+    }
+    flip(&file);
+    match first_use {
+        "restart" => {
+            members.insert(at, start(&network, directory, id, 3).await);
+            assert_eq!(members[at].get("balance").await.unwrap().unwrap().value, "EUR 1000");
+        }
+        "get" => assert_eq!(kv.get("balance").await.unwrap().unwrap().value, "EUR 1000"),
+        "watch" => {
+            let change = kv.watch_from("balance", 1).next().await.unwrap().remove(0);
+            assert_eq!(change.entry.unwrap().value, "EUR 1000");
+        }
+        "backup" => {
+            let backup = directory.join("backup");
+            assert!(members[at].node().backup_to(&backup).await.is_err() && !backup.exists());
+        }
+        _ => {}
+    }
+    assert_eq!(kv.compare_and_set("balance", "EUR 1000", "EUR 900").await, Ok(true));
+    for member in &members {
+        let entry = member.get("balance").await.unwrap().unwrap();
+        assert_eq!((entry.value, entry.mod_revision), ("EUR 900".into(), 4));
+        while member.health().is_err() {
+            sleep(SECOND).await;
+        }
+    }
+    assert!(file.with_extension("damaged-1").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_does_not_hinder_a_restore_or_a_new_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let [backup, log, store] = ["backup", "log1", "store1"].map(|name| directory.path().join(name));
+    for (is_restored, revision) in [(false, 2), (true, 3), (false, 2)] {
+        if is_restored {
+            Backup::restore_file(&backup, Log::open(&log).unwrap(), 1).unwrap();
+        }
+        let _ = fs::remove_file(&backup);
+        let member = start(&MemoryNetwork::new(1.into()), directory.path(), 1, 1).await;
+        assert_eq!(member.put("a", "").await, Ok(revision));
+        member.node().snapshot().await.unwrap();
+        member.node().backup_to(&backup).await.unwrap();
+        member.shutdown().await;
+        fs::remove_dir_all(&log).and_then(|()| fs::remove_file(&store)).unwrap();
+        assert!(store.with_extension("marker").exists());
+    }
+}
