@@ -1,9 +1,10 @@
 //! Members in memory, on the paused clock. Node `n` is at `memory:n`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use quorate_kv::raft::status::Event;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Handle, Kv, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
@@ -19,6 +20,8 @@ pub(crate) struct Cluster {
     pub(crate) transports: BTreeMap<u64, Arc<Faulty>>,
     pub(crate) disks: BTreeMap<u64, Memory>,
     pub(crate) feed_bytes_max: usize,
+    /// The first report of a divergence, which a repair would hide from the answers.
+    pub(crate) divergence: Arc<OnceLock<Event>>,
     serial: u64,
 }
 
@@ -28,9 +31,11 @@ impl Cluster {
     }
 
     pub(crate) async fn with(seed: u64, feed_bytes_max: usize) -> Self {
-        let (network, (members, transports, disks)) = (MemoryNetwork::new(1.into()), Default::default());
+        let (network, (members, transports, disks, divergence)) =
+            (MemoryNetwork::new(1.into()), Default::default());
         network.set_seed(SEED, ["memory:1", "memory:2", "memory:3"]);
-        let mut cluster = Self { network, members, transports, disks, feed_bytes_max, serial: seed << 16 };
+        let mut cluster =
+            Self { network, members, transports, disks, feed_bytes_max, divergence, serial: seed << 16 };
         for id in 1..=3 {
             cluster.start(id).await;
         }
@@ -52,6 +57,14 @@ impl Cluster {
             ServerConfig::default().with_admin(),
         );
         self.members.insert(id, member.await.unwrap());
+        let (mut events, divergence) = (self.members[&id].events(), self.divergence.clone());
+        tokio::spawn(async move {
+            while let Some(event) = events.next().await {
+                if let Ok(event @ Event::Diverged { .. }) = event {
+                    divergence.get_or_init(|| event);
+                }
+            }
+        });
     }
 
     pub(crate) fn client(&mut self, id: u64) -> Kv {

@@ -90,6 +90,7 @@ async fn run(seed: u64, story: &mut Vec<String>) {
         let mut scan = member.with_consistency(Consistency::Local).scan(Keys::all()).at(revision);
         assert_eq!(scan.all().await.unwrap(), entries);
     }
+    assert!(cluster.divergence.get().is_none(), "{:?}", cluster.divergence);
 }
 
 async fn repair(cluster: &mut Cluster, ids: &[u64]) {
