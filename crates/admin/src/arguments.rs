@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_net::{ClusterId, NodeId};
 
-/// Administers a Raft cluster whose members allow it with `ServerConfig::with_admin`.
+/// Administers a Raft cluster whose members allow it with `ServerConfig::with_admin`, and the files of a stopped node.
 #[derive(Parser)]
 #[command(name = "quorate-admin", version, after_help = STATUSES)]
 pub(crate) struct Arguments {
@@ -29,7 +29,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) tls: TlsArguments,
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) action: Action,
 }
 
 #[cfg(feature = "tls")]
@@ -51,6 +51,55 @@ pub(crate) struct TlsArguments {
     /// The node ID that the certificate names. No running node may have it
     #[arg(long, global = true, requires = "certificate")]
     pub(crate) id: Option<NodeId>,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Action {
+    #[command(flatten)]
+    Online(Command),
+    #[command(flatten)]
+    Offline(OfflineCommand),
+}
+
+#[derive(Subcommand)]
+pub(crate) enum OfflineCommand {
+    /// Check all data of a stopped node, or a backup. It changes nothing
+    Verify(Source),
+    /// Describe a stopped node's directory, or a backup. It changes nothing
+    Inspect(Source),
+    /// Start a new cluster of one voter from a backup
+    Restore {
+        /// The backup file
+        backup: PathBuf,
+        /// The directory for the log, as the node passes it to `Log::open`
+        directory: PathBuf,
+        /// The ID of the node that will run on it
+        #[arg(long, value_name = "ID")]
+        node: NodeId,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Make a stopped node the only voter of a new cluster, after a majority is lost for good
+    Recover {
+        #[command(flatten)]
+        source: Source,
+        /// The node's ID, if the directory does not record it
+        #[arg(long, value_name = "ID")]
+        node: Option<NodeId>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Source {
+    /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup file
+    pub(crate) path: PathBuf,
+    /// quorate-kv's store; by default, `store.redb` in the directory or beside `log`
+    #[arg(long, value_name = "FILE")]
+    pub(crate) store: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
@@ -109,7 +158,8 @@ fn moved(text: &str) -> Result<(NodeId, String), String> {
         .ok_or("it needs an address, as in 4=db4:7000".into())
 }
 
-const STATUSES: &str = "Exit status: 0 done; 1 not done, or unhealthy; 2 wrong usage; 3 outcome unknown.";
+const STATUSES: &str = "Exit status: 0 done; 1 not done, or unhealthy; 2 wrong usage; 3 outcome unknown.
+For files: 4 damaged; 5 newer format; 6 wrong path; 7 I/O error; 8 in use; 9 a database was not checked.";
 
 impl Command {
     /// Whether it changes the cluster.

@@ -4,6 +4,8 @@
 mod arguments;
 mod commands;
 mod connect;
+#[cfg(feature = "offline")]
+mod offline;
 mod output;
 
 use std::ffi::OsString;
@@ -13,7 +15,7 @@ use clap::Parser;
 use quorate_raft::client::ClientError;
 use quorate_raft::error::Outcome;
 
-use self::arguments::Arguments;
+use self::arguments::{Action, Arguments, Command};
 use self::output::Report;
 
 type Failure = Box<dyn std::error::Error>;
@@ -33,8 +35,19 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
             return Report::error(&error, 2).print(words.iter().any(|word| word == "--json"), 2);
         }
     };
-    let has_effect = arguments.command.has_effect();
-    let report = execute(&arguments).unwrap_or_else(|error| {
+    let command = match &arguments.action {
+        Action::Online(command) => command,
+        #[cfg(feature = "offline")]
+        Action::Offline(command) => return offline::run(command, arguments.group, arguments.json),
+        #[cfg(not(feature = "offline"))]
+        Action::Offline(_) => {
+            let error = "this build cannot read files; build it with the feature `kv-redb` or `offline`";
+            eprintln!("error: {error}");
+            return Report::error(&error, 2).print(arguments.json, 2);
+        }
+    };
+    let has_effect = command.has_effect();
+    let report = execute(&arguments, command).unwrap_or_else(|error| {
         let is_unknown = |error: &ClientError| has_effect && error.outcome() == Outcome::Unknown;
         eprintln!("error: {}", output::printable(&error.to_string()));
         Report::error(&error, if error.downcast_ref().is_some_and(is_unknown) { 3 } else { 1 })
@@ -42,19 +55,19 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
     report.print(arguments.json, if has_effect { 3 } else { 1 })
 }
 
-fn execute(arguments: &Arguments) -> Result<Report, Failure> {
+fn execute(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let admin = connect::connect(arguments)?;
         tokio::select! {
             biased;
             // Dropping the command removes a partial backup.
-            Ok(()) = interrupted() => Err(if arguments.command.has_effect() {
+            Ok(()) = interrupted() => Err(if command.has_effect() {
                 ClientError::Indeterminate("interrupted".to_owned()).into()
             } else {
                 "not done: interrupted".into()
             }),
-            report = commands::run(&admin, &arguments.command) => report,
+            report = commands::run(&admin, command) => report,
         }
     })
 }

@@ -23,7 +23,7 @@ impl Report {
 
     /// `unprinted` is the exit status if the output cannot be written.
     pub(crate) fn print(&self, as_json: bool, unprinted: u8) -> ExitCode {
-        let text = if as_json { format!("{}\n", self.json) } else { self.text.clone() };
+        let text = if as_json { json_line(&self.json) } else { self.text.clone() };
         match io::stdout().write_all(text.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 eprintln!("error: cannot print the result: {error}");
@@ -41,8 +41,9 @@ pub(crate) fn table<const N: usize>(
     let rows = rows.into_iter().map(|row| row.map(|cell| printable(&cell)));
     let rows = Vec::from_iter(std::iter::once(header.map(str::to_owned)).chain(rows));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 2;
+    let widths: [usize; N] = std::array::from_fn(width);
     let line = |row: &[String; N]| {
-        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column)));
+        let cells = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", widths[column]));
         String::from_iter(cells).trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
@@ -52,33 +53,44 @@ pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
-/// A server's text must not move the cursor or start a row.
+/// Text from a server or a file must not move the cursor or start a row.
 pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
 
-/// Runs `work`, and describes it each second: on one line of a terminal, or else on a line each.
+/// JSON allows the control characters from U+007F on, but a terminal obeys them.
+fn json_line(json: &Value) -> String {
+    let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    String::from_iter(json.to_string().chars().map(escape)) + "\n"
+}
+
+/// Runs `work`, and describes it each second.
 pub(crate) async fn with_progress<T>(work: impl Future<Output = T>, describe: impl AsyncFn() -> String) -> T {
-    let (start, is_terminal) = (Instant::now(), io::stderr().is_terminal());
+    let start = Instant::now();
     let report = async {
         loop {
             sleep(Duration::from_secs(1)).await;
-            let line = format!("{} ({} s)", printable(&describe().await), start.elapsed().as_secs());
-            let _ = if is_terminal {
-                write!(io::stderr(), "{CLEAR}{line}")
-            } else {
-                writeln!(io::stderr(), "{line}")
-            };
+            show_progress(&describe().await, start);
         }
     };
     let result = tokio::select! {
         result = work => result,
         never = report => never,
     };
-    if is_terminal {
+    clear_progress();
+    result
+}
+
+/// Reuses one line of a terminal, or else prints a new line.
+pub(crate) fn show_progress(text: &str, start: Instant) {
+    let (line, mut out) = (format!("{} ({} s)", printable(text), start.elapsed().as_secs()), io::stderr());
+    let _ = if out.is_terminal() { write!(out, "{CLEAR}{line}") } else { writeln!(out, "{line}") };
+}
+
+pub(crate) fn clear_progress() {
+    if io::stderr().is_terminal() {
         eprint!("{CLEAR}");
     }
-    result
 }
 
 const CLEAR: &str = "\r\x1b[K";

@@ -3,6 +3,10 @@
 #![cfg(feature = "tls")]
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
+mod offline;
+#[path = "../../../tests/stored-data/src/releases.rs"]
+mod releases;
+
 use std::path::Path;
 use std::sync::Arc;
 

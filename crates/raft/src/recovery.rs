@@ -1,10 +1,12 @@
 //! Backups and disaster recovery.
 //!
 //! A restore or a forced recovery starts a new cluster instance with one voter, which fences off the old one. See the
-//! [procedures](crate::manual::operations#back-up-and-restore).
+//! [procedures](crate::manual::operations#back-up-and-restore). The `quorate-admin` program runs both from a shell.
 
 mod backup;
 mod file;
+#[doc(hidden)]
+pub mod offline;
 mod stream;
 
 use std::path::PathBuf;
@@ -46,8 +48,7 @@ pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Resu
     let _claim = storage.claim()?;
     let (node, recovered) = (node.into(), storage.recover()?);
     Identity::check_owner(&recovered, node)?;
-    let old = Configuration::from_membership(recovered.latest_membership().ok_or(RecoveryError::Empty)?)
-        .map_err(|error| StorageError::Damaged(format!("the cluster configuration: {error}")))?;
+    let old = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
     let term = recovered.terms.last().map_or(recovered.before_first.term, |run| run.term);
     let logged = EntryId::new(term, recovered.last);
     // A crash may have come between installing a snapshot and dropping the log that it replaces.
@@ -67,6 +68,11 @@ pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Resu
     storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
     storage.sync()?;
     Ok(last)
+}
+
+fn configuration(membership: &Membership) -> Result<Configuration, StorageError> {
+    Configuration::from_membership(membership)
+        .map_err(|error| StorageError::Damaged(format!("the cluster configuration: {error}")))
 }
 
 /// The state of a new instance whose first configuration takes effect at entry `at`.

@@ -61,29 +61,40 @@ impl Backup {
         storage: impl Storage,
         node: impl Into<NodeId>,
     ) -> Result<EntryId, RecoveryError> {
-        let mut chunks = Chunks::open(path.as_ref())?;
-        let head = match Self::decode(chunks.read()?) {
-            Ok(head) => head,
-            // Damage is the likelier cause.
-            Err(unknown) => return Err(chunks.find_map(Result::err).unwrap_or(unknown)),
-        };
-        let Self { last, lineage, data } = head;
-        fill(storage, node.into(), last, lineage, |files| {
-            let is_whole = chunks.is_verified;
-            let parts = std::iter::once(Ok(data)).chain(chunks);
-            match files {
-                Some(files) if !is_whole => import::store(files, last, parts),
-                _ => Ok(parts.collect::<Result<Vec<_>, _>>()?.concat().into()),
-            }
-        })?;
-        Ok(last)
+        restore_file(path.as_ref(), storage, node.into(), &|_| ())
     }
 }
 
+/// [`Backup::restore_file`], which gives `progress` the size of each piece that it reads.
+pub fn restore_file(
+    path: &Path,
+    storage: impl Storage,
+    node: NodeId,
+    progress: &dyn Fn(u64),
+) -> Result<EntryId, RecoveryError> {
+    let mut chunks = Chunks::open(path, progress)?;
+    let head = match Backup::decode(chunks.read()?) {
+        Ok(head) => head,
+        // Damage is the likelier cause.
+        Err(unknown) => return Err(chunks.find_map(Result::err).unwrap_or(unknown)),
+    };
+    let Backup { last, lineage, data } = head;
+    fill(storage, node, last, lineage, |files| {
+        let is_whole = chunks.is_verified;
+        let parts = std::iter::once(Ok(data)).chain(chunks);
+        match files {
+            Some(files) if !is_whole => import::store(files, last, parts),
+            _ => Ok(parts.collect::<Result<Vec<_>, _>>()?.concat().into()),
+        }
+    })?;
+    Ok(last)
+}
+
 /// Reads a file without its checksum. The last chunk is an error if the checksum does not match.
-struct Chunks<'a> {
+pub(super) struct Chunks<'a> {
     file: File,
     path: &'a Path,
+    progress: &'a dyn Fn(u64),
     /// The last four bytes read, which may be the checksum. Empty at the start.
     held: Vec<u8>,
     checksum: u32,
@@ -91,16 +102,17 @@ struct Chunks<'a> {
 }
 
 impl<'a> Chunks<'a> {
-    fn open(path: &'a Path) -> Result<Self, RecoveryError> {
+    pub(super) fn open(path: &'a Path, progress: &'a dyn Fn(u64)) -> Result<Self, RecoveryError> {
         let file = File::open(path).map_err(|source| RecoveryError::File { path: path.into(), source })?;
-        Ok(Self { file, path, held: Vec::new(), checksum: 0, is_verified: false })
+        Ok(Self { file, path, progress, held: Vec::new(), checksum: 0, is_verified: false })
     }
 
-    fn read(&mut self) -> Result<Bytes, RecoveryError> {
+    pub(super) fn read(&mut self) -> Result<Bytes, RecoveryError> {
         let mut chunk = Vec::with_capacity(self.held.len() + PART_BYTES);
         chunk.extend_from_slice(&self.held);
         let count = (&self.file).take(PART_BYTES as u64).read_to_end(&mut chunk);
         let count = count.map_err(|source| RecoveryError::File { path: self.path.into(), source })?;
+        (self.progress)(count as u64);
         let is_first = self.held.is_empty();
         self.held = chunk.split_off(chunk.len().saturating_sub(size_of::<u32>()));
         if is_first && !chunk.starts_with(MAGIC) {

@@ -1,0 +1,40 @@
+//! The commands that work on a stopped node's files and on backups.
+
+mod backup;
+mod change;
+mod describe;
+mod directory;
+mod overlay;
+mod problem;
+mod progress;
+mod store;
+
+use std::process::ExitCode;
+
+use self::backup::Backup;
+use self::directory::Findings;
+use self::problem::{Kind, Problem};
+use crate::arguments::{OfflineCommand, Source};
+use crate::output::Report;
+
+pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCode {
+    let (result, has_effect) = match command {
+        OfflineCommand::Verify(source) => (examine(source, group, true), false),
+        OfflineCommand::Inspect(source) => (examine(source, group, false), false),
+        OfflineCommand::Restore { backup, directory, node, yes } => {
+            (change::restore(backup, directory, group, *node, *yes), true)
+        }
+        OfflineCommand::Recover { source, node, yes } => (change::recover(source, group, *node, *yes), true),
+    };
+    result.unwrap_or_else(Problem::report).print(as_json, if has_effect { 3 } else { 1 })
+}
+
+fn examine(source: &Source, group: u64, verify: bool) -> Result<Report, Problem> {
+    if !source.path.is_file() {
+        return Ok(describe::directory(&Findings::of(source, group, verify)?, verify));
+    }
+    if source.store.is_some() {
+        return Err(Kind::WrongPath.because("--store needs a log's directory, but the path is a file"));
+    }
+    Ok(describe::backup(&source.path, &Backup::verify(&source.path)?))
+}

@@ -1,0 +1,180 @@
+//! `restore` and `recover`: each verifies, says what would be lost, asks, and only then writes.
+
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
+
+use quorate_raft::error::Outcome;
+use quorate_raft::recovery::offline::{Replica, restore_file};
+use quorate_raft::recovery::{RecoveryError, force_recover};
+use quorate_raft::storage::EntryId;
+use quorate_raft::{Log, NodeId};
+use serde_json::json;
+
+use super::backup::Backup;
+use super::describe::{entry, warning_lines, warnings};
+use super::directory::Findings;
+use super::problem::{Kind, Problem};
+use super::progress::Progress;
+use super::store;
+use crate::arguments::Source;
+use crate::output::{Report, printable};
+
+pub(super) fn restore(
+    file: &Path,
+    directory: &Path,
+    group: u64,
+    node: NodeId,
+    yes: bool,
+) -> Result<Report, Problem> {
+    let last = Backup::verify(file)?.last;
+    let exists = directory.try_exists().map_err(|error| Problem::io(directory, &error))?;
+    let findings = exists.then(|| Findings::of_log(directory, false)).transpose()?;
+    let log = findings.as_ref().map_or(directory, |findings| &findings.log).to_owned();
+    if let Some(fault) = findings.as_ref().and_then(Findings::fault) {
+        return Err(fault.at(log.display()).remedy(MOVE_AWAY));
+    }
+    if let Some(replica) = findings.as_ref().and_then(|findings| findings.groups.get(&group)) {
+        if replica.last.index > 0 {
+            let text = format!("it already holds group {group}, up to entry {}", replica.last);
+            return Err(Kind::Refused.because(text).at(log.display()).remedy(MOVE_AWAY));
+        }
+    }
+    let groups = || findings.iter().flat_map(|findings| &findings.groups);
+    groups()
+        .try_for_each(|(_, replica)| replica.check_owner(node))
+        .map_err(|error| Kind::Refused.because(error))?;
+    // On a shared log, the store may be another group's.
+    if let Some(store) = store::find(&log).filter(|_| groups().all(|(id, _)| *id == group)) {
+        return Err(Kind::Refused
+            .because("a restored node needs a new store")
+            .at(store.display())
+            .remedy(MOVE_AWAY));
+    }
+    let effects = vec![
+        format!("All writes after entry {last}, where the backup ends, are lost."),
+        "The old members cannot rejoin with their data. An on-disk state machine needs a new database."
+            .to_owned(),
+    ];
+    let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
+    Ok(plan.carry_out(yes, findings, |log, progress| {
+        restore_file(file, log, node, &|bytes| progress.add(bytes)).map_err(failed)
+    }))
+}
+
+pub(super) fn recover(
+    source: &Source,
+    group: u64,
+    node: Option<NodeId>,
+    yes: bool,
+) -> Result<Report, Problem> {
+    let findings = Findings::of(source, group, true)?;
+    findings.fault().map_or(Ok(()), Err)?;
+    let Some(replica) = findings.groups.get(&group).filter(|replica| replica.last.index > 0).cloned() else {
+        let problem = Kind::Refused.because(format_args!("the log has no entries of group {group}"));
+        return Err(
+            problem.remedy("choose a --group that `inspect` lists, or another node, or `restore` a backup")
+        );
+    };
+    // quorate-sharded tags a replica's store ID with its distance from the metadata group.
+    let mut tagged = findings.groups.iter().filter(|(_, replica)| replica.store_tag != 0);
+    if tagged.any(|(id, replica)| (id.saturating_sub(replica.store_tag)..=*id).contains(&group)) {
+        let problem =
+            Kind::Refused.because("the group belongs to quorate-sharded, which has no forced recovery");
+        return Err(problem.remedy("bring back a majority of its replicas"));
+    }
+    let unknown =
+        || Kind::Refused.because("the log does not record its node's ID").remedy("give it with --node");
+    let node = node.or(replica.node).ok_or_else(unknown)?;
+    replica.check_owner(node).map_err(|error| Kind::Refused.because(error))?;
+
+    let last = replica.last;
+    let mut effects = vec![
+        format!("Writes that this log lacks are lost, even acknowledged ones. It ends at entry {last}."),
+        "All its entries become committed, even those that were never acknowledged.".to_owned(),
+    ];
+    let others =
+        Vec::from_iter(replica.members.iter().filter(|(id, ..)| *id != node).map(|(id, ..)| id.to_string()));
+    if !others.is_empty() {
+        effects.push(format!(
+            "These members are removed, and cannot rejoin with their data: {}.",
+            others.join(", ")
+        ));
+    }
+    if findings.groups.len() > 1 {
+        effects.push("The log's other groups stay as they are. Recover each with --group.".to_owned());
+    }
+    let mut warnings = warnings(&findings, Some(group));
+    warnings
+        .extend(findings.problems.iter().map(|problem| format!("database not checked: {}", problem.message)));
+    let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
+    Ok(plan.carry_out(yes, Some(findings), |log, _| {
+        if Replica::read(log.group(group), false)? != replica {
+            return Err(Kind::InUse.because("the log has changed since it was verified"));
+        }
+        force_recover(log, node).map_err(failed)
+    }))
+}
+
+struct Plan {
+    log: PathBuf,
+    group: u64,
+    node: NodeId,
+    last: EntryId,
+    effects: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Plan {
+    /// `findings` keeps the directory locked while the operator decides.
+    fn carry_out(
+        self,
+        yes: bool,
+        findings: Option<Findings>,
+        write: impl FnOnce(Log, &Progress) -> Result<EntryId, Problem>,
+    ) -> Report {
+        let Self { log, group, node, last, effects, warnings } = self;
+        let place = printable(&log.to_string_lossy());
+        eprintln!(
+            "This makes node {node} the only voter of a new cluster, in group {group} of the log in {place}."
+        );
+        eprint!("{}\nStop all other members first.\n{}", effects.join("\n"), warning_lines(&warnings));
+        let written = if yes || is_confirmed() {
+            drop(findings);
+            Progress::during("writing", &log, |progress| write(Log::open(&log)?.group(group), progress))
+        } else {
+            Err(Kind::Refused
+                .because("not confirmed, so nothing was changed")
+                .remedy("to go ahead, add --yes"))
+        };
+        let mut report = written.map_or_else(Problem::report, |last| Report {
+            text: format!("node {node} is the only voter, with the data up to entry {last}; start it, then add empty nodes\n"),
+            json: json!({ "result": "done", "problems": [] }),
+            status: 0,
+        });
+        report.json["warnings"] = warnings.into();
+        report.json["plan"] = json!({
+            "log": log.to_string_lossy(), "group": group, "node": node.to_string(), "last": entry(last), "effects": effects,
+        });
+        report
+    }
+}
+
+fn is_confirmed() -> bool {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return false;
+    }
+    eprint!("Type yes to go ahead: ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes"
+}
+
+fn failed(error: RecoveryError) -> Problem {
+    match error {
+        _ if error.outcome() == Outcome::Unknown => Kind::Unknown.because(error),
+        RecoveryError::Storage(error) => error.into(),
+        RecoveryError::File { path, source, .. } => Problem::io(&path, &source),
+        _ => Kind::Refused.because(error),
+    }
+}
+
+const MOVE_AWAY: &str = "move the old log and database away, or restore into a new directory";

@@ -1,0 +1,158 @@
+//! The results of `verify` and `inspect`.
+
+use std::path::Path;
+
+use quorate_raft::recovery::offline::Replica;
+use quorate_raft::storage::EntryId;
+use serde_json::{Value, json};
+
+use super::backup::Backup;
+use super::directory::Findings;
+use super::problem::{Kind, Problem};
+use super::store::Store;
+use crate::output::{Report, or_dash, printable, table};
+
+pub(super) fn backup(path: &Path, &Backup { last, instance, bytes }: &Backup) -> Report {
+    let row = [path.display().to_string(), or_dash(hex(instance)), last.to_string(), bytes.to_string()];
+    let backup = json!({ "path": path.to_string_lossy(), "instance": hex(instance), "last": entry(last), "bytes": bytes });
+    Report {
+        text: table(["BACKUP", "INSTANCE", "LAST", "BYTES"], [row]) + "\nok\n",
+        json: json!({ "result": "ok", "problems": [], "backup": backup }),
+        status: 0,
+    }
+}
+
+pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
+    let Findings { log, groups, store, set_aside, problems, .. } = findings;
+    let warnings = warnings(findings, None);
+    let members = groups.iter().filter(|_| !verify).flat_map(|(group, replica)| {
+        let members = replica.members.iter();
+        members.map(|(id, address, votes)| {
+            [group.to_string(), id.to_string(), or_dash(Some(address)), role(*votes)]
+        })
+    });
+    let mut sections = vec![
+        section(
+            ["GROUP", "NODE", "INSTANCE", "TERM", "LAST", "SNAPSHOT", "ROLE", "NOTES"],
+            groups.iter().map(group_row),
+        ),
+        section(["GROUP", "MEMBER", "ADDRESS", "ROLE"], members),
+        section(["STORE", "FORMAT", "APPLIED", "REVISION", "KEYS", "DIGEST"], store.iter().map(store_row)),
+        section(
+            ["SET ASIDE", "BYTES"],
+            set_aside.iter().map(|(path, bytes)| [path.display().to_string(), bytes.to_string()]),
+        ),
+        warning_lines(&warnings),
+        problems.iter().map(Problem::text).collect(),
+    ];
+    let (result, status, summary) = match problems.first().filter(|it| verify || it.kind != Kind::Unchecked) {
+        Some(problem) => (problem.kind.name(), problem.kind as u8, ""),
+        None if !verify => ("not_verified", 0, "run `verify` to check all data\n"),
+        None if groups.values().any(|replica| replica.is_quarantined) => (
+            "quarantined",
+            1,
+            "quarantined: the files are intact; start the node, so that a leader rebuilds its state\n",
+        ),
+        None => ("ok", 0, "ok\n"),
+    };
+    sections.push(summary.to_owned());
+    sections.retain(|section| !section.is_empty());
+    let set_aside =
+        set_aside.iter().map(|(path, bytes)| json!({ "path": path.to_string_lossy(), "bytes": bytes }));
+    let json = json!({
+        "result": result, "problems": Value::from_iter(problems.iter().map(Problem::json)), "warnings": warnings,
+        "log": log.to_string_lossy(), "groups": Value::from_iter(groups.iter().map(group_json)),
+        "store": store.as_ref().map(store_json), "set_aside": Value::from_iter(set_aside),
+    });
+    Report { text: sections.join("\n"), json, status }
+}
+
+/// The reasons not to choose this node as the survivor of one group, or of any.
+pub(super) fn warnings(findings: &Findings, only: Option<u64>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (group, replica) in
+        findings.groups.iter().filter(|(group, _)| only.is_none_or(|only| only == **group))
+    {
+        warnings.extend(
+            notes(replica)
+                .map(|(note, meaning)| format!("this replica of group {group} is {note}: {meaning}")),
+        );
+    }
+    warnings
+}
+
+pub(super) fn warning_lines(warnings: &[String]) -> String {
+    warnings.iter().map(|warning| ["warning: ", &printable(warning), "\n"].concat()).collect()
+}
+
+fn notes(replica: &Replica) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let notes = [
+        (
+            replica.is_quarantined,
+            "quarantined",
+            "its state was damaged or contradicted by a majority, and a recovery from it may keep wrong data for good",
+        ),
+        (
+            replica.is_rebuilding,
+            "rebuilding",
+            "it had not caught up as a voter, or was removed, so it may lack any number of acknowledged writes",
+        ),
+        (replica.is_fenced, "fenced", "another cluster has replaced its own, and may have newer data"),
+    ];
+    notes.into_iter().filter_map(|(applies, note, meaning)| applies.then_some((note, meaning)))
+}
+
+fn group_row((group, replica): (&u64, &Replica)) -> [String; 8] {
+    [
+        group.to_string(),
+        or_dash(replica.node),
+        or_dash(hex(replica.instance)),
+        replica.term.to_string(),
+        replica.last.to_string(),
+        or_dash(replica.snapshot),
+        role(replica.is_voter),
+        Vec::from_iter(notes(replica).map(|(note, _)| note)).join(", "),
+    ]
+}
+
+fn group_json((group, replica): (&u64, &Replica)) -> Value {
+    let members = replica.members.iter();
+    let members = members.map(
+        |(id, address, votes)| json!({ "id": id.to_string(), "address": address, "role": role(*votes) }),
+    );
+    json!({
+        "group": group, "node": replica.node.map(|node| node.to_string()), "instance": hex(replica.instance),
+        "term": replica.term, "last": entry(replica.last), "snapshot": replica.snapshot.map(entry),
+        "role": role(replica.is_voter), "quarantined": replica.is_quarantined, "rebuilding": replica.is_rebuilding,
+        "fenced": replica.is_fenced, "needs_database": replica.needs_database, "members": Value::from_iter(members),
+    })
+}
+
+fn store_row(Store { path, format, checkpoint, revision, keys, digest }: &Store) -> [String; 6] {
+    let (path, applied) = (path.display().to_string(), or_dash(checkpoint.as_ref().map(|at| at.index())));
+    [path, format.to_string(), applied, revision.to_string(), keys.to_string(), or_dash(hex(*digest))]
+}
+
+fn store_json(Store { path, format, checkpoint, revision, keys, digest }: &Store) -> Value {
+    json!({
+        "path": path.to_string_lossy(), "format": format, "applied": checkpoint.as_ref().map(|at| at.index()),
+        "revision": revision, "keys": keys, "digest": hex(*digest),
+    })
+}
+
+fn section<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let mut rows = rows.peekable();
+    if rows.peek().is_some() { table(header, rows) } else { String::new() }
+}
+
+pub(super) fn entry(id: EntryId) -> Value {
+    json!({ "term": id.term, "index": id.index })
+}
+
+fn role(is_voter: bool) -> String {
+    if is_voter { "voter" } else { "learner" }.to_owned()
+}
+
+fn hex(number: Option<u64>) -> Option<String> {
+    number.map(|number| format!("{number:016x}"))
+}

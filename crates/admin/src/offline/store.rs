@@ -1,0 +1,91 @@
+//! Finds and examines quorate-kv's store.
+
+use std::path::{Path, PathBuf};
+
+use quorate_raft::error::Misconfiguration;
+use quorate_raft::recovery::offline::Replica;
+use quorate_raft::state_machine::Checkpoint;
+
+use super::problem::{Kind, Problem};
+
+pub(super) struct Store {
+    pub(super) path: PathBuf,
+    pub(super) format: u8,
+    pub(super) checkpoint: Option<Checkpoint>,
+    pub(super) revision: u64,
+    pub(super) keys: u64,
+    pub(super) digest: Option<u64>,
+}
+
+impl Store {
+    pub(super) fn check_fit(&self, replica: &Replica) -> Result<(), Problem> {
+        let problem = match replica.check_database(self.checkpoint.as_ref()) {
+            Ok(()) => return Ok(()),
+            Err(_) if replica.is_quarantined => Kind::Damaged
+                .because("the node was being rebuilt, and the store does not fit its log")
+                .remedy(
+                    "if a majority works, start the node; otherwise `recover` another, or `restore` a backup",
+                ),
+            Err(Misconfiguration::StateMachineLost { needed, .. }) => Kind::Damaged.because(format_args!(
+                "the store is empty or older than entry {needed}, and the log cannot rebuild it"
+            )),
+            Err(error) => Kind::WrongPath.because(error).remedy("name this log's own store with --store"),
+        };
+        Err(problem.at(self.path.display()))
+    }
+}
+
+pub(super) fn find(log: &Path) -> Option<PathBuf> {
+    locate(log, "store.redb")
+}
+
+/// Whether a store has left its marker where [`find`] looks. An empty marker proves nothing.
+pub(super) fn has_existed(log: &Path) -> bool {
+    locate(log, "store.redb.marker").is_some_and(|marker| marker.metadata().is_ok_and(|file| file.len() > 0))
+}
+
+/// Looks in the log's directory, and beside it if that is named `log`. The directory need not exist.
+fn locate(log: &Path, name: &str) -> Option<PathBuf> {
+    let named = [Some(log.to_owned()), log.canonicalize().ok()].into_iter().flatten();
+    let beside = named.filter(|log| log.ends_with("log")).map(|log| log.with_file_name(name));
+    [log.join(name)].into_iter().chain(beside).find(|path| path.symlink_metadata().is_ok())
+}
+
+#[cfg(feature = "kv-redb")]
+pub(super) fn examine(path: &Path, verify: bool) -> Result<Store, Problem> {
+    use std::io::{ErrorKind, Read};
+
+    use quorate_raft::storage::StorageError;
+
+    let summary = super::progress::Progress::during("reading", path, |progress| {
+        quorate_kv::offline::examine(path, verify, &mut |total| {
+            progress.add(total.saturating_sub(progress.bytes()))
+        })
+    });
+    let summary = summary.map_err(|error| match error.downcast::<StorageError>() {
+        Ok(error) => Problem::from(error),
+        Err(error) if error.kind() == ErrorKind::InvalidData => {
+            let mut start = [0; 15];
+            let read = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
+            let is_store = read.is_ok() && start == *b"quorate-kv file";
+            if is_store { Kind::NewerFormat } else { Kind::WrongPath }.because(error).at(path.display())
+        }
+        Err(error) => Problem::io(path, &error),
+    })?;
+    let quorate_kv::offline::Summary { format, checkpoint, usage, digest, .. } = summary;
+    Ok(Store {
+        path: path.to_owned(),
+        format,
+        checkpoint,
+        revision: usage.revision,
+        keys: usage.keys,
+        digest,
+    })
+}
+
+#[cfg(not(feature = "kv-redb"))]
+pub(super) fn examine(path: &Path, _verify: bool) -> Result<Store, Problem> {
+    path.metadata().map_err(|error| Problem::io(path, &error))?;
+    let problem = Kind::Unchecked.because("this build cannot read a store").at(path.display());
+    Err(problem.remedy("build quorate-admin with the feature `kv-redb`"))
+}

@@ -1,0 +1,114 @@
+use quorate_raft::storage::{HardState, Storage, StoreId, Write};
+use quorate_raft::{Bytes, Node};
+
+use super::*;
+
+fn edit_hard_state(log: &Path, change: impl FnOnce(&mut HardState)) {
+    let mut log = Log::open(log).unwrap();
+    let mut hard = log.recover().unwrap().hard_state;
+    change(&mut hard);
+    log.write(&Write { hard_state: Some(hard), ..Write::default() }).unwrap();
+    log.sync().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_survivor_of_each_release_serves_alone_after_a_confirmed_recovery() {
+    for data in crate::releases::since("590fed3").map(Data) {
+        data.unchanged("raft-2", || {
+            let (status, _, preview) = data.run("recover raft-2");
+            assert!(status == 1 && preview.contains("are lost") && preview.contains("1, 3"), "{preview}");
+            data.expect("recover raft-2 --yes --node 1", REFUSED);
+            data.expect("recover raft-2 --yes --group 9", REFUSED);
+        });
+        assert_eq!(data.expect("recover raft-2 --yes", DONE)["plan"]["node"], "2");
+        data.expect("verify raft-2", OK);
+        let (log, transport) =
+            (Log::open(data.path("raft-2")).unwrap(), MemoryNetwork::new(1.into()).join(2.into()));
+        let node = Node::start(Config::new(2), log, crate::Opaque, Arc::new(transport)).await.unwrap();
+        node.wait(|status| status.leader.is_some()).await.unwrap();
+        node.propose(Bytes::new()).await.unwrap();
+        node.shutdown().await;
+    }
+}
+
+#[test]
+fn a_log_that_names_no_node_needs_the_flag() {
+    let data = Data(crate::releases::since("590fed3").next().unwrap());
+    edit_hard_state(&data.path("raft-2"), |hard| hard.stores.clear());
+    data.expect("recover raft-2 --yes", REFUSED);
+    data.expect("recover raft-2 --yes --node 2", DONE);
+}
+
+#[test]
+fn a_recovery_warns_of_a_doubtful_replica_and_refuses_a_sharded_one() {
+    let data = Data::released();
+    // A flag of the stored identity, or its salt, which a replaced disk changes.
+    for (log, key, bit, note) in [
+        ("raft-1", b"\xffqrCLUST", 4, "quarantined"),
+        ("raft-2", b"\xffqrCLUST", 2, "fenced"),
+        ("raft-3", b"\xffqrOWNER", 1, "rebuilding"),
+    ] {
+        edit_hard_state(&data.path(log), |hard| {
+            let word = hard.stores.get_mut(&u64::from_be_bytes(*key).into()).unwrap();
+            *word = StoreId::new(word.get() ^ bit);
+        });
+        assert_eq!(data.expect(&format!("inspect {log}"), INSPECTED)["groups"][0][note], true);
+        assert!(
+            data.run(&format!("recover {log}"))
+                .2
+                .contains(&format!("warning: this replica of group 0 is {note}"))
+        );
+    }
+    data.expect("verify raft-1", (1, "quarantined"));
+    data.expect("recover raft-1 --yes", DONE);
+    data.expect("verify raft-1", OK);
+    assert!(data.run("recover raft-database").2.contains("warning: database not checked"));
+    for group in [0, 2] {
+        let refusal = data.expect(&format!("recover sharded/node-1 --yes --group {group}"), REFUSED);
+        assert!(refusal["error"].as_str().unwrap().contains("quorate-sharded"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_and_a_recovered_store_serve_their_data() {
+    let data = Data::empty();
+    data.write_kv("old").await;
+    data.expect("restore old.backup new/log --node 1 --yes", DONE);
+    data.expect("verify new --store old/store.redb", WRONG_PATH);
+    data.expect("recover old --yes", DONE);
+    for name in ["new", "old"] {
+        data.expect(&format!("verify {name}"), OK);
+        let kv = data.start_kv(name).await;
+        kv.node().wait(|status| status.leader.is_some()).await.unwrap();
+        assert_eq!(kv.get("key").await.unwrap().unwrap().value, VALUE);
+        kv.shutdown().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_restore_creates_nothing() {
+    let data = Data::empty();
+    data.write_kv("old").await;
+    fs::rename(data.path("old/log"), data.path("moved")).unwrap();
+    fs::copy(data.path("old.backup"), data.path("damaged")).unwrap();
+    data.edit("damaged", |bytes| bytes[60] ^= 1);
+    data.unchanged("", || {
+        let preview = data.expect("restore old.backup new --node 1", REFUSED);
+        assert!(preview["plan"]["effects"][0].as_str().unwrap().contains("are lost"));
+        data.expect("restore damaged new --node 1 --yes", DAMAGED);
+        data.expect("restore typo new --node 1 --yes", WRONG_PATH);
+        data.expect("restore old.backup moved --node 1 --yes", REFUSED);
+        data.expect("restore old.backup moved --node 2 --group 5 --yes", REFUSED);
+        data.expect("restore old.backup old/log --node 1 --yes", REFUSED);
+    });
+}
+
+#[test]
+fn only_the_named_group_of_a_shared_log_changes() {
+    let data = Data::released();
+    let before = data.expect("verify raft-1", OK);
+    data.expect("restore raft.backup raft-1 --group 5 --node 1 --yes", DONE);
+    data.expect("recover raft-1 --group 5 --yes", DONE);
+    let after = data.expect("verify raft-1", OK);
+    assert!(after["groups"][0] == before["groups"][0] && after["groups"][1]["group"] == 5, "{after}");
+}
