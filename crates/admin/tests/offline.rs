@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use quorate_kv::{Config, Log, Member, ServerConfig, Store};
+use quorate_kv::{Config, Handle, Log, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
 use serde_json::Value;
 use tempfile::TempDir;

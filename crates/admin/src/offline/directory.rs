@@ -42,7 +42,7 @@ impl Findings {
         if let Some(Err(problem)) = store.as_ref().map(|path| findings.read_store(path, group, verify)) {
             findings.problems.push(problem);
         }
-        for (id, replica) in findings.groups.iter().filter(|(_, replica)| replica.needs_database) {
+        for (id, _) in findings.groups.iter().filter(|(_, replica)| replica.needs_database) {
             if *id == group && store.is_none() && store::has_existed(&findings.log) {
                 findings
                     .problems

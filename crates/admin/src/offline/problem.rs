@@ -131,6 +131,9 @@ impl From<StorageError> for Problem {
                 Kind::Damaged.because(what)
             }
             StorageError::Damaged(what) => Kind::NewerFormat.because(what),
+            StorageError::Unavailable(what) if *what == WalError::Locked.to_string() => {
+                Kind::InUse.because(what)
+            }
             StorageError::Failed(what) => Kind::Io.because(what),
             _ => Kind::Io.because(error),
         }

@@ -35,7 +35,8 @@ fn each_kind_of_damage_to_each_kind_of_file_is_found() {
         ("kv-memory", "parts-0-m-1-1f.sealed", DAMAGED),
         ("kv-memory", "parts-0-p-w56e1de8914f5153c.1f-c00-f37.sealed", DAMAGED),
         ("raft-1", "snapshot-0-1-91.sealed", DAMAGED),
-        ("sharded/node-1", "snapshot-2-2-42.sealed", DAMAGED),
+        // This log still has all the entries that its snapshot covers.
+        ("sharded/node-1", "snapshot-2-2-42.sealed", OK),
         // Only the database knows which session file it needs.
         ("idle-sessions/raft-database", "parts-0-s-71.sealed", UNCHECKED),
     ];
@@ -155,6 +156,13 @@ async fn files_in_use_are_refused() {
         data.expect(&format!("{command} data"), IN_USE);
     }
     data.expect("verify stopped --store data/store.redb", IN_USE);
+    #[cfg(unix)]
+    {
+        // As a running `verify` does.
+        let lock = fs::File::open(data.path("stopped/log/lock")).unwrap();
+        rustix::fs::flock(&lock, rustix::fs::FlockOperation::LockShared).unwrap();
+        data.expect("recover stopped --yes", IN_USE);
+    }
     kv.put("still", "running").await.unwrap();
 }
 

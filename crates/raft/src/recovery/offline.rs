@@ -55,7 +55,7 @@ impl Replica {
 
         let (node, identity) = (owner(&recovered), Identity::read(&recovered.hard_state).unwrap_or_default());
         let sets = [&configuration.voters, &configuration.outgoing];
-        let bound = sets.into_iter().filter_map(|voters| *voters.get(node?)?);
+        let bound = sets.iter().filter_map(|voters| *voters.get(node?)?);
         let mut differences = bound.map(|store| store.get() ^ identity.store(recovered.store).get());
         let tag = differences.find(|bits| *bits as u64 == 0).map(|bits| (bits >> 64) as u64);
         let is_voter = match configuration.is_format_1() {
