@@ -4,6 +4,7 @@ mod file;
 mod replacement;
 #[cfg(test)]
 mod tests;
+mod verified;
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,12 +33,12 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 ///
 /// # Corruption
 ///
-/// Opening reads the whole file and verifies its page checksums. There are two cases that this cannot detect:
+/// Opening reads the whole file and verifies its page checksums. Each page that is read from the file later is verified
+/// too, which takes 2 MiB of memory per GiB. One flipped bit in such a page is corrected and logged as an error. Other
+/// damage is [`StorageError::Damaged`], which stops the node.
 ///
-/// - After a crash, corruption in the last commit looks like an unfinished sync, and that commit is rolled back.
-/// - redb does not verify pages while the file is open. The nodes' record checksums cover that time.
-///
-/// The repair after a crash and the rollback of a commit are logged as warnings.
+/// After a crash between a sync and the next health check, corruption in that commit looks like an unfinished sync, and
+/// the commit is rolled back. The repair after a crash and the rollback of a commit are logged as warnings.
 ///
 /// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics abort.
 ///
@@ -111,6 +112,8 @@ impl Redb {
 
     /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it is
     /// [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
+    ///
+    /// Its pages are verified only by this call, so later damage can hide a record. Prefer [`open_with`](Self::open_with).
     ///
     /// # Errors
     ///

@@ -11,6 +11,7 @@ use redb::{Database, Durability, Error, ReadOnlyTable, ReadableDatabase, Readabl
 
 use super::compaction::{Compaction, Occasion};
 use super::file::Watched;
+use super::verified::CorruptPage;
 use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, StorageError, Write};
 
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct Engine {
     store: StoreId,
     /// Whether there is a batch that no sync has covered.
     is_dirty: bool,
+    /// Whether the last durable commit has batches. After a crash, redb rolls that commit back if it is corrupt.
+    is_unmarked: bool,
     has_failed: bool,
     pub(super) compaction: Compaction,
 }
@@ -52,6 +55,7 @@ impl Engine {
             file,
             store,
             is_dirty: false,
+            is_unmarked: false,
             has_failed: false,
             compaction,
         };
@@ -192,24 +196,31 @@ impl Engine {
         if !self.is_dirty {
             return Ok(());
         }
+        self.commit()?;
+        self.compact(Occasion::Sync)
+    }
+
+    fn commit(&mut self) -> Result<(), StorageError> {
         let result = caught(|| {
             self.snapshot.take();
             self.database().begin_write()?.commit()?;
             self.file.as_ref().map_or(Ok(()), Watched::check)
         });
         self.has_failed = result.is_err();
-        self.is_dirty = false;
+        self.is_unmarked = std::mem::take(&mut self.is_dirty);
         // Even on a full disk, the earlier batches may have become durable.
         result.map_err(|error| StorageError::Failed {
             doing: "syncing",
             reason: error.to_string(),
             outcome: Outcome::Unknown,
-        })?;
-        self.compact(Occasion::Sync)
+        })
     }
 
     pub(super) fn check_health(&mut self) -> Result<(), StorageError> {
         guarded("checking its file", || self.file.as_ref().map_or(Ok(()), Watched::check))?;
+        if self.is_unmarked && !self.has_failed {
+            self.commit()?;
+        }
         self.compact(Occasion::HealthCheck)
     }
 }
@@ -266,6 +277,9 @@ pub(super) fn caught<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Er
 fn failed(doing: &'static str, error: Error) -> StorageError {
     match error {
         Error::Io(error) if error.kind() == io::ErrorKind::StorageFull => StorageError::Full,
+        Error::Io(error) if error.get_ref().is_some_and(|cause| cause.is::<CorruptPage>()) => {
+            failed(doing, Error::Corrupted(error.to_string()))
+        }
         Error::Corrupted(reason) => StorageError::Damaged { what: "the database".to_owned(), reason },
         error => StorageError::Failed { doing, reason: error.to_string(), outcome: Outcome::Unknown },
     }

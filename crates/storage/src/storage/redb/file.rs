@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use redb::backends::FileBackend;
 use redb::{Database, Error, RepairSession};
 
+use super::verified::VerifiedFile;
 use crate::internal::LOG_TARGET;
 use crate::storage::file::{private, sync_name};
 
@@ -44,7 +44,7 @@ impl Watched {
             .set_cache_size(cache_bytes)
             .set_check_integrity_on_open(true)
             .set_repair_callback(log)
-            .create_with_backend(FileBackend::new(file)?)?;
+            .create_with_backend(VerifiedFile::new(file)?)?;
         Ok((database, watched))
     }
 

@@ -9,13 +9,13 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use redb::backends::FileBackend;
 use redb::{
     Database, Durability, Error, ReadableDatabase, ReadableTable, ReadableTableMetadata, WriteTransaction,
 };
 
 use super::engine::{IDENTITY, RECORDS, STATES};
 use super::file::Watched;
+use super::verified::VerifiedFile;
 use crate::Write;
 use crate::storage::file::private;
 
@@ -38,7 +38,7 @@ impl Replacement {
         original.check_replaceable()?;
         let file = private().read(true).create_new(true).open(original.replacement_path())?;
         let name = Temporary(original.replacement_path());
-        let backend = FileBackend::new(file.try_clone()?)?;
+        let backend = VerifiedFile::new(file.try_clone()?)?;
         let database =
             Database::builder().set_cache_size(original.cache_bytes).create_with_backend(backend)?;
         Ok(Self { database, file, name, next: (0, Vec::new()), unsynced: 0 })

@@ -1,4 +1,4 @@
-//! Compaction in steps, with steps small enough for a small file.
+//! Compaction in steps, with steps small enough for a small file, and damage to an open file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -33,7 +33,9 @@ fn contents(storage: &Redb) -> Model {
 
 /// Storage that has begun a copy, after 90 % of its records were removed.
 fn copying(path: &Path) -> (Redb, Model) {
-    let (mut storage, mut model) = (Redb::open(path).unwrap(), Model::new());
+    // With a small cache, pages are read back and verified.
+    let options = RedbOptions::default().cache_bytes(100_000);
+    let (mut storage, mut model) = (Redb::open_with(path, options).unwrap(), Model::new());
     storage.engine().compaction.step_bytes = 100_000;
     write(&mut storage, &mut model, 0..400, Some(0));
     write(&mut storage, &mut model, (0..400).filter(|number| number % 10 != 0), None);
@@ -87,4 +89,68 @@ fn a_copy_replaces_no_other_file_and_the_next_open_compacts_instead() {
     let before = fs::metadata(&moved).unwrap().len();
     assert!(contents(&Redb::open(&moved).unwrap()) == model);
     assert!(fs::metadata(&moved).unwrap().len() < before / 4);
+}
+
+/// XORs `mask` into the first byte of each `text` in a file.
+#[cfg(unix)]
+fn damage(path: &Path, text: &[u8], mask: u8) {
+    let mut bytes = fs::read(path).unwrap();
+    let found = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(text)));
+    assert!(!found.is_empty());
+    found.into_iter().for_each(|at| bytes[at] ^= mask);
+    fs::write(path, bytes).unwrap();
+}
+
+/// Storage without a cache, and the key of its only record.
+#[cfg(unix)]
+fn uncached(path: &Path, is_reopened: bool) -> (Redb, Key) {
+    let open = || Redb::open_with(path, RedbOptions::default().cache_bytes(0)).unwrap();
+    let (mut storage, key) = (open(), Key::new(KeyspaceId::new(1), "alice"));
+    storage.write(&[Write::Record { key: key.clone(), record: Some("1000".into()) }]).unwrap();
+    storage.sync().unwrap();
+    if is_reopened {
+        drop(storage);
+        storage = open();
+    }
+    (storage, key)
+}
+
+#[cfg(unix)]
+#[test]
+fn a_damaged_key_in_an_open_file_is_not_taken_for_absent_or_rewritten() {
+    for (is_reopened, writes) in [(false, false), (true, false), (true, true)] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (mut storage, key) = uncached(file.path(), is_reopened);
+        damage(file.path(), b"alice", 3);
+        let beside = Write::Record { key: Key::new(key.keyspace, "bob"), record: Some("1".into()) };
+        let result = if writes { storage.write(&[beside]) } else { storage.get(&key).map(drop) };
+        assert!(matches!(result, Err(StorageError::Damaged { .. })), "{result:?}");
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn a_flipped_bit_in_an_open_file_is_corrected() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (storage, key) = uncached(file.path(), true);
+    damage(file.path(), b"alice", 4);
+    assert_eq!(storage.get(&key).unwrap(), Some("1000".into()));
+    drop(storage);
+    assert_eq!(Redb::open(file.path()).unwrap().get(&key).unwrap(), Some("1000".into()));
+}
+
+#[cfg(unix)]
+#[test]
+fn damage_to_the_last_sync_is_reported_after_an_idle_node_crashes() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, crashed] = ["a", "b"].map(|name| directory.path().join(name));
+    let (mut storage, key) = (Redb::open(&path).unwrap(), Key::new(KeyspaceId::new(1), "alice"));
+    storage
+        .write(&[Write::Record { key, record: Some("1000".into()) }])
+        .and_then(|()| storage.sync())
+        .unwrap();
+    storage.check_health().unwrap();
+    fs::copy(&path, &crashed).unwrap();
+    damage(&crashed, b"alice", 1);
+    assert!(matches!(Redb::open(&crashed), Err(StorageError::Damaged { .. })));
 }
