@@ -47,6 +47,8 @@ pub struct Shelf {
     has_failed: bool,
     /// The last sync found the disk full. More appends would use up the space that removals need.
     is_full: bool,
+    /// When the log is marked, unless it is synced again. `None` from a sync until the time is next known.
+    mark_at: Option<Time>,
     expired: u64,
     delivered: u64,
 }
@@ -142,6 +144,7 @@ impl Shelf {
             next,
             has_failed: false,
             is_full: false,
+            mark_at: None,
             expired: 0,
             delivered: 0,
         })
@@ -227,6 +230,7 @@ impl Shelf {
     pub fn sync(&mut self) -> Result<(), StorageError> {
         // A full disk may have room again.
         let synced = self.log.sync();
+        self.mark_at = None;
         self.is_full = matches!(synced, Err(StorageError::Full));
         synced.inspect_err(|_| self.has_failed |= !self.is_full)
     }
@@ -245,6 +249,12 @@ impl Shelf {
     }
 
     fn look(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
+        if *self.mark_at.get_or_insert(now + EACH) <= now {
+            match self.log.mark() {
+                Err(StorageError::Full) => {}
+                marked => marked?,
+            }
+        }
         let mut due = Vec::new();
         for (owner, row) in &mut self.rows {
             // Expired hints could restore a value whose tombstone has been purged.

@@ -22,6 +22,12 @@ pub trait HintLog: Send + 'static {
     /// Makes all appended hints durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
+    /// Records that the last sync finished, so that recovery reports damage to it instead of dropping it as a torn write.
+    /// Called repeatedly while the log is idle. The default does nothing.
+    fn mark(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Whether calls may block on I/O. Default: `true`.
     fn blocks(&self) -> bool {
         true

@@ -134,6 +134,10 @@ impl HintLog for SharedHints {
         self.lock().log.sync()
     }
 
+    fn mark(&mut self) -> Result<(), StorageError> {
+        self.lock().log.mark()
+    }
+
     fn blocks(&self) -> bool {
         self.lock().log.blocks()
     }

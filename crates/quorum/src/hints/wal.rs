@@ -87,6 +87,10 @@ where
         self.0.commit().map_err(|error| failed("syncing", &error, Outcome::Unknown))
     }
 
+    fn mark(&mut self) -> Result<(), StorageError> {
+        self.0.mark().map_err(|error| failed("syncing", &error, Outcome::Unknown))
+    }
+
     fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
         let has_hints = self.0.streams().any(|stream| !self.0.range(stream).is_empty());
         if has_hints { self.stored_cluster() } else { Ok(None) }
@@ -98,6 +102,13 @@ where
         }
         let written = self.0.write_sealed(CLUSTER, &cluster.get().to_le_bytes());
         written.map_err(|error| failed("writing", &error, Outcome::Unknown))
+    }
+}
+
+impl<D: Disk> Drop for HintsOnDisk<D> {
+    fn drop(&mut self) {
+        // A failure loses no hint.
+        let _ = self.0.mark();
     }
 }
 
@@ -116,3 +127,43 @@ fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError 
 
 /// The atomically replaced file with the cluster ID (8 bytes).
 const CLUSTER: &str = "cluster";
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::Time;
+    use quorate_storage::{Key, KeyspaceId};
+    use quorate_wal::{Config, CrashFates, SimulatedDisk};
+
+    use super::*;
+    use crate::config::HintLimits;
+    use crate::hints::Shelf;
+
+    #[test]
+    fn damage_to_the_last_hint_is_reported_after_a_shutdown_or_an_idle_crash() {
+        for crashes in [true, false] {
+            let disk = SimulatedDisk::new(1);
+            let open = || Log::with_disk(disk.clone(), Config::with_segment_bytes(4096));
+            let log: Box<dyn HintLog> = Box::new(HintsOnDisk::new(open().unwrap()));
+            #[cfg(feature = "driver")]
+            let log = crate::hints::shared::open(Some(log), None).0;
+            let mut shelf = Shelf::new(log, HintLimits::default()).unwrap();
+            let key = Key::new(KeyspaceId::new(1), "alice");
+            assert!(shelf.keep(Time::ZERO, NodeId::new(2), &key, &"1000".into()).unwrap());
+            shelf.sync().unwrap();
+            if crashes {
+                for now in [100, 200].map(Time::from_millis) {
+                    shelf.due(now, now).unwrap();
+                }
+                disk.crash(CrashFates::LoseAll);
+            }
+            drop(shelf);
+            for name in disk.names() {
+                if let Some(at) = disk.contents(&name).unwrap().windows(5).position(|bytes| bytes == b"alice")
+                {
+                    disk.flip_bit(&name, at as u64 * 8);
+                }
+            }
+            assert!(open().is_err_and(|error| error.to_string().contains("damaged")), "{crashes}");
+        }
+    }
+}
