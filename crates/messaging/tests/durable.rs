@@ -296,3 +296,25 @@ proptest! {
         }
     }
 }
+
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn damage_to_the_last_message_is_reported_after_an_idle_broker_crashes() {
+    let [directory, crashed] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let open = |path: &std::path::Path| {
+        let config = quorate_wal::Config::with_segment_bytes(16 << 10);
+        Embedded::with_disk(quorate_wal::Directory::open(path).unwrap(), config)
+    };
+    let broker = open(directory.path()).await.unwrap();
+    jobs(&broker, GroupConfig::default()).await.send("alice".to_owned()).await.unwrap();
+    tokio::time::sleep(11 * SECOND).await;
+    for file in std::fs::read_dir(&directory).unwrap().map(Result::unwrap) {
+        // The log may be renaming a spare segment.
+        let Ok(mut bytes) = std::fs::read(file.path()) else { continue };
+        if let Some(at) = bytes.windows(5).position(|bytes| bytes == b"alice") {
+            bytes[at] ^= 1;
+        }
+        std::fs::write(crashed.path().join(file.file_name()), bytes).unwrap();
+    }
+    assert!(open(crashed.path()).await.is_err_and(|error| error.to_string().contains("damaged")));
+}

@@ -134,7 +134,7 @@ impl Engine {
         }
     }
 
-    /// Stops the broker if its store has lost its files.
+    /// Marks the store's last commit as complete, or stops the broker if the store has lost its files.
     pub(super) fn check_store(&mut self) {
         let _ = self.attempt(|state| state.store.check());
     }

@@ -40,8 +40,8 @@ pub(super) trait Store: Send {
         Ok(())
     }
 
-    /// Checks that the store still has its files.
-    fn check(&self) -> Result<()> {
+    /// Checks that the store still has its files, and marks its last commit as complete.
+    fn check(&mut self) -> Result<()> {
         Ok(())
     }
 

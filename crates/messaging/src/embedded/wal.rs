@@ -145,8 +145,9 @@ impl<D: Disk> Store for WalStore<D> {
         committed
     }
 
-    fn check(&self) -> Result<()> {
-        self.log.sealed().check().map_err(convert)
+    fn check(&mut self) -> Result<()> {
+        // Without the marker, recovery would take damage to the last commit for a torn write and drop it.
+        self.log.sealed().check().and_then(|()| self.log.mark()).map_err(convert)
     }
 
     fn close(&mut self) -> Result<()> {
