@@ -164,3 +164,17 @@ async fn no_transaction_succeeds_on_a_deleted_file() {
         assert!(matches!(error, Error::Storage { .. }), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_checkpoint_whose_position_flips_to_zero_does_not_repeat_the_history() {
+    let (store, database) = (EventStore::memory(), in_memory());
+    let mut view = View::new(&database, "total", SCHEMA);
+    deposit(&store, "alice", 1).await;
+    let start = view.checkpoint().await.unwrap();
+    view.apply(start, &store.read_all(1, 9).await.unwrap()).await.unwrap();
+    let flip = "UPDATE quorate_checkpoints_v1 SET position = 0";
+    database.transaction(|sql| Ok(sql.execute_batch(flip)?)).await.unwrap();
+    assert!(matches!(view.checkpoint().await, Err(Error::Diverged { .. })));
+    view.reset().await.unwrap();
+    assert_eq!(view.checkpoint().await.unwrap(), start);
+}

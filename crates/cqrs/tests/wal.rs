@@ -64,12 +64,28 @@ fn a_log_with_other_data_is_refused_and_unchanged() {
 async fn damage_to_the_last_commit_is_an_error() {
     let disk = SimulatedDisk::new(1);
     deposit(&open(&disk).unwrap(), "alice", 1).await;
+    assert_damage_is_reported(&disk);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_to_the_last_commit_is_an_error_after_an_idle_store_crashes() {
+    let disk = SimulatedDisk::new(1);
+    let store = open(&disk).unwrap();
+    for id in ["bob", "alice"] {
+        deposit(&store, id, 1).await;
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    }
+    disk.crash(CrashFates::LoseAll);
+    assert_damage_is_reported(&disk);
+}
+
+fn assert_damage_is_reported(disk: &SimulatedDisk) {
     for name in disk.names() {
         if let Some(at) = disk.contents(&name).unwrap().windows(5).position(|bytes| bytes == b"alice") {
             disk.flip_bit(&name, at as u64 * 8);
         }
     }
-    assert!(open(&disk).unwrap_err().to_string().contains("damaged"));
+    assert!(open(disk).unwrap_err().to_string().contains("damaged"));
 }
 
 #[tokio::test]

@@ -111,7 +111,8 @@ impl View {
     /// another store.
     ///
     /// # Errors
-    /// [`Error::Timeout`], [`Error::Handler`] with the query's error, or [`Error::Storage`].
+    /// [`Error::Timeout`], [`Error::Handler`] with the query's error, [`Error::Storage`], or [`Error::Diverged`] for a
+    /// damaged checkpoint.
     #[doc(alias("read-your-writes"))]
     pub async fn query<T: Send + 'static>(
         &self,
@@ -196,7 +197,11 @@ impl fmt::Debug for View {
 fn load(connection: &Connection, name: &str) -> Result<Option<Checkpoint>, Error> {
     let sql = "SELECT position, commit_id FROM quorate_checkpoints_v1 WHERE name = ?1";
     let row = connection.query_row(sql, [name], |row| <(i64, i64)>::try_from(row)).optional();
-    Ok(row.map_err(not_done)?.map(|(position, commit_id)| Checkpoint::new(position as u64, commit_id as u64)))
+    match row.map_err(not_done)? {
+        // The store cannot check position 0, and would apply all commits again.
+        Some((0, commit_id)) if commit_id != 0 => Err(Error::Diverged { position: 0 }),
+        row => Ok(row.map(|(position, commit_id)| Checkpoint::new(position as u64, commit_id as u64))),
+    }
 }
 
 fn save(connection: &Connection, name: &str, checkpoint: Checkpoint) -> Result<(), Error> {

@@ -12,7 +12,9 @@ use tokio::task::spawn_blocking;
 use super::Backend;
 use crate::{Commit, Error, StreamId};
 
+mod marker;
 mod state;
+use marker::Marker;
 use state::{State, Write};
 
 /// The embedded, durable backend. An append returns after its sync, and concurrent appends share one.
@@ -23,6 +25,7 @@ use state::{State, Write};
 pub struct Wal<D: Disk> {
     shared: Arc<Shared<D>>,
     calls: Arc<Semaphore>,
+    marker: Arc<Marker<D>>,
 }
 
 struct Shared<D: Disk> {
@@ -66,8 +69,8 @@ impl<D: Disk> Wal<D> {
     /// [`Error::Corrupt`] if the log holds other data, or [`Error::Storage`].
     pub fn with_log(log: Log<D>) -> Result<Self, Error> {
         let state = Mutex::new(Some(State::recover(log)?));
-        let shared = Shared { state, queue: Mutex::default(), changes: watch::Sender::default() };
-        Ok(Self { shared: Arc::new(shared), calls: Arc::new(Semaphore::new(CALLS_MAX)) })
+        let shared = Arc::new(Shared { state, queue: Mutex::default(), changes: watch::Sender::default() });
+        Ok(Self { marker: Marker::new(&shared), shared, calls: Arc::new(Semaphore::new(CALLS_MAX)) })
     }
 
     async fn read<T: Send + 'static>(
@@ -86,10 +89,12 @@ impl<D: Disk> Wal<D> {
     async fn write(&self, write: Write) -> Result<u64, Error> {
         let permit = self.calls.clone().acquire_owned().await;
         let (shared, (reply, result)) = (self.shared.clone(), oneshot::channel());
+        let marker = self.marker.clone();
         let task = spawn_blocking(move || {
             let _permit = permit;
             shared.queue.lock().unwrap_or_else(PoisonError::into_inner).push((write, reply));
             shared.flush();
+            marker.schedule();
         });
         task.await.map_err(|error| Error::storage(Outcome::Unknown, error))?;
         result.await.map_err(|error| Error::storage(Outcome::Unknown, error))?
@@ -162,6 +167,12 @@ impl<D: Disk> Backend for Wal<D> {
             state.take().map_or(Ok(()), State::close)
         });
         task.await.map_err(|error| Error::storage(Outcome::Unknown, error))?
+    }
+}
+
+impl<D: Disk> Drop for Wal<D> {
+    fn drop(&mut self) {
+        self.marker.stop();
     }
 }
 

@@ -108,6 +108,13 @@ impl<D: Disk> State<D> {
         self.log.sealed().check().map_err(not_done)
     }
 
+    /// Without the marker, recovery would take damage to the last commit for a torn write and drop it.
+    pub(super) fn mark(&mut self) {
+        if let Err(error) = self.log.mark() {
+            tracing::debug!(%error, "cannot mark the event store's log as complete");
+        }
+    }
+
     pub(super) fn close(mut self) -> Result<(), Error> {
         self.log.mark().map_err(|error| convert(Outcome::Unknown, error))
     }
@@ -144,10 +151,7 @@ impl<D: Disk> State<D> {
 
 impl<D: Disk> Drop for State<D> {
     fn drop(&mut self) {
-        // Without the marker, recovery would take damage to the last commit for a torn write and drop it.
-        if let Err(error) = self.log.mark() {
-            tracing::debug!(%error, "cannot mark the event store's log as complete");
-        }
+        self.mark();
     }
 }
 
