@@ -110,6 +110,12 @@ impl Directory {
         if version != VERSION {
             return Err(DirectoryError::Version { version });
         }
+        // Older directories have no checksum.
+        let is_intact =
+            || text.split_once("checksum=").is_some_and(|(fields, _)| with_checksum(fields) == text);
+        if lines.next().is_some() && !is_intact() {
+            return Err(damaged());
+        }
         if let Some(wanted) = wanted.nodes.filter(|wanted| *wanted != nodes) {
             return Err(DirectoryError::Nodes { wanted, there: nodes });
         }
@@ -188,13 +194,17 @@ impl Directory {
         let (file, new) = (self.path.join(FILE), self.path.join(format!("{FILE}.new")));
         let write = || {
             let mut out = File::create(&new)?;
-            out.write_all(text.as_bytes())?;
+            out.write_all(with_checksum(&text).as_bytes())?;
             out.sync_all()?;
             fs::rename(&new, &file)?;
             File::open(&self.path)?.sync_all()
         };
         write().map_err(DirectoryError::io(file.display()))
     }
+}
+
+fn with_checksum(fields: &str) -> String {
+    format!("{fields}checksum={:016x}\n", xxhash_rust::xxh3::xxh3_64(fields.as_bytes()))
 }
 
 fn chosen_level(store: StoreKind, wanted: Option<LevelName>) -> Result<Option<LevelName>, DirectoryError> {
@@ -337,7 +347,7 @@ mod tests {
         // Older directories do not record it.
         let file = path.path().join(FILE);
         let text = fs::read_to_string(&file).unwrap();
-        fs::write(&file, text.strip_suffix("level=all\n").unwrap()).unwrap();
+        fs::write(&file, text.split_once("level=all\n").unwrap().0).unwrap();
         assert_eq!(level(None, None), LevelName::Quorum);
         let wanted = Wanted { level: Some(LevelName::One), ..Wanted::default() };
         assert!(matches!(Directory::open(None, wanted), Err(DirectoryError::Level)));
@@ -378,6 +388,18 @@ mod tests {
         fs::create_dir(path.path().join("lost+found")).unwrap();
         fs::write(path.path().join("cluster.new"), "ver").unwrap();
         assert_eq!(Directory::open(Some(path.path()), Wanted::default()).unwrap().nodes(), 3);
+    }
+
+    #[test]
+    fn a_flipped_bit_in_the_metadata_is_refused() {
+        let made = Directory::open(None, Wanted::default()).unwrap();
+        let intact = fs::read(made.path.join(FILE)).unwrap();
+        for bit in 0..intact.len() * 8 {
+            let mut bytes = intact.clone();
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            let text = String::from_utf8_lossy(&bytes);
+            assert!(Directory::load(made.path.clone(), &text, Wanted::default()).is_err(), "{text}");
+        }
     }
 
     #[test]
