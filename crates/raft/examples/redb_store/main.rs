@@ -22,7 +22,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(address).await?);
     let log = Log::open(format!("store-{id}/log"))?;
     let store = OnDisk::new(Store::open(format!("store-{id}/state.redb"), 64 << 20)?);
-    let node = Node::start(Config::new(id).members(MEMBERS), log, store, transport).await?;
+    let mut config = Config::new(id).members(MEMBERS);
+    config.quarantine = true; // A damaged database is rebuilt from a peer.
+    let node = Node::start(config, log, store, transport).await?;
     while let Some(line) = block_in_place(|| std::io::stdin().lines().next()) {
         if let Err(error) = run(&node, line?).await {
             eprintln!("{error}");

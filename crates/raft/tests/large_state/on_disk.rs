@@ -160,3 +160,67 @@ async fn the_database_is_private_and_its_deletion_stops_the_node() {
     assert!(group[1].propose((vec![9], vec![])).await.is_err());
     assert!(group[1].stopped().await.to_string().contains("deleted"));
 }
+
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn damage_is_not_served_applied_or_copied_and_a_restore_mends_it() {
+    let put = || Typed((b"alice".to_vec(), b"1000".to_vec()));
+    let (mut group, directory) = stores(|_| {}, 0).await;
+    group[1].propose(put()).await.unwrap();
+    group.stop(1).await;
+    let (path, intact) = (directory.path().join("1"), store(&directory, 1));
+    let (checkpoint, digest) = (intact.checkpoint().unwrap().unwrap(), intact.state_digest().unwrap());
+    let snapshot = intact.snapshot().unwrap().into_bytes().unwrap();
+    drop(intact);
+
+    for (damage, call) in (0..3).flat_map(|damage| (0..5).map(move |call| (damage, call))) {
+        let mut store = Store::open(&path, 0).unwrap();
+        let mut bytes = std::fs::read(&path).unwrap();
+        for page in bytes.chunks_mut(4096) {
+            match (page.windows(9).position(|row| row == b"alice1000"), damage) {
+                (Some(at), 0) => page[at] ^= 8,
+                (Some(at), 1) => page[at + 5] ^= 8,
+                (Some(_), _) => page.fill(0),
+                (None, _) => {}
+            }
+        }
+        std::fs::write(&path, bytes).unwrap();
+        let result = match call {
+            0 => store.get(b"alice").map(drop),
+            1 => store.apply(vec![put()], &[]).map(drop),
+            2 => store.snapshot().unwrap().into_bytes().map(drop),
+            3 => store.scrub(1).map(drop),
+            _ => {
+                drop(store);
+                store = Store::open(&path, 0).unwrap();
+                store.checkpoint().map(drop)
+            }
+        };
+        for result in [result, store.check_damage()] {
+            let error = result.expect_err(&format!("damage {damage}, call {call}"));
+            assert!(error.downcast::<quorate_raft::StorageError>().unwrap().is_corruption());
+        }
+        store.restore(&mut &snapshot[..]).and_then(|()| store.commit(&checkpoint, true)).unwrap();
+        assert_eq!(store.get(b"alice").unwrap().unwrap(), b"1000");
+        assert_eq!((store.scrub(1).unwrap(), store.state_digest().unwrap()), (true, digest));
+        std::fs::remove_file(path.with_extension("damaged")).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_database_without_checksums_gets_them_and_is_scrubbed_in_steps() {
+    let (mut group, directory) = stores(|_| {}, 5).await;
+    group[1].propose((vec![0], vec![7; 1_000])).await.unwrap();
+    let digest = group[1].read(|store| store.state_digest().unwrap()).await.unwrap();
+    group.stop(1).await;
+    let path = directory.path().join("1");
+    let database = redb::Database::open(&path).unwrap();
+    let transaction = database.begin_write().unwrap();
+    assert!(transaction.delete_table(redb::TableDefinition::<&[u8], u32>::new("checksums")).unwrap());
+    transaction.commit().unwrap();
+    drop(database);
+
+    let mut store = Store::open(&path, 0).unwrap();
+    assert_eq!(store.state_digest().unwrap(), digest);
+    assert_eq!([(); 4].map(|()| store.scrub(1_500).unwrap()), [false, false, true, false]);
+}
