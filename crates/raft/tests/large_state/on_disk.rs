@@ -224,3 +224,23 @@ async fn a_database_without_checksums_gets_them_and_is_scrubbed_in_steps() {
     assert_eq!(store.state_digest().unwrap(), digest);
     assert_eq!([(); 4].map(|()| store.scrub(1_500).unwrap()), [false, false, true, false]);
 }
+
+#[cfg(unix)]
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_damaged_database_is_rebuilt_from_a_peer() {
+    let (mut group, directory) = stores(|config| config.quarantine = true, 5).await;
+    let path = directory.path().join("2");
+    for truncates in [false, true] {
+        group.stop(2).await;
+        let mut bytes = std::fs::read(&path).unwrap();
+        if truncates {
+            bytes.truncate(8_192);
+        }
+        bytes.chunks_mut(256).filter(|chunk| **chunk == [3; 256]).for_each(|chunk| chunk[0] ^= 8);
+        std::fs::write(&path, bytes).unwrap();
+        group.start(2, store(&directory, 2)).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(holds(&group, 2, 5).await);
+        std::fs::remove_file(path.with_extension("damaged")).unwrap();
+    }
+}
