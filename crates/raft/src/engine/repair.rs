@@ -44,6 +44,8 @@ struct Suspension {
     peers: BTreeSet<NodeId>,
     /// When to give up, unless a member says that a majority may return.
     until: Time,
+    /// Until then the group is confirmed, and only another group of the log can be in the way.
+    confirmed_until: Time,
 }
 
 impl Engine {
@@ -122,7 +124,11 @@ impl Engine {
         self.quarantine(cause.clone());
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
         let until = state.now + state.config.change_timeout;
-        repairs.suspension = Some(Suspension { peers: state.peers().into_iter().collect(), until });
+        repairs.suspension = Some(Suspension {
+            peers: state.peers().into_iter().collect(),
+            until,
+            confirmed_until: Time::ZERO,
+        });
         repairs.log_damage = Some(cause.clone());
         let hard_state = state.identity().replacement(state.unique());
         self.restart(Recovered { hard_state, ..Recovered::default() });
@@ -155,11 +161,11 @@ impl Engine {
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
         repairs.deadline = state.now + state.config.election_timeout_min;
         let request = Control::Repair(Repair::LogDamaged(state.boot));
-        if let Some(Suspension { peers, until }) = &repairs.suspension {
+        if let Some(Suspension { peers, until, .. }) = &repairs.suspension {
             if *until <= state.now {
                 let cause = repairs.log_damage.as_deref().unwrap_or_default();
                 return state.stop(Misconfiguration::Unrepairable {
-                    damage: format!("no leader confirmed a quorum without this node; {cause}"),
+                    damage: format!("a group on its log has no confirmed quorum without it; {cause}"),
                 });
             }
             return peers.iter().for_each(|peer| state.send_control(*peer, request.clone()));
@@ -226,9 +232,14 @@ impl Engine {
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
                 let (is_suspended, valid_for) = (suspension.is_some(), memory(state).saturating_mul(2));
+                suspension
+                    .iter_mut()
+                    .for_each(|suspension| suspension.confirmed_until = state.now + valid_for);
                 state.outbox.push(Task::Heal(HealStep::Confirmed { is_suspended, valid_for }));
             }
-            (Repair::Wait(boot), Some(suspension)) if boot == state.boot => {
+            (Repair::Wait(boot), Some(suspension))
+                if boot == state.boot && suspension.confirmed_until <= state.now =>
+            {
                 suspension.until = state.now + state.config.change_timeout
             }
             (Repair::LogDamaged(boot), None) => {
