@@ -10,6 +10,7 @@
 //! [groups]: manual::groups
 //! [deployment]: manual::deployment
 //! [operations]: manual::operations
+//! [repair]: manual::repair
 //! [design]: manual::design
 //! [testing]: manual::testing
 //!

@@ -2,6 +2,7 @@
 
 /// [upgrade from an earlier release]: crate::manual::operations#upgrade-from-an-earlier-release
 /// [replace a disk]: crate::manual::operations#replace-a-disk
+/// [repair]: crate::manual::repair
 ///
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
 pub mod changing_the_state_machine {}
@@ -52,6 +53,7 @@ pub mod locks {}
 /// [deployment]: crate::manual::deployment
 /// [large state]: crate::manual::large_state
 /// [changing the state machine]: crate::manual::changing_the_state_machine
+/// [repair]: crate::manual::repair
 ///
 #[doc = include_str!("../docs/operations.md")]
 pub mod operations {}
