@@ -19,7 +19,7 @@ use quorate_core::{BootId, NodeId, Time};
 use self::confirmation::Confirmations;
 use self::quarantine::{NOT_YET, Quarantine, memory};
 use super::handshake::Sender;
-use super::state::Attachment;
+use super::state::{Attachment, State};
 use super::tasks::{Damage, HealStep, Task};
 use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
@@ -253,9 +253,7 @@ impl Engine {
                 }
                 if repairs.confirmations.request(state, &repairs.quarantine, sender, boot) {
                     state.send_control(from, Control::Repair(Repair::Confirmed(boot)));
-                } else if state.has_vote_in(state.configuration())
-                    && !matches!(state.problem(), Some(Misconfiguration::MajorityLost { .. }))
-                {
+                } else if majority_may_return(state) {
                     state.send_control(from, Control::Repair(Repair::Wait(boot)));
                 }
             }
@@ -278,6 +276,15 @@ impl Engine {
             self.quarantine(format!("a majority has another state at entry {index}"));
         }
     }
+}
+
+/// Only a voter with the newest configuration can tell.
+fn majority_may_return(state: &State) -> bool {
+    let is_ahead =
+        |peer| state.recent_hello(peer).is_some_and(|hello| hello.version > state.configuration().version);
+    state.has_vote_in(state.configuration())
+        && !state.peers().into_iter().any(is_ahead)
+        && !matches!(state.problem(), Some(Misconfiguration::MajorityLost { .. }))
 }
 
 const PEERS_MAX: usize = 1024;
