@@ -49,6 +49,7 @@ use crate::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::feed::buffer::Buffer;
 use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
+use crate::seed::Doubt;
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
 use crate::storage::{HealthCheck, Storage};
@@ -134,7 +135,10 @@ pub(crate) fn start<S: StateMachine>(
         inline: !config.snapshot_on_thread
             && !config.apply_on_thread
             && (!applier.is_on_disk() || simulation::is_active()),
-        policy: Policy { quarantines: config.quarantine, has_known_path: applier.has_known_path() },
+        policy: Policy {
+            quarantines: config.quarantine,
+            has_known_path: applier.damage.is_some() || applier.has_known_path(),
+        },
         scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
         is_damaged: applier.damage.is_some(),
         start: Instant::now(),
@@ -207,7 +211,12 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
-            Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
+            Request::Seed(SeedRequest::Emit(event)) => {
+                if let Event::Waiting(Doubt::ClusterMissing(_)) = event {
+                    cx.core_mut().cluster_is_missing();
+                }
+                self.observer.event(event);
+            }
         }
     }
 
@@ -365,8 +374,10 @@ impl<S: StateMachine> RaftHost<S> {
                 }
             }
             Output::Event(event) => {
-                if let Event::Damaged { .. } = event {
-                    self.ask(Job::RewriteSessions);
+                match event {
+                    Event::Damaged { .. } => self.ask(Job::RewriteSessions),
+                    Event::Quarantined { .. } => self.ask(Job::DropEvents),
+                    _ => {}
                 }
                 self.observer.event(event);
             }

@@ -262,11 +262,11 @@ impl Engine {
         }
         if applier.on_disk && !has_data && snapshot == 0 {
             // A new database replays the whole log.
-            state.set_identity(Identity { quarantined: false, ..state.identity() });
+            state.record_quarantine(false);
         }
         let is_behind = applied.index < snapshot;
         let is_related = applier.instance().is_none_or(|instance| lineage.contains(&instance));
-        let fits_log = is_behind || state.log.contains(applied) || state.is_quarantined();
+        let fits_log = is_behind || state.log.contains(applied) || state.identity().quarantined;
         if !is_related || !applier.bind(state.disk()) || !fits_log {
             return Err(Misconfiguration::ForeignStateMachine { applied, last: state.log.last_id() });
         }
@@ -276,10 +276,15 @@ impl Engine {
                     damage: format!("`quarantine` is off; {damage}"),
                 });
             }
-            Some(cause) => self.quarantine(cause),
-            None if state.is_quarantined() => {
-                self.quarantine("its state was not rebuilt before it stopped".to_owned())
+            cause if state.identity().quarantined => {
+                self.quarantine(
+                    cause.unwrap_or_else(|| "its state was not rebuilt before it stopped".to_owned()),
+                );
+                self.repairs.get_or_insert_default().database = applied.index;
             }
+            // If the stored snapshot has no data, its restore leads to the quarantine.
+            Some(cause) if snapshot > 0 => state.event(Event::Damaged { cause }),
+            Some(cause) => self.quarantine(cause),
             None if is_behind => {}
             None => {
                 state.outbox.cancel_restore();
@@ -427,7 +432,10 @@ impl Engine {
     fn task_done(&mut self, SnapshotDone(completion): SnapshotDone) {
         let state = &mut self.state;
         match completion {
-            Completion::Taken { last, data, bytes } => self.snapshots.taken(state, last, data, Some(bytes)),
+            Completion::Taken { last, data, bytes } => {
+                self.snapshots.taken(state, last, data, Some(bytes));
+                self.finish_rewrite();
+            }
             Completion::Synced(last) => self.snapshots.taken(state, last, IN_DATABASE, None),
             Completion::Damage(damage) => self.damage_found(damage),
             Completion::NoData => self.snapshots.want_data(),
@@ -436,7 +444,10 @@ impl Engine {
                 self.snapshot_installed(installed);
             }
             Completion::Garbage => state.outbox.push(Task::Remove),
-            Completion::Failed(reason) => self.snapshots.failed(state, reason),
+            Completion::Failed(reason) => {
+                state.is_rewriting_snapshot = false;
+                self.snapshots.failed(state, reason);
+            }
             Completion::Digest(index, digest) => self.verification.digest_computed(state, index, digest),
         }
     }
@@ -444,7 +455,7 @@ impl Engine {
     fn snapshot_installed(&mut self, last: Option<EntryId>) {
         let Some(last) = last else { return };
         self.applying.restore(last.index);
-        self.state.rebuild_from = None;
+        self.state_replaced(last.index);
         self.proposals.overtaken(&mut self.state, last.index);
         self.state.event(Event::SnapshotInstalled { last });
     }

@@ -151,8 +151,8 @@ pub(crate) enum Repair {
     LogDamaged(BootId),
     /// The leader's answer that there is.
     Confirmed(BootId),
-    /// Any member's answer that there may be one later.
-    Wait(BootId),
+    /// Any member's answer that too many voters have lost their logs.
+    MajorityLost(BootId),
 }
 
 /// Introduces a node to a peer that it has no working contact with.

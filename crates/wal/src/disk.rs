@@ -147,12 +147,18 @@ pub fn has_log(disk: &impl Disk) -> io::Result<bool> {
     Ok(disk.list()?.iter().any(|name| name == STORE))
 }
 
+/// For `quorate-raft`: whether [`set_aside`] renames a file of this name.
+#[doc(hidden)]
+pub fn is_log_file(name: &str) -> bool {
+    is_own(name) || is_record(name)
+}
+
 /// For `quorate-raft`: durably adds a suffix to the names of a closed log's files, and overwrites none. The file with the ID
 /// goes first, so that the rest never opens as a shorter log.
 #[doc(hidden)]
 pub fn set_aside(disk: &impl Disk, suffix: &str) -> io::Result<()> {
     let names = BTreeSet::from_iter(disk.list()?);
-    let own = names.iter().filter(|name| is_own(name) || is_record(name));
+    let own = names.iter().filter(|name| is_log_file(name));
     for batch in <[Vec<_>; 2]>::from(own.partition(|name| *name == STORE)) {
         for name in batch {
             let aside = format!("{name}{suffix}");

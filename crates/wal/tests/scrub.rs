@@ -1,5 +1,7 @@
 //! Finding damage in an open log, and at its end.
 
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
 use quorate_wal::{Config, Directory, Disk, Error, File, Log, Salvage, SimulatedDisk, StreamId};
 
 const STREAM: StreamId = StreamId::new(1);

@@ -243,6 +243,7 @@ pub(super) fn is_transient(error: &ProposeError) -> bool {
             matches!(problem, Misconfiguration::InitialMembersMissing { .. })
         }
         ProposeError::CatchingUp
+        | ProposeError::Quarantined
         | ProposeError::NoLeader
         | ProposeError::Overloaded(_)
         | ProposeError::LeaderChanged => true,

@@ -193,6 +193,10 @@ impl<S: StateMachine> Worker<S> {
         Ok(match job {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
+            Job::DropEvents => {
+                self.feed.restart(applier.applied().index);
+                applier
+            }
             Job::RewriteSessions => {
                 applier.rewrite_sessions();
                 applier

@@ -75,7 +75,14 @@ impl Disk {
                 else {
                     return Ok(None);
                 };
-                if log.confirm(*group, is_suspended, valid_for)? && is_suspended {
+                let is_sound = match log.confirm(*group, is_suspended, valid_for) {
+                    // A node that can still work is better left running.
+                    Err(StorageError::Damaged(reason)) if !is_suspended => {
+                        return Ok(Some(Damage::NotHealable(reason).into()));
+                    }
+                    result => result?,
+                };
+                if is_sound && is_suspended {
                     let recovered = storage.recover()?;
                     self.is_suspended = false;
                     return Ok(Some(Damage::LogReplaced(Box::new(recovered)).into()));

@@ -23,7 +23,9 @@ impl Policy {
                 ApplyError::Misconfigured(Misconfiguration::StateMachineLost { needed })
                     if self.has_known_path =>
                 {
-                    Some(format!("the state machine's database is missing or older than entry {needed}"))
+                    Some(format!(
+                        "the state machine's database is corrupt, missing or older than entry {needed}"
+                    ))
                 }
                 error => error.corrupt_data().map(str::to_owned),
             };

@@ -125,6 +125,7 @@ pub(crate) enum Job<S: StateMachine> {
     Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
     Scrub,
     RewriteSessions,
+    DropEvents,
 }
 
 /// A non-blocking counting semaphore.

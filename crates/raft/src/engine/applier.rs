@@ -162,7 +162,7 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError::Storage`] if the file of idle sessions cannot be read or written.
     pub fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Answer<S::Response>>, ApplyError> {
         self.session_file.load(&mut self.checkpoint.ledger)?;
-        let count = batch.len();
+        let (count, instance) = (batch.len(), self.instance());
         let mut pending = Pending {
             commands: Vec::with_capacity(count),
             contexts: Vec::with_capacity(count),
@@ -184,7 +184,8 @@ impl<S: StateMachine> Applier<S> {
             self.checkpoint.applied = id;
         }
         self.run(&mut pending)?;
-        self.commit(false)?;
+        // Only the log knows a recovered cluster's predecessors, and it may be lost.
+        self.commit(instance.is_some() && instance != self.instance())?;
         Ok(pending.answers)
     }
 

@@ -90,7 +90,12 @@ impl Engine {
             }
             Control::Verify(index) if from_leader => self.verification.digest_requested(state, index),
             Control::Digest(index, digest) => self.verification.digest_received(state, from, index, digest),
-            Control::Diverged(index, node) if from_leader => state.event(Event::Diverged { node, index }),
+            Control::Diverged(index, node) if from_leader => {
+                if node == state.node() && !state.is_quarantined() {
+                    state.dissent.insert(from, sender.store);
+                }
+                state.event(Event::Diverged { node, index });
+            }
             _ => {}
         }
     }

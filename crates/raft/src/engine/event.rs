@@ -114,7 +114,7 @@ pub enum Event {
     /// On a leader with a [`Seed`](crate::Seed): it has changed the members, or tried to.
     #[doc(alias = "autopilot")]
     Decided(Box<Decision>),
-    /// A snapshot or an unneeded part of the log is corrupt. The node goes on serving while it [repairs](crate::manual::repair) that.
+    /// Stored data is corrupt. The node serves on from its intact data while it [repairs](crate::manual::repair) that.
     #[non_exhaustive]
     Damaged {
         /// The file, and what is wrong with it.

@@ -11,19 +11,19 @@
 
 mod confirmation;
 mod quarantine;
-
-use std::collections::BTreeSet;
+mod suspension;
 
 use quorate_core::{BootId, NodeId, Time};
 
 use self::confirmation::Confirmations;
-use self::quarantine::{NOT_YET, Quarantine, memory};
+use self::quarantine::{NOT_YET, Quarantine, RESTORING, memory};
+use self::suspension::Suspension;
 use super::handshake::Sender;
-use super::state::{Attachment, State};
+use super::state::Attachment;
 use super::tasks::{Damage, HealStep, Task};
 use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
-use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
+use crate::envelope::{Control, Envelope, LogState, Repair};
 use crate::error::Misconfiguration;
 use crate::storage::Recovered;
 
@@ -36,16 +36,9 @@ pub(super) struct Repairs {
     confirmations: Confirmations,
     log_damage: Option<String>,
     suspension: Option<Suspension>,
-}
-
-#[derive(Clone, Debug)]
-struct Suspension {
-    /// The nodes that are known to be of this cluster.
-    peers: BTreeSet<NodeId>,
-    /// When to give up, unless a member says that a majority may return.
-    until: Time,
-    /// Until then the group is confirmed, and only another group of the log can be in the way.
-    confirmed_until: Time,
+    corrupt_snapshot: Option<Index>,
+    /// The applied index of a database that was in quarantine at the start.
+    pub(super) database: Index,
 }
 
 impl Engine {
@@ -76,9 +69,16 @@ impl Engine {
             }
             _ if repairs.suspension.is_some() => return,
             Damage::LogFailed(cause) => self.suspend(cause),
+            Damage::NotHealable(cause) => {
+                state.attachment.heals = false;
+                state.event(Event::Damaged { cause });
+            }
             Damage::State(cause) => self.quarantine(cause),
             Damage::Snapshot(index, cause) => {
                 let newest = state.log.snapshot().index;
+                if index >= newest {
+                    repairs.corrupt_snapshot = Some(newest);
+                }
                 // A follower resumes a download by the index, so other bytes need another index.
                 if index >= newest && self.snapshots.required() <= newest {
                     self.snapshots.require(newest + 1);
@@ -111,6 +111,29 @@ impl Engine {
         self.repairs.get_or_insert_default().quarantine.end_if_rebuilt(&mut self.state, &self.applying);
     }
 
+    /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive one.
+    pub(super) fn state_replaced(&mut self, index: Index) {
+        let (state, database) =
+            (&mut self.state, self.repairs.as_ref().map_or(0, |repairs| repairs.database));
+        state.dissent.clear();
+        if state.rebuild_from.take().is_some_and(|floor| index >= floor && index > database) {
+            // Within one write, the hard state would come first.
+            state.seal_write();
+            state.record_quarantine(false);
+        }
+    }
+
+    /// A leader that can commit nothing cannot get a newer index for its snapshot. A new term makes the downloads start again.
+    pub(super) fn finish_rewrite(&mut self) {
+        if std::mem::take(&mut self.state.is_rewriting_snapshot) {
+            self.repairs.get_or_insert_default().corrupt_snapshot = None;
+            if self.state.is_leader() {
+                self.step_down();
+                self.set_leader(None);
+            }
+        }
+    }
+
     /// Counts an election timeout.
     pub(super) fn quarantine_allows_campaign(&mut self) -> bool {
         !self.state.is_quarantined()
@@ -123,12 +146,7 @@ impl Engine {
         }
         self.quarantine(cause.clone());
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
-        let until = state.now + state.config.change_timeout;
-        repairs.suspension = Some(Suspension {
-            peers: state.peers().into_iter().collect(),
-            until,
-            confirmed_until: Time::ZERO,
-        });
+        repairs.suspension = Some(Suspension::new(state));
         repairs.log_damage = Some(cause.clone());
         let hard_state = state.identity().replacement(state.unique());
         self.restart(Recovered { hard_state, ..Recovered::default() });
@@ -160,18 +178,21 @@ impl Engine {
     pub(super) fn continue_repair(&mut self) {
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
         repairs.deadline = state.now + state.config.election_timeout_min;
-        let request = Control::Repair(Repair::LogDamaged(state.boot));
-        if let Some(Suspension { peers, until, .. }) = &repairs.suspension {
-            if *until <= state.now {
+        if let Some(suspension) = &mut repairs.suspension {
+            if !suspension.ask(state) {
                 let cause = repairs.log_damage.as_deref().unwrap_or_default();
-                return state.stop(Misconfiguration::Unrepairable {
-                    damage: format!("a group on its log has no confirmed quorum without it; {cause}"),
+                state.stop(Misconfiguration::Unrepairable {
+                    damage: format!("a group on its log has no quorum without it; {cause}"),
                 });
             }
-            return peers.iter().for_each(|peer| state.send_control(*peer, request.clone()));
+            return;
         }
-        if state.rebuild_from.is_some() {
+        if state.is_quarantined() {
             repairs.quarantine.announce(state);
+        }
+        let is_stuck = state.leadership().is_some_and(|leadership| leadership.quorum_needs_snapshot(state));
+        if is_stuck && repairs.corrupt_snapshot == Some(self.applying.dispatched()) {
+            state.is_rewriting_snapshot |= self.snapshots.rewrite(state, &self.applying);
         }
         let is_healing = state.attachment.heals && repairs.log_damage.is_some();
         let wanted = self.snapshots.required().max(repairs.quarantine.floor());
@@ -185,7 +206,7 @@ impl Engine {
             self.extend_log(wanted);
         } else if let Some(leader) = state.leader().filter(|_| state.identity().instance.is_some()) {
             if is_healing {
-                state.send_control(leader, request);
+                state.send_control(leader, Control::Repair(Repair::LogDamaged(state.boot)));
             }
             if wanted > state.log.last() {
                 state.send_control(leader, Control::Repair(Repair::Extend(wanted)));
@@ -202,21 +223,19 @@ impl Engine {
     /// Whether a suspended engine handles a message. It notes the sender as a node to ask.
     #[cold]
     pub(super) fn admit_while_suspended(&mut self, from: NodeId, envelope: &Envelope) -> bool {
-        let (instance, is_handled) = match &envelope.0 {
-            Contents::Raft(header, _) => (header.and_then(|header| header.instance), false),
-            Contents::Control(header, message) => {
-                (header.instance, matches!(message.control, Control::Hello(_) | Control::Repair(_)))
-            }
-        };
-        if let Some(Suspension { peers, .. }) = &mut self.repairs.get_or_insert_default().suspension {
-            if instance == self.state.identity().instance
-                && from != self.state.node()
-                && peers.len() < PEERS_MAX
-            {
-                peers.insert(from);
-            }
+        self.repairs
+            .get_or_insert_default()
+            .suspension
+            .as_mut()
+            .is_none_or(|suspension| suspension.admit(&self.state, from, envelope))
+    }
+
+    /// No process behind the seed has this cluster's log.
+    #[cfg(feature = "driver")]
+    pub(crate) fn cluster_is_missing(&mut self) {
+        if let Some(suspension) = self.repairs.as_mut().and_then(|repairs| repairs.suspension.as_mut()) {
+            suspension.majority_lost(&self.state);
         }
-        is_handled
     }
 
     #[cold]
@@ -232,15 +251,11 @@ impl Engine {
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
                 let (is_suspended, valid_for) = (suspension.is_some(), memory(state).saturating_mul(2));
-                suspension
-                    .iter_mut()
-                    .for_each(|suspension| suspension.confirmed_until = state.now + valid_for);
+                suspension.iter_mut().for_each(|suspension| suspension.confirmed(state));
                 state.outbox.push(Task::Heal(HealStep::Confirmed { is_suspended, valid_for }));
             }
-            (Repair::Wait(boot), Some(suspension))
-                if boot == state.boot && suspension.confirmed_until <= state.now =>
-            {
-                suspension.until = state.now + state.config.change_timeout
+            (Repair::MajorityLost(boot), Some(suspension)) if boot == state.boot => {
+                suspension.majority_lost(state)
             }
             (Repair::LogDamaged(boot), None) => {
                 if sender.header.log == LogState::Empty {
@@ -253,12 +268,14 @@ impl Engine {
                 }
                 if repairs.confirmations.request(state, &repairs.quarantine, sender, boot) {
                     state.send_control(from, Control::Repair(Repair::Confirmed(boot)));
-                } else if majority_may_return(state) {
-                    state.send_control(from, Control::Repair(Repair::Wait(boot)));
+                } else if let Some(Misconfiguration::MajorityLost { .. }) = state.problem() {
+                    state.send_control(from, Control::Repair(Repair::MajorityLost(boot)));
                 }
             }
             (Repair::Quarantined(floor), None) => {
-                repairs.quarantine.peer_announced(state, from);
+                if floor != RESTORING {
+                    repairs.quarantine.peer_announced(state, from);
+                }
                 replication::peer_is_damaged(state, from, state.now + memory(state));
                 if state.is_leader() && floor != NOT_YET && floor <= state.log.last() {
                     self.snapshots.require(floor);
@@ -274,17 +291,7 @@ impl Engine {
     pub(super) fn contradicted(&mut self, index: Index) {
         if self.state.config.quarantine && self.verification.gave_digest_at(index) {
             self.quarantine(format!("a majority has another state at entry {index}"));
+            self.state.record_quarantine(true);
         }
     }
 }
-
-/// Only a voter with the newest configuration can tell.
-fn majority_may_return(state: &State) -> bool {
-    let is_ahead =
-        |peer| state.recent_hello(peer).is_some_and(|hello| hello.version > state.configuration().version);
-    state.has_vote_in(state.configuration())
-        && !state.peers().into_iter().any(is_ahead)
-        && !matches!(state.problem(), Some(Misconfiguration::MajorityLost { .. }))
-}
-
-const PEERS_MAX: usize = 1024;

@@ -17,7 +17,9 @@ use self::backlog::Backlog;
 pub(super) use self::leadership::Leadership;
 use self::progress::Mode;
 pub(super) use self::progress::Progress;
-pub(super) use self::snapshot::{Chunk, chunk_loaded, rebuild_requested, snapshot_window_received};
+pub(super) use self::snapshot::{
+    Chunk, chunk_loaded, fill_window, rebuild_requested, snapshot_window_received,
+};
 use super::state::{Flags, State};
 use super::{Event, lease};
 use crate::entry::{EntryId, Index};

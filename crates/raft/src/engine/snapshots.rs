@@ -70,6 +70,10 @@ impl Snapshotting {
         self.unwanted = Some(index);
     }
 
+    pub(super) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
+        self.compaction.rewrite(state, applying)
+    }
+
     /// No snapshot will come of the one that was started.
     pub(super) fn abort(&mut self) {
         self.compaction.abort();

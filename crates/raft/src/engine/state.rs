@@ -6,6 +6,7 @@ mod log;
 mod messages;
 mod outbox;
 
+use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
@@ -44,6 +45,12 @@ pub(super) struct State {
     pub(super) dirty: bool,
     /// While a quarantined node waits for a snapshot: the lowest index of one that it takes although its log has the entries.
     pub(super) rebuild_from: Option<Index>,
+    /// Corruption is found again after a restart, so only other causes are also recorded in the identity.
+    pub(super) in_quarantine: bool,
+    /// The stores whose digests differ from this node's, with no quorum known on either side.
+    pub(super) dissent: BTreeMap<NodeId, StoreId>,
+    /// Whether the snapshot is being written again under the same index.
+    pub(super) is_rewriting_snapshot: bool,
     role: Role,
     leader: Option<NodeId>,
     disk: StoreId,
@@ -119,6 +126,9 @@ impl State {
             outbox,
             dirty: true,
             rebuild_from: None,
+            in_quarantine: false,
+            dissent: BTreeMap::new(),
+            is_rewriting_snapshot: false,
             role: Role::Follower,
             leader: None,
             disk,
@@ -148,7 +158,11 @@ impl State {
     }
 
     pub(super) fn is_quarantined(&self) -> bool {
-        self.identity.quarantined
+        self.in_quarantine
+    }
+
+    pub(super) fn record_quarantine(&mut self, quarantined: bool) {
+        self.set_identity(Identity { quarantined, ..self.identity });
     }
 
     /// A leader's snapshot up to this index has nothing to add.
@@ -338,6 +352,9 @@ impl State {
     /// Stores a local snapshot. The write also discards the log through `through`; follow with [`State::compact`].
     pub(super) fn store_snapshot(&mut self, last: EntryId, data: Bytes, through: Index) {
         self.log.set_snapshot(last);
+        if let Role::Leader(leadership) = &mut self.role {
+            leadership.uncompared_since = Some(self.now);
+        }
         self.outbox.snapshot(Snapshot { meta: self.snapshot_meta(), data }, through + 1);
     }
 

@@ -52,6 +52,8 @@ pub(crate) enum Damage {
     Log(Option<String>),
     /// A log that heals cannot be used any more.
     LogFailed(String),
+    /// Such a log still works, but will not be replaced.
+    NotHealable(String),
     /// Such a log has been replaced.
     LogReplaced(Box<Recovered>),
 }

@@ -93,7 +93,7 @@ impl Engine {
         self.proposals.term_changed(&mut self.state);
     }
 
-    fn step_down(&mut self) {
+    pub(super) fn step_down(&mut self) {
         if self.state.is_leader() {
             self.election.reset_timer(&mut self.state);
             self.replication = Replication::default();
@@ -104,7 +104,7 @@ impl Engine {
         self.state.set_role(Role::Follower);
     }
 
-    fn set_leader(&mut self, leader: Option<NodeId>) {
+    pub(super) fn set_leader(&mut self, leader: Option<NodeId>) {
         if self.state.set_leader(leader) {
             self.handshake.leader_changed(&self.state);
             self.admin.poll_at(self.state.now);

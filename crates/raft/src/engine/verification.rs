@@ -3,13 +3,15 @@
 //! The leader names its last index, which no node has applied beyond. Each node computes a digest when it has applied
 //! exactly that entry, and the leader compares them. A round that a message or a node misses is only repeated.
 
+pub(super) mod dispute;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
 use super::applying::Applying;
-use super::replication::{Leadership, Progress};
+use super::replication::Progress;
 use super::sleep::Sleep;
 use super::state::State;
 use super::{EngineOutput, Event};
@@ -33,6 +35,10 @@ pub(super) struct Verification {
     affordable: Time,
     /// The index of the last digest that this node gave, and whether its own round found a quorum against it.
     answered: Option<(Index, bool)>,
+    /// With quarantine: the term of the last round, and how many in a row have lacked an answer.
+    judged: Term,
+    incomplete: u8,
+    next_alarm: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -115,15 +121,18 @@ impl Verification {
             return false;
         };
         let Some(interval) = state.config.divergence_check_interval else { return false };
-        // Snapshots wait for the first round of a term.
-        let is_urgent = state.config.quarantine && leadership.dissent.is_none();
+        let is_urgent = state.config.quarantine
+            && (self.judged != state.term() || dispute::holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
             // A group that is about to sleep has no later chance.
             let is_due = self.next_round.max(state.started + interval) <= state.now
                 || (self.last != index && sleep.is_idle(state));
             let is_due = (is_due && self.affordable <= state.now)
-                || (is_urgent && leadership.has_committed_in_term(state));
+                || (is_urgent && leadership.has_committed_in_term(state) && leadership.reaches_quorum(state));
+            if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
+                self.verified.clear();
+            }
             if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
                 self.last = index;
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
@@ -134,22 +143,32 @@ impl Verification {
             return false;
         };
         let Some(took) = round.took else { return false };
+        let is_excused = |peer: &Progress| {
+            !peer.is_reachable(state) || (state.config.quarantine && peer.receives_snapshot())
+        };
         let is_complete = leadership
             .peers()
             .iter()
-            .all(|(node, peer)| round.digests.contains_key(node) || !peer.is_reachable(state));
-        let patience = if is_urgent { state.config.election_timeout_max } else { interval };
+            .all(|(node, peer)| round.digests.contains_key(node) || is_excused(peer));
+        let patience = if is_urgent { interval.min(state.config.proposal_timeout) } else { interval };
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
         let (index, outliers) = (round.index, round.outliers(state.node()));
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        let is_repaired =
-            self.round.take().is_some_and(|round| state.config.quarantine && self.judge(state, &round));
-        self.next_round = state.now
-            + if outliers.is_empty() || is_repaired { interval } else { interval.max(PAUSE_AFTER_ALARM) };
+        let is_repaired = self
+            .round
+            .take()
+            .is_some_and(|round| state.config.quarantine && self.judge(state, &round, is_complete));
+        let is_silent =
+            outliers.is_empty() || (state.config.quarantine && !is_repaired && state.now < self.next_alarm);
+        if !is_silent {
+            self.next_alarm = state.now + PAUSE_AFTER_ALARM;
+        }
+        self.next_round =
+            (state.now + interval).max(if state.config.quarantine { state.now } else { self.next_alarm });
         self.affordable = state.now + took.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
-        for &node in &outliers {
+        for &node in outliers.iter().filter(|_| !is_silent) {
             broadcast(state, &Control::Diverged(index, node));
             state.event(Event::Diverged { node, index });
         }
@@ -157,7 +176,7 @@ impl Verification {
     }
 
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
-    fn judge(&mut self, state: &mut State, round: &Round) -> bool {
+    fn judge(&mut self, state: &mut State, round: &Round, is_complete: bool) -> bool {
         let (agreed, own) = (round.agreed(state), round.digests.get(&state.node()).copied().flatten());
         for node in agreed.into_iter().flat_map(|agreed| round.differing_from(agreed)) {
             // The message can be lost.
@@ -168,12 +187,20 @@ impl Verification {
                 state.send_control(node, Control::Repair(Repair::Contradicted(round.index)));
             }
         }
-        if let Some(leadership) = state.leadership_mut() {
-            let dissent = leadership.dissent.get_or_insert_default();
-            dissent.retain(|node| agreed.is_none() && !round.digests.contains_key(node));
-            dissent.extend(
-                own.filter(|_| agreed.is_none()).into_iter().flat_map(|own| round.differing_from(own)),
-            );
+        state
+            .dissent
+            .retain(|node, _| agreed.is_none() && round.digests.get(node).is_none_or(Option::is_none));
+        for node in own.filter(|_| agreed.is_none()).into_iter().flat_map(|own| round.differing_from(own)) {
+            let store = state.leadership().and_then(|leadership| leadership.peer(node)?.store);
+            state.dissent.extend(store.map(|store| (node, store)));
+        }
+        // One replica that never answers must not keep another from catching up.
+        (self.judged, self.incomplete) =
+            (round.term, if is_complete { 0 } else { self.incomplete.saturating_add(1) });
+        if agreed.map_or(is_complete || self.incomplete >= INCOMPLETE_MAX, |agreed| {
+            own.is_none_or(|own| own == agreed || own.0 != agreed.0)
+        }) {
+            dispute::state_compared(state, round.began);
         }
         agreed.is_some()
     }
@@ -249,23 +276,6 @@ impl Verification {
     }
 }
 
-/// A copy of a disputed state would count as a second witness for it, and could outvote the correct replica.
-pub(super) fn may_send_snapshot(state: &State) -> bool {
-    let is_checked = state.config.quarantine
-        && state.attachment.has_digest
-        && state.config.divergence_check_interval.is_some()
-        && state.log.committed_configuration().revision.is_some();
-    // The snapshot may be what the quorum lacks, so neither a stuck round nor a stopped dissenter holds it back for long.
-    let is_undisputed = |leadership: &Leadership| match &leadership.dissent {
-        None => state.now.since(leadership.elected()) >= state.config.election_timeout_max.saturating_mul(3),
-        Some(dissent) => dissent
-            .iter()
-            .filter_map(|node| leadership.peer(*node))
-            .all(|peer| !peer.is_reachable(state) && leadership.reaches_quorum(state)),
-    };
-    !state.is_quarantined() && (!is_checked || state.leadership().is_some_and(is_undisputed))
-}
-
 fn broadcast(state: &mut State, control: &Control) {
     for node in state.peers() {
         state.send_control(node, control.clone());
@@ -276,3 +286,6 @@ fn broadcast(state: &mut State, control: &Control) {
 const PAUSE_FACTOR: u32 = 200;
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 const PAUSE_AFTER_ALARM: Duration = Duration::from_secs(30);
+/// With quarantine, replicas are compared this often even if the log is unchanged.
+const RECHECK_AFTER: Duration = Duration::from_secs(30);
+const INCOMPLETE_MAX: u8 = 5;

@@ -126,11 +126,18 @@ impl Retries {
     /// Waits and returns true if another attempt may succeed.
     async fn wait(&mut self, error: &ProposeError) -> bool {
         use ProposeError::{
-            CatchingUp, LeaderChanged, LeaderLost, NoLeader, Overloaded, Overtaken, TimedOut,
+            CatchingUp, LeaderChanged, LeaderLost, NoLeader, Overloaded, Overtaken, Quarantined, TimedOut,
         };
         let is_transient = matches!(
             error,
-            CatchingUp | NoLeader | Overloaded(_) | LeaderChanged | TimedOut | LeaderLost | Overtaken
+            CatchingUp
+                | NoLeader
+                | Overloaded(_)
+                | LeaderChanged
+                | TimedOut
+                | LeaderLost
+                | Overtaken
+                | Quarantined
         );
         if !is_transient || self.start.elapsed() / 2 >= self.timeout {
             return false;

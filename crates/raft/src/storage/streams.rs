@@ -8,7 +8,7 @@ mod io;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -41,6 +41,7 @@ pub struct Snapshots {
 struct Files {
     store: Arc<dyn SnapshotFiles>,
     closed: AtomicBool,
+    written: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -66,8 +67,9 @@ impl Files {
 
 impl Snapshots {
     pub(crate) fn new(store: Option<Arc<dyn SnapshotFiles>>, boot: BootId, part_bytes: usize) -> Self {
-        let files =
-            store.map(|store| Arc::new(Files { store, closed: false.into(), state: Mutex::default() }));
+        let files = store.map(|store| {
+            Arc::new(Files { store, closed: false.into(), written: 0.into(), state: Mutex::default() })
+        });
         Self { files, boot, part_bytes }
     }
 
@@ -88,7 +90,9 @@ impl Snapshots {
         let Some(files) = files else {
             return writer.into_bytes().map(inline).or_else(writer_failed);
         };
-        let parts = Parts::new(files, Manifest::new(format!("w{:x}.{:x}", self.boot.get(), last.index)));
+        // A snapshot that is written again must not overwrite the parts that the old manifest names.
+        let name = self.boot.get() ^ files.written.fetch_add(1, Ordering::Relaxed).rotate_right(16);
+        let parts = Parts::new(files, Manifest::new(format!("w{name:x}.{:x}", last.index)));
         let mut out =
             PartWriter { parts, part_bytes: self.part_bytes, pace, buffer: Vec::new(), failure: None };
         let written = writer.write_to(&mut out);

@@ -157,7 +157,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 Repair::Extend(index) => (24, index),
                 Repair::LogDamaged(boot) => (25, boot.get()),
                 Repair::Confirmed(boot) => (26, boot.get()),
-                Repair::Wait(boot) => (27, boot.get()),
+                Repair::MajorityLost(boot) => (27, boot.get()),
             };
             out.put_u8(kind);
             out.put_u64_le(word);
@@ -245,7 +245,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         24 => Control::Repair(Repair::Extend(reader.u64()?)),
         25 => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
         26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
-        27 => Control::Repair(Repair::Wait(BootId::new(reader.u64()?))),
+        27 => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -263,7 +263,7 @@ mod tests {
         #[test]
         fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
-            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::Wait].map(|new| new(BootId::new(word)));
+            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
             for (kind, control) in (22..).zip(indexed.into_iter().chain(others).map(Control::Repair)) {
                 let mut out = BytesMut::new();
                 put_control(&mut out, &control);

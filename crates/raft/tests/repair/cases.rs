@@ -144,16 +144,87 @@ fn a_diverged_replica_is_quarantined_across_a_restart_and_rebuilt() {
 }
 
 #[test]
-fn a_disputed_leader_seeds_no_new_disk() {
-    case(quarantining, async |cluster| {
-        cluster.crash(3);
-        diverge(cluster, 1).await;
-        write(cluster, 1, 30..60).await;
-        sleep(5 * SECOND).await;
-        replace_disk(cluster, 3).await;
-        sleep(40 * SECOND).await;
-        assert_eq!(node(cluster, 3).status().applied, 0);
-        assert_eq!(node(cluster, 2).read(|list| list.values().unwrap()[0]).await, Ok(0));
+fn a_diverged_leader_seeds_no_new_disk() {
+    for pause in [0, 5] {
+        case(quarantining, async |cluster| {
+            cluster.crash(3);
+            diverge(cluster, 1).await;
+            write(cluster, 1, 30..60).await;
+            sleep(pause * SECOND).await;
+            replace_disk(cluster, 3).await;
+            sleep(10 * SECOND).await;
+            cluster.crash(2);
+            sleep(5 * SECOND).await;
+            assert_eq!(node(cluster, 3).status().applied, 0);
+        });
+    }
+}
+
+#[test]
+fn a_leader_rewrites_the_snapshot_that_its_quorum_needs() {
+    case(
+        || Hosts { has_parts: true, ..healing() },
+        async |cluster| {
+            cluster.crash(3);
+            write(cluster, 1, 30..60).await;
+            node(cluster, 1).snapshot().await.unwrap();
+            cluster.crash(2);
+            sleep(SECOND).await;
+            flip(cluster, 1, "parts-0-p");
+            cluster.start(3).await.unwrap();
+            until(cluster, "caught up", |cluster| node(cluster, 3).health().is_ok()).await;
+            write(cluster, 3, 60..61).await;
+        },
+    );
+}
+
+#[test]
+fn databases_that_are_intact_again_serve_after_a_restart() {
+    case(
+        || Hosts { is_on_disk: true, ..quarantining() },
+        async |cluster| {
+            let copies = [1, 2, 3].map(|id| (id, disk(cluster, id).contents(DATABASE).unwrap()));
+            (1..=3).for_each(|id| flip(cluster, id, DATABASE));
+            node(cluster, 1).stopped().await;
+            for (id, copy) in copies {
+                kill(cluster, id);
+                disk(cluster, id).put(DATABASE, &copy);
+            }
+            cluster.heal().await.unwrap();
+            all_hold(cluster, 30).await;
+        },
+    );
+}
+
+#[test]
+fn nodes_that_have_only_their_identities_left_do_not_bootstrap() {
+    for has_seed in [false, true] {
+        case(
+            || Hosts { has_seed, ..healing() },
+            async |cluster| {
+                for id in 1..=3 {
+                    kill(cluster, id);
+                    let disk = disk(cluster, id);
+                    disk.names()
+                        .iter()
+                        .filter(|name| *name != "raft-identity")
+                        .for_each(|name| disk.remove(name).unwrap());
+                }
+                cluster.heal().await.unwrap();
+                assert!(node(cluster, 1).stopped().await.to_string().contains("restore a backup"));
+            },
+        );
+    }
+}
+
+#[test]
+fn a_damaged_node_outlasts_the_absence_of_all_peers() {
+    case(healing, async |cluster| {
+        (1..=2).for_each(|id| cluster.crash(id));
+        restart_damaged(cluster, 3, "store").await;
+        sleep(30 * SECOND).await;
+        cluster.heal().await.unwrap();
+        all_hold(cluster, 30).await;
     });
 }
 
@@ -184,6 +255,9 @@ fn one_intact_database_rebuilds_two_and_with_none_all_stop() {
             quarantined(cluster, 1).await;
             sleep(5 * SECOND).await;
             all_hold(cluster, 30).await;
+            // Afterwards no node has a snapshot with data.
+            write(cluster, 3, 30..60).await;
+            sleep(SECOND).await;
             (1..=3).for_each(|id| kill(cluster, id));
             (1..=3).for_each(|id| flip(cluster, id, DATABASE));
             cluster.heal().await.unwrap();
@@ -269,14 +343,18 @@ fn a_power_failure_at_each_step_of_the_replacement_is_survived() {
 }
 
 #[test]
-fn the_fourth_repair_is_refused() {
+fn the_fourth_repair_is_refused_and_holds_up_no_other_node() {
     case(healing, async |cluster| {
         for _ in 0..3 {
-            restart_damaged(cluster, 3, "store").await;
+            restart_damaged(cluster, 2, "store").await;
             all_hold(cluster, 30).await;
         }
-        restart_damaged(cluster, 3, "store").await;
-        assert!(node(cluster, 3).stopped().await.to_string().contains("set aside 3 times"));
+        (2..=3).for_each(|id| flip(cluster, id, "store"));
+        until(cluster, "healed", |cluster| has_set_aside(cluster, 3) && node(cluster, 3).health().is_ok())
+            .await;
+        kill(cluster, 2);
+        cluster.start(2).await.unwrap();
+        assert!(node(cluster, 2).stopped().await.to_string().contains("set aside 3 times"));
     });
 }
 

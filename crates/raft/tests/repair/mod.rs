@@ -1,5 +1,7 @@
 //! Damage, quarantine and healing, on simulated disks.
 
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
 mod cases;
 mod list;
 mod seeds;

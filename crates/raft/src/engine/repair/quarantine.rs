@@ -13,7 +13,6 @@ use crate::engine::state::State;
 use crate::entry::Index;
 use crate::envelope::{Control, Repair};
 use crate::error::Misconfiguration;
-use crate::identity::Identity;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quarantine {
@@ -53,7 +52,8 @@ impl Quarantine {
     pub(super) fn enforce(&mut self, state: &mut State, applying: &mut Applying) {
         self.floor = self.floor.max(applying.dispatched() + 1);
         state.rebuild_from = Some(self.floor);
-        state.set_identity(Identity { quarantined: true, ..state.identity() });
+        (state.in_quarantine, state.is_rewriting_snapshot) = (true, false);
+        state.dissent.clear();
         state.outbox.cancel_restore();
         applying.suspend();
     }
@@ -61,7 +61,8 @@ impl Quarantine {
     pub(super) fn end_if_rebuilt(&mut self, state: &mut State, applying: &Applying) {
         if applying.is_restored() && applying.applied() >= self.floor {
             self.rebuilt = state.now;
-            state.set_identity(Identity { quarantined: false, ..state.identity() });
+            state.in_quarantine = false;
+            state.record_quarantine(false);
             state.event(Event::Rebuilt);
         }
     }
@@ -75,7 +76,9 @@ impl Quarantine {
 
     /// Tells all peers, and thereby asks the leader for a snapshot. Stops the node if no voter can give one.
     pub(super) fn announce(&mut self, state: &mut State) {
-        let from = if state.now < self.next_rebuild { NOT_YET } else { self.floor };
+        let from = state
+            .rebuild_from
+            .map_or(RESTORING, |from| if state.now < self.next_rebuild { NOT_YET } else { from });
         let peers = BTreeSet::from_iter(state.peers().into_iter().chain(state.leader()));
         for peer in peers {
             if peer != state.node() {
@@ -84,13 +87,27 @@ impl Quarantine {
         }
         let current = state.configuration();
         let sources = || current.voters.keys().chain(current.outgoing.keys()).copied().chain(state.leader());
-        let has_none = state.has_vote_in(current)
-            && sources().all(|node| node == state.node() || self.holds(state, node));
+        let is_too_far_behind = |node| {
+            state
+                .leadership()
+                .and_then(|leadership| leadership.peer(node))
+                .is_some_and(|peer| peer.receives_snapshot() && peer.is_reachable(state))
+        };
+        let has_none = from != RESTORING
+            && state.has_vote_in(current)
+            && sources()
+                .all(|node| node == state.node() || self.holds(state, node) || is_too_far_behind(node));
         self.no_source_since = has_none.then(|| self.no_source_since.unwrap_or(state.now));
         if self.no_source_since.is_some_and(|since| state.now.since(since) > memory(state).saturating_mul(2))
         {
+            let can_replay = state.attachment.is_on_disk && state.log.snapshot().index == 0;
+            let hint = if can_replay {
+                "; this log is complete, so first try moving only the database away"
+            } else {
+                ""
+            };
             state.stop(Misconfiguration::Unrepairable {
-                damage: format!("all voters are quarantined; here, {}", self.cause),
+                damage: format!("no voter has an intact, current state; here, {}{hint}", self.cause),
             });
         }
     }
@@ -113,5 +130,7 @@ pub(super) fn memory(state: &State) -> Duration {
 
 /// In place of an index: the node pauses between two rebuilds.
 pub(super) const NOT_YET: Index = 0;
+/// In place of an index: the node has a snapshot, and is restoring it.
+pub(super) const RESTORING: Index = Index::MAX;
 const TIMEOUTS_BEFORE_CAMPAIGN: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(600);

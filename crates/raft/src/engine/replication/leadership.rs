@@ -19,8 +19,8 @@ pub(crate) struct Leadership {
     catch_up_index: Index,
     /// The version of a configuration that needs no further step. It is cleared when a peer's store changes.
     pub(crate) settled: Option<Index>,
-    /// With quarantine, after the term's first divergence check: the peers that differ from the leader, with no quorum on either side.
-    pub(crate) dissent: Option<Vec<NodeId>>,
+    /// When the node was elected or last took a snapshot, until the replicas have been compared after that.
+    pub(crate) uncompared_since: Option<Time>,
 }
 
 impl Leadership {
@@ -34,7 +34,7 @@ impl Leadership {
             lease_from: first,
             catch_up_index: first,
             settled: None,
-            dissent: None,
+            uncompared_since: Some(state.now),
         }
     }
 
@@ -81,6 +81,15 @@ impl Leadership {
 
     pub(crate) fn reaches_quorum(&self, state: &State) -> bool {
         self.quorum_value(state, 1, |peer| peer.is_reachable(state).into()) == 1
+    }
+
+    /// Whether nothing can be committed until a peer has installed a snapshot. A new leader first gives all peers time to answer.
+    pub(crate) fn quorum_needs_snapshot(&self, state: &State) -> bool {
+        state.now.since(self.elected) >= state.config.election_timeout_max
+            && self.reaches_quorum(state)
+            && self
+                .quorum_value(state, 1, |peer| (peer.is_reachable(state) && !peer.receives_snapshot()).into())
+                == 0
     }
 
     pub(crate) fn raise_catch_up_index(&mut self, commit: Index) {

@@ -51,7 +51,7 @@ pub(crate) fn rebuild_requested(state: &mut State, to: NodeId, floor: Index) {
 
 /// Asks the storage for the chunk that a peer needs next.
 pub(super) fn load_chunk(state: &mut State, to: NodeId) {
-    if !verification::may_send_snapshot(state) {
+    if !verification::dispute::may_send_snapshot(state) {
         return;
     }
     let Some(transfer) = transfer(state, to) else { return };
@@ -65,7 +65,7 @@ pub(super) fn load_chunk(state: &mut State, to: NodeId) {
 }
 
 /// Chunks are read one after another, because one ends early at the end of a part.
-fn fill_window(state: &mut State, to: NodeId) {
+pub(crate) fn fill_window(state: &mut State, to: NodeId) {
     let (messages_max, bytes_max) = (state.config.inflight_messages_max, state.config.inflight_bytes_max);
     if transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max)) {
         load_chunk(state, to);

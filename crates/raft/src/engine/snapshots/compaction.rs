@@ -127,6 +127,15 @@ impl Compaction {
         true
     }
 
+    /// Like [`start`](Self::start), for a snapshot with data that may replace one of the same index.
+    pub(super) fn rewrite(&mut self, state: &mut State, applying: &Applying) -> bool {
+        let is_idle = self.taking.is_none() && applying.is_restored();
+        if is_idle {
+            (self.snapshot_bytes, self.wants_data) = (None, true);
+        }
+        is_idle && self.start(state, applying)
+    }
+
     pub(super) fn abort(&mut self) {
         (self.taking, self.wants_data) = (None, false);
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use quorate_wal::disk::{has_log, set_aside};
+use quorate_wal::disk::{has_log, is_log_file, set_aside};
 use quorate_wal::{Config, Disk, Log as Wal, Salvage, StreamId};
 
 use super::errors::{damaged, failed, opening};
@@ -36,8 +36,13 @@ impl<D: Disk> Healer<D> {
     /// Opens the WAL, after finishing an interrupted replacement.
     pub(super) fn open(&mut self) -> Result<Wal<D>, StorageError> {
         let setting_aside = self.identities.setting_aside;
-        if let (Some(number), false) = (setting_aside, has_log(&self.disk).map_err(io_failed)?) {
-            self.move_files(number)?;
+        if !has_log(&self.disk).map_err(io_failed)? && !self.groups().is_empty() {
+            let lost = || {
+                StorageError::corruption(
+                    "the directory has a node's identity, but its file `store` is missing",
+                )
+            };
+            self.move_files(setting_aside.ok_or_else(lost)?)?;
         }
         let mut wal = Wal::with_disk(self.disk.clone(), self.config.clone()).map_err(opening)?;
         for (&group, identity) in self.groups().iter().filter(|_| setting_aside.is_some()) {
@@ -92,7 +97,9 @@ impl<D: Disk> Healer<D> {
     /// The number for the next set of damaged files. Fails at the limit, which a bad disk or a bug reaches.
     pub(super) fn next_number(&self, cause: &str) -> Result<u32, StorageError> {
         let names = self.disk.list().map_err(io_failed)?;
-        let numbers = names.iter().filter_map(|name| name.rsplit_once(SUFFIX)?.1.parse::<u16>().ok());
+        let aside =
+            names.iter().filter_map(|name| name.rsplit_once(SUFFIX)).filter(|(name, _)| is_log_file(name));
+        let numbers = aside.filter_map(|(_, number)| number.parse::<u16>().ok());
         let numbers = BTreeSet::from_iter(numbers.map(u32::from));
         if numbers.len() >= SETS_MAX {
             let advice = format!(

@@ -95,7 +95,7 @@ impl<D: Disk> Maintenance for Maintainer<D> {
     fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError> {
         lock(&self.work).as_mut().map_or(Ok(false), |work| {
             work.confirmations.insert(group, (work.now.saturating_add(valid_for), is_suspended));
-            work.replace_if_confirmed(is_suspended)
+            work.replace_if_confirmed()
         })
     }
 }
@@ -157,22 +157,18 @@ impl<D: Disk> Work<D> {
         Some((group?, text))
     }
 
-    fn replace_if_confirmed(&mut self, is_suspended: bool) -> Result<bool, StorageError> {
+    fn replace_if_confirmed(&mut self) -> Result<bool, StorageError> {
         let checked = self.check();
         let (Some(cause), Some(healer)) = (self.damage(), &self.device.healer) else {
             self.confirmations.clear();
             return checked.map(|()| true);
         };
         let (mut wal, mut healer) = (lock(&self.device.wal), lock(healer));
+        let number = healer.next_number(&cause)?;
         self.confirmations.retain(|_, (until, _)| *until >= self.now);
         if !healer.groups().keys().all(|group| self.confirmations.contains_key(group)) {
             return Ok(false);
         }
-        let number = match healer.next_number(&cause) {
-            // A node that can still work is better left running.
-            Err(_) if !is_suspended => return Ok(false),
-            number => number?,
-        };
         (self.pass, self.scrubbed) = (None, None);
         self.device.install(&mut wal, Err(StorageError::corruption(cause)));
         if !self.confirmations.values().all(|(_, is_suspended)| *is_suspended) {

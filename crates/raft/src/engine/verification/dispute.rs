@@ -1,0 +1,43 @@
+//! With quarantine, a leader sends a snapshot only after a later comparison has left its state undisputed. A copy of a wrong
+//! state would count as a second witness for it, and could outvote the correct replica.
+
+use quorate_core::{NodeId, StoreId, Time};
+
+use crate::engine::replication::{self, Leadership, Progress};
+use crate::engine::state::State;
+
+pub(crate) fn may_send_snapshot(state: &State) -> bool {
+    let Some(leadership) =
+        state.leadership().filter(|_| !state.is_quarantined() && !state.is_rewriting_snapshot)
+    else {
+        return false;
+    };
+    let compares = state.config.quarantine
+        && state.attachment.has_digest
+        && state.config.divergence_check_interval.is_some()
+        && state.log.committed_configuration().revision.is_some();
+    let still_dissents = |(node, store): (&NodeId, &StoreId)| {
+        leadership
+            .peer(*node)
+            .is_some_and(|peer| peer.store.is_none_or(|now| now == *store) && !peer.is_being_rebuilt())
+    };
+    // A comparison needs a committed entry.
+    let is_compared = leadership.uncompared_since.is_none() || leadership.quorum_needs_snapshot(state);
+    !compares || (is_compared && !state.dissent.iter().any(still_dissents))
+}
+
+/// Whether a peer waits for the next comparison.
+pub(super) fn holds_back_snapshot(state: &State, leadership: &Leadership) -> bool {
+    let waits =
+        |peer: &Progress| (peer.receives_snapshot() || peer.is_being_rebuilt()) && peer.is_reachable(state);
+    leadership.uncompared_since.is_some() && leadership.peers().values().any(waits)
+}
+
+/// A round that began at this time has heard from the replicas that could object.
+pub(super) fn state_compared(state: &mut State, began: Time) {
+    let has_quorum = state.leadership().is_some_and(|leadership| leadership.reaches_quorum(state));
+    let Some(leadership) = state.leadership_mut().filter(|_| has_quorum) else { return };
+    if leadership.uncompared_since.take_if(|since| *since <= began).is_some() {
+        state.peers().into_iter().for_each(|peer| replication::fill_window(state, peer));
+    }
+}
