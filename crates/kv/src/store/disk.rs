@@ -3,6 +3,7 @@
 mod blocks;
 mod files;
 mod format_1;
+mod history_block;
 mod layout;
 pub(crate) mod offline;
 mod overlay;
@@ -22,7 +23,7 @@ use self::format_1::Format1;
 use self::layout::Redb;
 use self::overlay::Overlay;
 use super::damage::Damage;
-use super::tables::{Buffer, Database, Layer, Rows, View};
+use super::tables::{BUFFER_BYTES, Buffer, Database, Layer, Rows, View};
 
 /// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
 ///
@@ -35,6 +36,8 @@ pub(super) struct Disk {
     current: Option<Arc<Redb>>,
     /// The file that takes its place with the next write.
     restored: Option<Redb>,
+    /// The next row of a pass that tells whether a bad page is in use, and the extra bytes to read to keep up with writes.
+    recheck: Option<(Bytes, usize)>,
     damage: Damage,
     cache_bytes: usize,
     files: Files,
@@ -45,8 +48,16 @@ impl Disk {
     pub(super) fn open(path: &Path, cache_bytes: usize) -> io::Result<(Self, u64)> {
         let (files, damage, cache_bytes) = (Files::lock(path)?, Damage::of(path), cache_bytes / CACHE_SHARE);
         let view = Arc::new(Unopened(damage.clone()));
-        let mut disk =
-            Self { writing: None, view, current: None, restored: None, damage, cache_bytes, files };
+        let mut disk = Self {
+            writing: None,
+            view,
+            current: None,
+            restored: None,
+            recheck: None,
+            damage,
+            cache_bytes,
+            files,
+        };
         match disk.load() {
             Err(error) if disk.damage.check().is_ok() => {
                 disk.files.abandon();
@@ -62,7 +73,7 @@ impl Disk {
 
     fn load(&mut self) -> io::Result<u64> {
         let file = Locked::exclusive(&self.files.path)?;
-        match file.format(self.files.was_marked, &self.damage)? {
+        match file.format(self.files.was_marked, self.files.has_held_data, &self.damage)? {
             Format::Empty => self.install(self.create()?, 0, None)?,
             Format::One => {
                 let old = Format1::open(Overlay::new(file, None)?, &self.damage)?;
@@ -91,7 +102,7 @@ impl Disk {
     }
 
     fn adopt(&mut self, new: Redb) -> io::Result<()> {
-        (self.view, self.damage) = (new.view()?, new.damage.clone());
+        (self.view, self.damage, self.recheck) = (new.view()?, new.damage.clone(), None);
         if let Some(old) = self.current.replace(Arc::new(new)).and_then(Arc::into_inner) {
             old.close_after_views();
         }
@@ -133,6 +144,9 @@ impl Database for Disk {
             debug_assert!(changes.is_empty(), "a commit follows a restore");
             return self.install(restored, digest, Some(&checkpoint)).and_then(|()| self.files.mark());
         }
+        if let Some((_, extra)) = &mut self.recheck {
+            *extra = BUFFER_BYTES;
+        }
         self.view = Arc::new(Layer { changes: Arc::clone(&changes), below: Some(Arc::clone(&self.view)) });
         let file = Arc::clone(self.current()?);
         let write = move || file.write(&changes, digest, Some(&checkpoint)).and_then(|()| file.view());
@@ -160,7 +174,15 @@ impl Database for Disk {
     }
 
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
-        self.current()?.blocks.scrub(bytes)
+        if let Some((next, extra)) = self.recheck.clone() {
+            self.finish_write()?;
+            self.recheck = self.current()?.reread(&next, bytes.saturating_add(extra))?.map(|next| (next, 0));
+        } else if self.current()?.blocks.scrub(bytes)? {
+            self.recheck = self.current()?.blocks.take_bad_page().then(Default::default);
+        } else {
+            return Ok(false);
+        }
+        Ok(self.recheck.is_none())
     }
 }
 

@@ -72,8 +72,8 @@ pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec
     let mut later = view.range(&after, &[HISTORY + 1])?.fuse();
     while !open.is_empty() {
         open.retain(|_, at| records[*at].mod_revision > changes[*at].revision);
-        let mut passed = 0;
-        while passed < open.len() * ROWS_PER_LOOKUP {
+        let (mut passed, turn) = (0, open.len() * ROWS_PER_LOOKUP);
+        while passed < turn && !open.is_empty() {
             let Some((row, value)) = later.next().transpose()? else { break };
             passed += 1 + value.len() / 1024;
             if let Some(at) = open.remove(&rows::split_numbered(&row)?.1[..]) {

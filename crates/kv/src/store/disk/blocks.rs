@@ -18,23 +18,31 @@ use super::FOREIGN;
 use crate::store::damage::Damage;
 use crate::store::tables::invalid;
 
+pub(super) trait Medium: StorageBackend {
+    /// Asks that the next read of a range bypass the operating system's cache.
+    fn evict(&self, offset: u64, length: u64);
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Blocks {
-    file: Arc<dyn StorageBackend>,
+    file: Arc<dyn Medium>,
     damage: Damage,
     state: Arc<Mutex<State>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// redb's header. It reaches the file with the next sync.
     header: Vec<u8>,
     /// The length that redb sees.
     length: u64,
     /// The copy of the header that was read. A crash may have torn the other, so that is overwritten first.
-    intact_copy: u64,
+    intact_copy: usize,
+    /// What each copy of the header should hold.
+    copies: [Vec<u8>; 2],
     groups: BTreeMap<u64, Box<Group>>,
     next_to_scrub: u64,
+    has_bad_page: bool,
 }
 
 #[derive(Debug)]
@@ -46,22 +54,19 @@ struct Group {
 }
 
 impl Blocks {
-    pub(super) fn open(file: impl StorageBackend, damage: &Damage) -> io::Result<Self> {
-        let (header, groups) = (vec![0; HEADER_BYTES], BTreeMap::new());
-        let state = State { header, length: 0, intact_copy: 0, groups, next_to_scrub: 0 };
+    pub(super) fn open(file: impl Medium, damage: &Damage) -> io::Result<Self> {
+        let state = State { header: vec![0; HEADER_BYTES], ..State::default() };
         let blocks =
             Self { file: Arc::new(file), damage: damage.clone(), state: Arc::new(Mutex::new(state)) };
         if blocks.file.len()? > 0 {
-            let (copy, header) = match blocks.read_header(0)? {
-                Some(header) => (0, header),
-                None => (1, blocks.read_header(1)?.ok_or_else(|| damage.report(BAD_HEADER))?),
-            };
-            let (mut fields, mut state) = (&header[MAGIC.len()..], blocks.state());
-            if fields.get_u8() != VERSION {
-                return Err(invalid(FOREIGN));
-            }
+            let copies = [blocks.read_header(0)?, blocks.read_header(1)?];
+            let intact = copies.into_iter().enumerate().filter_map(|(copy, header)| Some((copy, header?)));
+            let (copy, header) =
+                intact.max_by_key(|(_, header)| sequence(header)).ok_or_else(|| damage.report(BAD_HEADER))?;
+            let (mut fields, mut state) = (&header[MAGIC.len() + 1..], blocks.state());
             (state.intact_copy, state.length) = (copy, fields.get_u64_le());
             fields.copy_to_slice(&mut state.header);
+            state.copies = [header.clone(), header];
             drop(state);
             blocks.check_length()?;
         }
@@ -80,35 +85,49 @@ impl Blocks {
         }
     }
 
-    /// Rereads about `bytes` of the known pages. Returns true at the end of a pass.
+    /// Rereads about `bytes` of the known pages, and mends checksums and headers. Returns true at the end of a pass.
     pub(super) fn scrub(&self, bytes: usize) -> io::Result<bool> {
         self.check_length()?;
         let (mut state, mut left, mut block) = (self.state(), bytes.div_ceil(BLOCK).max(1), [0; BLOCK]);
-        let first = std::mem::take(&mut state.next_to_scrub);
-        for (&number, group) in state.groups.range(first / GROUP as u64..) {
-            self.read_at(group_offset(number), &mut block)?;
-            let mut pairs = block.chunks(4).zip(&group.checksums).zip(group.is_known);
-            if !group.is_dirty && pairs.any(|((stored, own), is_known)| is_known && stored != own) {
-                return Err(self
-                    .damage
-                    .report(format!("the checksums at {} have changed", group_offset(number))));
+        let State { groups, copies, next_to_scrub, has_bad_page, .. } = &mut *state;
+        let first = std::mem::take(next_to_scrub);
+        for (&number, group) in groups.range_mut(first / GROUP as u64..) {
+            if !group.is_dirty {
+                self.mend(group_offset(number), group.checksums.as_flattened())?;
             }
-            for (slot, page) in (0..GROUP).zip(number * GROUP as u64..) {
-                if group.is_known[slot] && page >= first {
-                    if left == 0 {
-                        state.next_to_scrub = page;
-                        return Ok(false);
-                    }
-                    self.read_at(page_offset(page), &mut block)?;
-                    self.compare(page, checksum(page, &block), group)?;
-                    left -= 1;
+            let pages = first.max(number * GROUP as u64)..(number + 1) * GROUP as u64;
+            let pages = Vec::from_iter(pages.filter(|page| group.is_known[slot(*page)]).take(left));
+            let (Some(&start), Some(&last)) = (pages.first(), pages.last()) else { continue };
+            self.file.evict(page_offset(start), (last + 1 - start) * BLOCK as u64);
+            left -= pages.len();
+            for page in pages {
+                self.read_at(page_offset(page), &mut block)?;
+                if group.checksums[slot(page)] != checksum(page, &block) {
+                    (group.is_known[slot(page)], *has_bad_page) = (false, true);
                 }
             }
+            if left == 0 {
+                *next_to_scrub = last + 1;
+                return Ok(false);
+            }
         }
-        self.read_header(0)?
-            .and(self.read_header(1)?)
-            .map(|_| true)
-            .ok_or_else(|| self.damage.report(BAD_HEADER))
+        self.mend(0, &copies[0])?;
+        self.mend(BLOCK as u64, &copies[1]).map(|()| true)
+    }
+
+    /// Whether the scrub has met a bad page since the last call. The page may be free.
+    pub(super) fn take_bad_page(&self) -> bool {
+        std::mem::take(&mut self.state().has_bad_page)
+    }
+
+    fn mend(&self, offset: u64, expected: &[u8]) -> io::Result<()> {
+        let mut block = [0; BLOCK];
+        self.file.evict(offset, BLOCK as u64);
+        self.read_at(offset, &mut block)?;
+        if block == expected {
+            return Ok(());
+        }
+        self.file.write(offset, expected).and_then(|()| self.file.sync_data())
     }
 
     fn compare(&self, page: u64, checksum: [u8; 4], group: &Group) -> io::Result<()> {
@@ -122,8 +141,11 @@ impl Blocks {
     fn read_header(&self, copy: u64) -> io::Result<Option<Vec<u8>>> {
         let mut block = vec![0; BLOCK];
         self.read_at(copy * BLOCK as u64, &mut block)?;
-        let stored = block.split_off(BLOCK - 4);
-        Ok((stored == checksum(0, &block)).then_some(block))
+        let is_intact = block.ends_with(&checksum(0, &block[..BLOCK - 4]));
+        if is_intact && block[MAGIC.len()] != VERSION {
+            return Err(invalid(FOREIGN));
+        }
+        Ok(is_intact.then_some(block))
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
@@ -220,13 +242,15 @@ impl StorageBackend for Blocks {
             group.is_dirty = false;
         }
         let mut header = [MAGIC, &[VERSION], &state.length.to_le_bytes(), &state.header].concat();
+        header.extend((sequence(&state.copies[state.intact_copy]) + 1).to_le_bytes());
         header.extend(checksum(0, &header));
         let copies = [1 - state.intact_copy, state.intact_copy];
         drop(state);
         for copy in copies {
-            let excludes_scrub = self.state();
-            self.file.write(copy * BLOCK as u64, &header)?;
-            drop(excludes_scrub);
+            let mut state = self.state();
+            self.file.write((copy * BLOCK) as u64, &header)?;
+            state.copies[copy].clone_from(&header);
+            drop(state);
             self.file.sync_data()?;
         }
         Ok(())
@@ -255,6 +279,11 @@ fn pages(offset: u64) -> u64 {
     (offset / BLOCK as u64).saturating_sub(1)
 }
 
+/// The number of the sync that wrote a header, or zero before the first.
+fn sequence(header: &[u8]) -> u64 {
+    header.get(BLOCK - 12..).map_or(0, |mut field| field.get_u64_le())
+}
+
 fn slot(page: u64) -> usize {
     (page % GROUP as u64) as usize
 }
@@ -281,5 +310,5 @@ pub(super) const BLOCK: usize = 4096;
 pub(super) const TRUNCATED: &str = "the file is truncated";
 const BAD_HEADER: &str = "the header fails its checksum";
 const GROUP: usize = BLOCK / 4;
-/// What a block has beside the magic, the version, the length and the checksum.
-const HEADER_BYTES: usize = BLOCK - MAGIC.len() - 1 - 8 - 4;
+/// What a block has beside the magic, the version, the length, the sequence number and the checksum.
+const HEADER_BYTES: usize = BLOCK - MAGIC.len() - 1 - 8 - 8 - 4;

@@ -9,7 +9,7 @@ use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
 use super::FOREIGN;
-use super::blocks::{BLOCK, MAGIC};
+use super::blocks::{BLOCK, MAGIC, Medium};
 use crate::store::damage::Damage;
 use crate::store::tables::invalid;
 
@@ -26,7 +26,7 @@ impl Files {
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
         let path = resolve(path)?;
         fs::create_dir_all(path.with_file_name(""))?;
-        let was_marked = is_marked(&path)?;
+        let was_marked = marker_length(&path)?.is_some();
         let marker = Locked::exclusive(&beside(&path, MARKER))?;
         remove(&beside(&path, PARTIAL))?;
         Ok(Self { path, was_marked, has_held_data: marker.len()? > 0, marker })
@@ -82,8 +82,9 @@ impl Files {
     }
 }
 
-pub(super) fn is_marked(path: &Path) -> io::Result<bool> {
-    beside(&resolve(path)?, MARKER).try_exists()
+pub(super) fn marker_length(path: &Path) -> io::Result<Option<u64>> {
+    let marker = beside(&resolve(path)?, MARKER);
+    marker.try_exists()?.then(|| Ok(marker.metadata()?.len())).transpose()
 }
 
 /// Follows symbolic links, also to a missing file, so that a replacement stays on the same device.
@@ -141,8 +142,9 @@ impl Locked {
         }
     }
 
-    /// A file that has lost its start counts as ours only beside a marker.
-    pub(super) fn format(&self, is_marked: bool, damage: &Damage) -> io::Result<Format> {
+    /// A file that has lost its start counts as ours only beside a marker, and an overwritten one only if a store has
+    /// held data there.
+    pub(super) fn format(&self, is_marked: bool, has_held_data: bool, damage: &Damage) -> io::Result<Format> {
         let mut start = vec![0; self.len()?.min(2 * BLOCK as u64) as usize];
         self.read(0, &mut start)?;
         if start.is_empty() {
@@ -153,6 +155,8 @@ impl Locked {
             Ok(Format::Two)
         } else if is_marked && start.iter().zip(MAGIC).all(|(byte, own)| byte == own || *byte == 0) {
             Err(damage.report("the header is missing"))
+        } else if has_held_data && start.len() == 2 * BLOCK {
+            Err(damage.report("the header is overwritten"))
         } else {
             Err(invalid(FOREIGN))
         }
@@ -188,6 +192,12 @@ impl StorageBackend for Locked {
 
     fn close(&self) -> io::Result<()> {
         self.0.close()
+    }
+}
+
+impl Medium for Locked {
+    fn evict(&self, offset: u64, length: u64) {
+        quorate_wal::disk::File::evict(&self.1, offset, length);
     }
 }
 

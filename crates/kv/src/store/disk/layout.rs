@@ -2,22 +2,23 @@
 
 use std::io;
 use std::ops::Bound::{Excluded, Included};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
+use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 
-use super::blocks::Blocks;
+use super::blocks::{Blocks, Medium};
+use super::overlay::Overlay;
+use super::{SCAN_CACHE_BYTES, history_block};
 use crate::store::damage::Damage;
 use crate::store::rows::{self, END, HISTORY, LEASES};
-use crate::store::tables::{BUFFER_BYTES, Buffer, Rows, View, WRONG_DIGEST, invalid};
-use crate::wire::{self, Wire};
+use crate::store::tables::{BUFFER_BYTES, Buffer, Rows, View, WRONG_DIGEST};
+use crate::wire;
 
 type Raw = &'static [u8];
 type Definition = TableDefinition<'static, Raw, Raw>;
 type Table<'a> = redb::Table<'a, Raw, Raw>;
-/// Adjacent rows of the history. They are stored under the key of the last.
-type Block = Vec<(Bytes, Bytes)>;
 
 /// Each table with the bounds of its rows. redb fills its leaves only when it appends at the end of a table.
 const TABLES: [(Definition, Raw, Raw); 4] = [
@@ -39,14 +40,45 @@ pub(super) struct Redb {
 
 impl Redb {
     /// An empty file has no tables until the first write.
-    pub(super) fn open(file: impl StorageBackend, cache_bytes: usize, damage: &Damage) -> io::Result<Self> {
+    pub(super) fn open(file: impl Medium, cache_bytes: usize, damage: &Damage) -> io::Result<Self> {
         let blocks = Blocks::open(file, damage)?;
         let database =
             redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(blocks.clone());
         Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
     }
 
-    pub(super) fn new(database: redb::Database, blocks: Blocks, damage: &Damage) -> Self {
+    /// Opens the last commit with an empty cache, and keeps its own writes in memory. The file must not change meanwhile.
+    pub(super) fn open_copy(
+        blocks: Blocks,
+        verify: bool,
+        reads: Option<Sender<usize>>,
+        damage: &Damage,
+    ) -> io::Result<Self> {
+        let database = redb::Database::builder()
+            .set_cache_size(SCAN_CACHE_BYTES)
+            .set_check_integrity_on_open(verify)
+            .create_with_backend(Overlay::new(blocks.clone(), reads)?);
+        Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
+    }
+
+    /// Reads about `bytes` of the rows as a restart would, and returns the next key. No write may be in progress.
+    pub(super) fn reread(&self, start: &[u8], bytes: usize) -> io::Result<Option<Bytes>> {
+        let copy = Self::open_copy(self.blocks.clone(), false, None, &self.damage)?;
+        let (view, mut read, mut next) = (copy.head().and_then(|_| copy.view())?, 0, None);
+        for row in view.range(start, END)? {
+            let (key, value) = row?;
+            if read > bytes {
+                next = Some(key);
+                break;
+            }
+            read += key.len() + value.len();
+        }
+        // Closing commits, which reads redb's own tables.
+        drop((view, copy));
+        self.damage.check().map(|()| next)
+    }
+
+    fn new(database: redb::Database, blocks: Blocks, damage: &Damage) -> Self {
         Self { database, blocks, damage: damage.clone(), replaced: Arc::default() }
     }
 
@@ -134,7 +166,7 @@ impl Redb {
     fn drop_history(&self, table: &mut Table<'_>, last: &[u8]) -> Result<(), redb::Error> {
         table.retain_in(..=last, |_, _| false)?;
         let first = table.first()?.map(|(key, value)| verified(key.value(), value.value(), &self.damage));
-        let rows = first.map(|block| decode_block(block?)).transpose()?.unwrap_or_default();
+        let rows = first.map(|block| history_block::decode(&block?)).transpose()?.unwrap_or_default();
         append_history(table, rows.iter().filter(|(key, _)| key > last).map(|(key, value)| (key, value)))
     }
 
@@ -148,33 +180,18 @@ fn append_history<'a>(
     rows: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
 ) -> Result<(), redb::Error> {
     let (mut rows, mut block, mut scratch) = (rows.peekable(), Vec::new(), Vec::new());
+    let (mut pending, mut bytes) = (Vec::new(), 0);
     while let Some((key, value)) = rows.next() {
-        key.write(&mut block);
-        value.write(&mut block);
-        if rows
-            .peek()
-            .is_none_or(|(key, value)| block.len() + 2 * key.len() + value.len() > HISTORY_BLOCK_BYTES)
-        {
+        pending.push((key, value));
+        bytes += history_block::ROW_BYTES + key.len() + value.len();
+        if rows.peek().is_none_or(|(key, value)| bytes + 2 * key.len() + value.len() > HISTORY_BLOCK_BYTES) {
+            history_block::encode(&pending, &mut block);
             insert(table, key, &block, &mut scratch)?;
-            block.clear();
+            pending.clear();
+            bytes = 0;
         }
     }
     Ok(())
-}
-
-pub(super) fn decode_block(block: Bytes) -> io::Result<Block> {
-    rows_of(&block)
-        .map(|row| row.map(|(key, value)| (block.slice_ref(key), block.slice_ref(value))))
-        .collect()
-}
-
-fn rows_of(block: &[u8]) -> impl Iterator<Item = io::Result<(&[u8], &[u8])>> {
-    let mut reader = quorate_core::wire::Reader::<&[u8]>::new(block);
-    std::iter::from_fn(move || {
-        reader.unread().first()?;
-        let mut field = || reader.varint().and_then(|length| reader.bytes(length as usize));
-        Some(field().and_then(|key| Ok((key, field()?))).map_err(invalid))
-    })
 }
 
 fn insert(table: &mut Table<'_>, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> redb::Result {
@@ -185,8 +202,12 @@ fn insert(table: &mut Table<'_>, key: &[u8], value: &[u8], scratch: &mut Vec<u8>
 }
 
 fn verified(key: &[u8], stored: &[u8], damage: &Damage) -> io::Result<Bytes> {
+    verified_in_place(key, stored, damage).map(Bytes::copy_from_slice)
+}
+
+fn verified_in_place<'a>(key: &[u8], stored: &'a [u8], damage: &Damage) -> io::Result<&'a [u8]> {
     match stored.split_last_chunk() {
-        Some((value, stored)) if *stored == checksum(key, value) => Ok(Bytes::copy_from_slice(value)),
+        Some((value, stored)) if *stored == checksum(key, value) => Ok(value),
         _ => Err(damage.report("a row fails its checksum")),
     }
 }
@@ -218,7 +239,7 @@ impl Stored {
         end: Vec<u8>,
     ) -> redb::Result<Rows<'_>> {
         let rows = table.range(&start[..]..)?.flat_map(|block| {
-            let (rows, error) = match self.row(block).and_then(|(_, block)| decode_block(block)) {
+            let (rows, error) = match self.row(block).and_then(|(_, block)| history_block::decode(&block)) {
                 Ok(rows) => (rows, None),
                 Err(error) => (Vec::new(), Some(Err(error))),
             };
@@ -233,10 +254,12 @@ impl View for Stored {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         let table = &self.tables[TABLES[1..].partition_point(|(_, start, _)| start.first() <= key.first())];
         if key.starts_with(&[HISTORY]) {
-            let mut blocks = table.range(key..).map_err(|error| self.damage.explain(error))?;
-            let (_, block) = blocks.next().map(|block| self.row(block)).transpose()?.unwrap_or_default();
-            let row = rows_of(&block).find(|row| !row.as_ref().is_ok_and(|(other, _)| *other != key));
-            return Ok(row.transpose()?.map(|(_, value)| Bytes::copy_from_slice(value)));
+            let found = table.range(key..).and_then(|mut blocks| blocks.next().transpose());
+            let Some((last, block)) = found.map_err(|error| self.damage.explain(error))? else {
+                return Ok(None);
+            };
+            let block = verified_in_place(last.value(), block.value(), &self.damage)?;
+            return Ok(history_block::find(block, key)?.map(Bytes::copy_from_slice));
         }
         let stored = ReadableTable::get(table, key).map_err(|error| self.damage.explain(error))?;
         stored.map(|stored| verified(key, stored.value(), &self.damage)).transpose()

@@ -7,7 +7,6 @@ use std::{io, panic, thread};
 use quorate_raft::state_machine::Checkpoint;
 use redb::StorageBackend;
 
-use super::SCAN_CACHE_BYTES;
 use super::blocks::{Blocks, TRUNCATED, VERSION};
 use super::files::{self, Format, Locked};
 use super::format_1::Format1;
@@ -54,9 +53,9 @@ pub fn examine(path: &Path, verify: bool, progress: &mut dyn FnMut(u64)) -> io::
 }
 
 fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> io::Result<Summary> {
-    let (damage, is_marked) = (Damage::of(path), files::is_marked(path)?);
-    let (format, digest, checkpoint, meta) = match file.format(is_marked, &damage)? {
-        Format::Empty if is_marked => return Err(damage.report(TRUNCATED)),
+    let (damage, marker) = (Damage::of(path), files::marker_length(path)?);
+    let (format, digest, checkpoint, meta) = match file.format(marker.is_some(), marker > Some(0), &damage)? {
+        Format::Empty if marker.is_some() => return Err(damage.report(TRUNCATED)),
         Format::Empty => return Err(invalid("the file is empty")),
         Format::One => {
             let (old, mut meta) = (Format1::open(Overlay::new(file, Some(reads))?, &damage)?, None);
@@ -66,12 +65,7 @@ fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> i
             (1, None, old.checkpoint.clone(), meta)
         }
         Format::Two => {
-            let blocks = Blocks::open(file, &damage)?;
-            let database = redb::Database::builder()
-                .set_cache_size(SCAN_CACHE_BYTES)
-                .set_check_integrity_on_open(verify)
-                .create_with_backend(Overlay::new(blocks.clone(), Some(reads))?);
-            let file = Redb::new(database.map_err(|error| damage.explain(error))?, blocks, &damage);
+            let file = Redb::open_copy(Blocks::open(file, &damage)?, verify, Some(reads), &damage)?;
             if verify {
                 file.verify()?;
             }

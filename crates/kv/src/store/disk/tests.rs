@@ -23,7 +23,7 @@ use tempfile::TempDir;
 use super::blocks::Blocks;
 use super::files::Locked;
 use super::offline::examine;
-use super::{format_1, layout};
+use super::{format_1, history_block, layout};
 use crate::error::Refusal;
 use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery};
 use crate::store::damage::Damage;
@@ -269,12 +269,26 @@ fn the_layout_of_the_file_is_frozen() {
         [
             "attached 61000000000000000161 19fb6406",
             "head  01a8e9a3be94fae38e360141",
-            "history 68000000000000000361 0a680000000000000002610501080101000a680000000000000003610b\
-             010f01010102020100017537177808",
+            "history 68000000000000000361 0200060018000a00006800000000000000026101080101000a00006800000000\
+             0000000361010f010101020201000175187b9639",
             "keys 6b61 0103020201010176082b48cc",
             "state 6c0000000000000001 018094ebdc038094ebdc0382016ef39176",
             "state 6d 01030101018202ab0280808080088080802001008a24e52b"
         ]
+    );
+}
+
+#[test]
+fn a_lookup_in_a_block_finds_each_row_without_walking_the_others() {
+    let (keys, mut block) = (Vec::from_iter((0..100).map(|key| Bytes::from(vec![2 * key]))), Vec::new());
+    history_block::encode(&Vec::from_iter(keys.iter().zip(&keys)), &mut block);
+    for key in 0..200 {
+        assert_eq!(history_block::find(&block, &[key]).unwrap(), (key % 2 == 0).then_some(&[key][..]));
+    }
+    block[2..100].fill(0xff);
+    assert!(
+        history_block::find(&block, &[198]).unwrap().is_some()
+            && history_block::decode(&block.into()).is_err()
     );
 }
 
@@ -283,7 +297,8 @@ proptest! {
     fn arbitrary_blocks_and_rows_decode_to_no_more_than_their_size(
         bytes in proptest::collection::vec(prop_oneof![0..3u8, 0..3u8, any::<u8>()], 0..30),
     ) {
-        let rows = layout::decode_block(bytes.clone().into()).unwrap_or_default();
+        let _ = history_block::find(&bytes, &[1]);
+        let rows = history_block::decode(&bytes.clone().into()).unwrap_or_default();
         prop_assert!(rows.iter().map(|(key, value)| key.len() + value.len() + 2).sum::<usize>() <= bytes.len());
         let value = Bytes::from([&[1], &bytes[..]].concat());
         let _ = crate::store::history::HistoryRow::decode(&bytes.into(), value.clone());

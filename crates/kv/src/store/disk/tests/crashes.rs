@@ -16,7 +16,19 @@ struct Contents {
     /// What a power loss would leave: some parts of the unsynced writes, and either length.
     survivor: Vec<u8>,
     syncs_left: usize,
+    is_dirty: bool,
     rng: Rng,
+}
+
+impl crate::store::disk::blocks::Medium for Device {
+    /// Unsynced writes stay in the cache.
+    fn evict(&self, offset: u64, length: u64) {
+        let Contents { current, survivor, is_dirty: false, .. } = &mut *self.0.lock().unwrap() else {
+            return;
+        };
+        let range = offset as usize..(offset + length) as usize;
+        current[range.clone()].copy_from_slice(&survivor[range]);
+    }
 }
 
 impl StorageBackend for Device {
@@ -38,14 +50,16 @@ impl StorageBackend for Device {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let Contents { current, survivor, syncs_left, .. } = &mut *self.0.lock().unwrap();
+        let Contents { current, survivor, syncs_left, is_dirty, .. } = &mut *self.0.lock().unwrap();
         *syncs_left = syncs_left.checked_sub(1).ok_or_else(|| io::Error::other("no power"))?;
         survivor.clone_from(current);
+        *is_dirty = false;
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let Contents { current, survivor, rng, .. } = &mut *self.0.lock().unwrap();
+        let Contents { current, survivor, rng, is_dirty, .. } = &mut *self.0.lock().unwrap();
+        *is_dirty = true;
         current[offset as usize..][..data.len()].copy_from_slice(data);
         let cut = rng.index(data.len());
         let part = [0..0, 0..cut, cut..data.len(), 0..data.len()][rng.index(4)].clone();
@@ -63,7 +77,13 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
         for _ in 0..12 {
             let (damage, rng) = (Damage::of(&model.path), &mut model.rng);
             let syncs_left = [rng.index(4), rng.index(32)][rng.index(3).min(1)];
-            let contents = Contents { current: image.clone(), survivor: image, syncs_left, rng: rng.fork() };
+            let contents = Contents {
+                current: image.clone(),
+                survivor: image,
+                is_dirty: false,
+                syncs_left,
+                rng: rng.fork(),
+            };
             let device = Device(Arc::new(Mutex::new(contents)));
             let mut run = || {
                 let file = Redb::open(device.clone(), 1 << 16, &damage)?;
@@ -71,6 +91,7 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
                 digests = vec![file.head()?.0];
                 for _ in 0..3 {
                     file.verify().and_then(|()| file.blocks.scrub(usize::MAX))?;
+                    assert!(!file.blocks.take_bad_page());
                     // The file grows beyond one group of pages, and shrinks.
                     let longest = [9000, 9000, 1 << 20][rng.index(3)];
                     let row = |key| (rows::key_row(&[key]), Some(vec![key; rng.index(longest)].into()));
@@ -128,4 +149,22 @@ fn an_interrupted_repair_can_be_repeated() {
     assert!(store.0.is_at_known_path() && store.0.checkpoint().unwrap().is_none());
     model.restore(&mut store).and_then(|()| model.compare(&store)).unwrap();
     assert!(fs::read(aside).unwrap() == damaged && !model.path.with_extension("damaged-2").exists());
+}
+
+#[test]
+fn the_scrub_reads_past_the_cache_of_the_operating_system() {
+    let mut model = Model::new(1);
+    drop(model.filled());
+    let image = fs::read(&model.path).unwrap();
+    let contents = Contents {
+        current: image.clone(),
+        survivor: image,
+        is_dirty: false,
+        syncs_left: 99,
+        rng: model.rng.fork(),
+    };
+    let device = Device(Arc::new(Mutex::new(contents)));
+    let file = Redb::open(device.clone(), 1 << 20, &Damage::of(&model.path)).unwrap();
+    device.0.lock().unwrap().survivor[3 * 4096..].fill(0);
+    assert!(file.blocks.scrub(usize::MAX).unwrap() && file.blocks.take_bad_page());
 }

@@ -1,5 +1,6 @@
 use super::harm::Harm;
 use super::*;
+use crate::store::tables::View;
 
 #[test]
 fn after_any_damage_each_answer_is_right_or_reports_corruption_and_a_restore_heals() {
@@ -102,11 +103,10 @@ fn the_scrub_finds_what_the_cache_hides_and_the_fourth_repair_is_refused() {
     let mut model = Model::new(1);
     let mut store = Store::open(&model.path, 64 << 20).unwrap();
     model.apply(&mut store, 50).and_then(|()| flush(&mut store)).unwrap();
-    // The copies of the header, the checksums, and the pages.
-    for (repairs, blocks) in [0..1, 1..2, 2..3, 3..usize::MAX].into_iter().enumerate() {
+    for repairs in 0..4 {
         scrub(&mut store).unwrap();
         let mut bytes = fs::read(&model.path).unwrap();
-        bytes.chunks_mut(4096).take(blocks.end).skip(blocks.start).for_each(|block| block.fill(0));
+        bytes[3 * 4096..].fill(0);
         fs::write(&model.path, bytes).unwrap();
         model.compare(&store).unwrap();
         assert!(is_corruption(&scrub(&mut store).unwrap_err()));
@@ -143,4 +143,62 @@ fn a_wrong_path_a_foreign_file_and_a_newer_format_do_not_heal() {
     fs::write(&model.path, [0; 20_000]).unwrap();
     assert!(is_corruption(&Store::open(&model.path, 0).unwrap_err()));
     assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()));
+}
+
+#[test]
+fn the_scrub_mends_headers_and_checksums() {
+    let mut model = Model::new(1);
+    let mut store = model.filled();
+    let intact = fs::read(&model.path).unwrap();
+    for block in 0..3 {
+        let mut bytes = intact.clone();
+        bytes[block * 4096..][..4096].fill(0);
+        fs::write(&model.path, bytes).and_then(|()| scrub(&mut store)).unwrap();
+        assert!(fs::read(&model.path).unwrap() == intact);
+    }
+}
+
+#[test]
+fn the_scrub_reports_a_cached_bad_page_only_if_it_is_in_use() {
+    for is_live in [false, true] {
+        let mut model = Model::new(1);
+        let mut store = Store::open(&model.path, 64 << 20).unwrap();
+        model.apply(&mut store, 80).unwrap();
+        let value = Bytes::from([vec![1; 200_000], b"THE END".to_vec()].concat());
+        for value in [Some(value), None].into_iter().take(if is_live { 1 } else { 2 }) {
+            store.0.state.tables.set("kz".into(), value).unwrap();
+            store.0.state.tables.keep();
+            flush(&mut store).and_then(|()| scrub(&mut store)).unwrap();
+        }
+        let mut bytes = fs::read(&model.path).unwrap();
+        let at = bytes.windows(7).position(|text| text == b"THE END").unwrap();
+        bytes[at] ^= 1;
+        fs::write(&model.path, bytes).unwrap();
+        assert_eq!(store.0.state.tables.get(b"kz").unwrap().is_some(), is_live);
+        assert_eq!(scrub(&mut store).err().map(|error| is_corruption(&error)), is_live.then_some(true));
+        if !is_live {
+            model.apply(&mut store, 20).and_then(|()| flush(&mut store)).unwrap();
+            drop(store);
+            model.compare(&model.open()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_newer_header_counts_and_garbage_over_both_is_damage() {
+    let mut model = Model::new(1);
+    drop(model.filled());
+    let old = fs::read(&model.path).unwrap();
+    for copy in [0..4096, 4096..8192] {
+        drop(model.filled());
+        let mut bytes = fs::read(&model.path).unwrap();
+        bytes[copy].copy_from_slice(&old[..4096]);
+        fs::write(&model.path, bytes).unwrap();
+        model.compare(&model.open()).unwrap();
+    }
+    fs::write(&model.path, [&[0xff; 8192], &old[8192..]].concat()).unwrap();
+    assert!(is_corruption(&examine(&model.path, true, &mut drop).unwrap_err()));
+    assert!(is_corruption(&model.open().0.checkpoint().unwrap_err()));
+    fs::write(model.path.with_extension("marker"), "").unwrap();
+    assert!(Store::open_healing(&model.path, 0).unwrap_err().to_string().contains("another program"));
 }
