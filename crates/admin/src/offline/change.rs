@@ -108,7 +108,7 @@ pub(super) fn recover(
         .extend(findings.problems.iter().map(|problem| format!("database not checked: {}", problem.message)));
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
     Ok(plan.carry_out(yes, Some(findings), |log, _| {
-        if Replica::read(log.group(group), false)? != replica {
+        if !Replica::read(log.group(group), false)?.has_same_log(&replica) {
             return Err(Kind::InUse.because("the log has changed since it was verified"));
         }
         force_recover(log, node).map_err(failed)

@@ -69,7 +69,7 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
 
 /// The reasons not to choose this node as the survivor of one group, or of any.
 pub(super) fn warnings(findings: &Findings, only: Option<u64>) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = findings.warnings.clone();
     for (group, replica) in
         findings.groups.iter().filter(|(group, _)| only.is_none_or(|only| only == **group))
     {

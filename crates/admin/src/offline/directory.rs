@@ -22,6 +22,8 @@ pub(super) struct Findings {
     /// The files that a repair has renamed, with their sizes.
     pub(super) set_aside: BTreeMap<PathBuf, u64>,
     pub(super) problems: Vec<Problem>,
+    /// Damage that loses no data.
+    pub(super) warnings: Vec<String>,
     _lock: Option<fs::File>,
 }
 
@@ -39,14 +41,25 @@ impl Findings {
         let is_alone = findings.groups.len() == 1 && findings.problems.is_empty();
         let group = findings.groups.keys().next().copied().filter(|_| is_alone).unwrap_or(group);
         let store = source.store.clone().or_else(|| store::find(&findings.log));
-        if let Some(Err(problem)) = store.as_ref().map(|path| findings.read_store(path, group, verify)) {
-            findings.problems.push(problem);
+        let can_rebuild = findings.problems.is_empty()
+            && findings
+                .groups
+                .get(&group)
+                .is_some_and(|it| !it.is_quarantined && it.check_database(None).is_ok());
+        let is_missing = store.is_none() && store::has_existed(&findings.log);
+        match store.as_ref().map(|path| findings.read_store(path, group, verify)) {
+            Some(Err(problem)) if can_rebuild && problem.kind == Kind::Damaged => findings.problems.push(problem.remedy(
+                "move the store's file away and restart the node, which rebuilds it from the log; if a majority is lost, \
+                 run `recover` before the restart",
+            )),
+            Some(Err(problem)) => findings.problems.push(problem),
+            None if is_missing && can_rebuild => findings.warnings.push("store.redb is missing; a restart rebuilds it from the log".to_owned()),
+            _ => {}
         }
         for (id, _) in findings.groups.iter().filter(|(_, replica)| replica.needs_database) {
-            if *id == group && store.is_none() && store::has_existed(&findings.log) {
-                findings
-                    .problems
-                    .push(Kind::Damaged.because("store.redb is missing, and the log cannot rebuild it"));
+            if *id == group && is_missing {
+                let lost = Kind::Damaged.because("store.redb is missing, and the log cannot rebuild it");
+                findings.problems.extend((!can_rebuild).then_some(lost));
             } else if *id != group || store.is_none() {
                 let text = format!("group {id} keeps its state in a database, and only its log was read");
                 findings.problems.push(Kind::Unchecked.because(text));
@@ -103,7 +116,10 @@ impl Findings {
                     .because("its state is intact, but is from a newer release or is not Raft's")),
             };
             match replica {
-                Ok(replica) => drop(self.groups.insert(group, replica)),
+                Ok(replica) => {
+                    self.problems.extend(snapshot_problem(group, &replica));
+                    self.groups.insert(group, replica);
+                }
                 Err(problem)
                     if self.problems.iter().any(|known| problem.message.contains(&known.message)) => {}
                 Err(problem) => self.problems.push(problem.at(format_args!("group {group}"))),
@@ -119,7 +135,15 @@ impl Findings {
         }
         let store = self.store.insert(store::examine(path, verify)?);
         match self.groups.get(&group) {
-            Some(replica) => store.check_fit(replica),
+            Some(replica) => {
+                store.check_fit(replica)?;
+                if let Some(Problem { message, .. }) = snapshot_problem(group, replica) {
+                    self.problems.retain(|problem| problem.message != message);
+                    self.warnings
+                        .push(format!("the store covers a damaged snapshot, so no data is lost: {message}"));
+                }
+                Ok(())
+            }
             None if self.problems.is_empty() => Err(Kind::WrongPath
                 .because(format_args!("the log has no group {group} for the store"))
                 .remedy("name the store's group with --group")),
@@ -142,6 +166,10 @@ impl Findings {
     pub(super) fn fault(&self) -> Option<Problem> {
         self.problems.iter().find(|problem| problem.kind != Kind::Unchecked).cloned()
     }
+}
+
+fn snapshot_problem(group: u64, replica: &Replica) -> Option<Problem> {
+    Some(Kind::Damaged.because(replica.snapshot_damage.as_ref()?).at(format_args!("group {group}")))
 }
 
 fn list(directory: &Path) -> Result<Vec<String>, Problem> {

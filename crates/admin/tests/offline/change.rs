@@ -112,3 +112,49 @@ fn only_the_named_group_of_a_shared_log_changes() {
     let after = data.expect("verify raft-1", OK);
     assert!(after["groups"][0] == before["groups"][0] && after["groups"][1]["group"] == 5, "{after}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_and_a_log_stand_in_for_each_other() {
+    let data = Data::empty();
+    let serves = async |name| {
+        let kv = data.start_kv(name).await;
+        assert_eq!(kv.get("key").await.unwrap().unwrap().value, VALUE);
+        kv.shutdown().await;
+    };
+    let kv = data.start_kv("whole").await;
+    kv.put("key", VALUE).await.unwrap();
+    kv.shutdown().await;
+    // A member in memory leaves a snapshot with data.
+    let (log, mut config) = (Log::open(data.path("parts/log")).unwrap(), Config::new(1).bootstrap([1]));
+    config.snapshot_part_bytes = 64 << 10;
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let kv = Member::start_with(config, log, transport, Store::in_memory(), ServerConfig::default())
+        .await
+        .unwrap();
+    kv.put("key", VALUE).await.unwrap();
+    kv.put("large", vec![1; 100_000]).await.unwrap();
+    kv.node().snapshot().await.unwrap();
+    kv.shutdown().await;
+    serves("parts").await;
+
+    for name in ["whole", "parts"] {
+        let store = format!("{name}/store.redb");
+        data.edit(&store, |bytes| bytes[..8192].fill(0));
+        for command in ["verify", "recover"] {
+            let found = data.expect(&format!("{command} {name}"), DAMAGED);
+            assert!(found["problems"][0]["remedy"].as_str().unwrap().contains("file away"), "{found}");
+        }
+        fs::remove_file(data.path(&store)).unwrap();
+        data.expect(&format!("verify {name}"), OK);
+        serves(name).await;
+    }
+    for path in contents(&data.path("parts/log"))
+        .keys()
+        .filter_map(|path| path.to_str())
+        .filter(|path| path.contains("parts-0-p"))
+    {
+        data.edit(path, |bytes| bytes[60] ^= 1);
+    }
+    assert!(data.expect("recover parts --yes", DONE)["warnings"].to_string().contains("damaged snapshot"));
+    serves("parts").await;
+}

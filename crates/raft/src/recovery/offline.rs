@@ -40,6 +40,8 @@ pub struct Replica {
     pub needs_database: bool,
     /// What a storage wrapper has mixed into the upper half of a voter's store ID, or zero.
     pub store_tag: u64,
+    /// The corruption in a part of the snapshot. A database that covers the snapshot does without it.
+    pub snapshot_damage: Option<String>,
     has_snapshot_data: bool,
     configuration: Configuration,
     recovered: Recovered,
@@ -50,7 +52,7 @@ impl Replica {
     pub fn read(mut storage: impl Storage, verify: bool) -> Result<Self, StorageError> {
         let recovered = storage.recover()?;
         let configuration = recovered.latest_membership().map(configuration).transpose()?.unwrap_or_default();
-        let has_snapshot_data = read_snapshot(&mut storage, &recovered, verify)?;
+        let (has_snapshot_data, snapshot_damage) = read_snapshot(&mut storage, &recovered, verify)?;
         let files = storage.snapshot_files().map(|files| files.list()).transpose()?.unwrap_or_default();
 
         let (node, identity) = (owner(&recovered), Identity::read(&recovered.hard_state).unwrap_or_default());
@@ -80,10 +82,16 @@ impl Replica {
             is_fenced: identity.fenced,
             needs_database: !has_snapshot_data || files.iter().any(|name| name.starts_with(SESSIONS_PREFIX)),
             store_tag: tag.unwrap_or(0),
-            has_snapshot_data,
+            has_snapshot_data: has_snapshot_data && snapshot_damage.is_none(),
+            snapshot_damage,
             configuration,
             recovered,
         })
+    }
+
+    /// Whether both were read from the same state, with or without `verify`.
+    pub fn has_same_log(&self, other: &Self) -> bool {
+        self.recovered == other.recovered
     }
 
     /// Refuses a node that cannot have written this state.
@@ -115,22 +123,30 @@ impl Replica {
     }
 }
 
-/// Returns false if the snapshot's data was left to a database.
+/// Returns false if the snapshot's data was left to a database, and any corruption of its parts.
 fn read_snapshot(
     storage: &mut dyn Storage,
     recovered: &Recovered,
     verify: bool,
-) -> Result<bool, StorageError> {
-    let Some(meta) = recovered.snapshot.clone() else { return Ok(true) };
+) -> Result<(bool, Option<String>), StorageError> {
+    let Some(meta) = recovered.snapshot.clone() else { return Ok((true, None)) };
     match Snapshots::new(storage.snapshot_files(), BootId::default(), 0).open(meta, storage) {
         Ok(mut reader) if verify => {
             // The reader keeps its error for `finish`.
             let _ = io::copy(&mut reader, &mut io::sink());
-            reader.finish().map(|()| true)
+            let read = reader.finish();
+            match &read {
+                Err(error @ (StorageError::Damaged(what) | StorageError::Failed(what)))
+                    if error.is_corruption() =>
+                {
+                    Ok((true, Some(what.to_string())))
+                }
+                _ => read.map(|()| (true, None)),
+            }
         }
-        Ok(_) => Ok(true),
+        Ok(_) => Ok((true, None)),
         Err(ApplyError::Storage(error)) => Err(error),
-        Err(_) => Ok(false),
+        Err(_) => Ok((false, None)),
     }
 }
 
