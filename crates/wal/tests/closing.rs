@@ -73,6 +73,8 @@ fn deleted_segments_are_closed_on_other_threads_before_the_log_is_gone() {
         log.append(stream, index, &[7; 1000]).unwrap();
         log.commit().unwrap();
     }
+    // The first mark creates and closes an empty file.
+    log.mark().unwrap();
     let files = disk.0.names().len();
     disk.1.lock().unwrap().clear();
     log.remove_prefix(stream, 601).unwrap();
