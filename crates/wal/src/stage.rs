@@ -278,7 +278,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn plan_segment(&mut self, size: usize) -> Result<(), Error> {
+    pub(crate) fn plan_segment(&mut self, size: usize) -> Result<(), Error> {
         let last = self.segments.back().map_or(0, |segment| segment.sequence);
         let sequence = last.checked_add(1).ok_or(Error::Failed)?;
         self.segments.push_back(Segment {

@@ -105,6 +105,21 @@ impl<D: Disk> Log<D> {
         self.sync_head()
     }
 
+    /// Commits, and continues in a new segment. Only a segment that is no longer written can be retired, so call it after
+    /// a [scrub](Log::scrub) has found damage. Then remove the older records, and call [`maintain`](Log::maintain).
+    ///
+    /// # Errors
+    /// As [`commit`](Log::commit). On a full disk, later writes wait for the new segment.
+    #[doc(alias("roll", "rotate"))]
+    pub fn start_segment(&mut self) -> Result<(), Error> {
+        self.commit()?;
+        if self.stage.groups.is_empty() {
+            self.plan_segment(0)?;
+            self.stage_group(0)?;
+        }
+        self.commit()
+    }
+
     /// Commits, writes the [durability marker](Log::mark) if the disk has room for it, and closes the log.
     ///
     /// Dropping the log instead discards staged changes and writes no marker.

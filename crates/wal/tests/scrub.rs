@@ -68,3 +68,20 @@ fn zeros_over_the_last_commit_and_its_marker_are_damage() {
     assert!(Log::open(&directory).unwrap_err().is_corruption());
     assert_eq!(Salvage::scan(&Directory::open(&directory).unwrap()).unwrap().damage().len(), 1);
 }
+
+#[test]
+fn a_damaged_segment_is_retired_after_its_records_are_removed() {
+    let disk = SimulatedDisk::new(1);
+    let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
+    log.set_state(STREAM, b"vote").unwrap();
+    append(&mut log, 1..10);
+    assert!(disk.flip_bit("00000001.segment", 8 * 1500) && scrub(&log).is_err());
+    log.start_segment().unwrap();
+    append(&mut log, 10..11);
+    log.remove_prefix(STREAM, 10).unwrap();
+    log.maintain().unwrap();
+    scrub(&log).unwrap();
+    drop(log);
+    let log = Log::with_disk(disk, Config::default()).unwrap();
+    assert_eq!((log.range(STREAM), log.state(STREAM)), (10..11, Some("vote".into())));
+}
