@@ -50,6 +50,12 @@ pub(super) fn restore(
             .at(store.display())
             .remedy(MOVE_AWAY));
     }
+    // A node that looks for its log under `log` would start empty.
+    if groups().next().is_none() && log.join("store.redb.marker").exists() {
+        return Err(Kind::Refused.because("this is a store's directory").at(log.display()).remedy(
+            "name the directory that the node gives to `Log::open`, such as DIRECTORY/log; if it is this one, remove store.redb.marker",
+        ));
+    }
     let effects = vec![
         format!("All writes after entry {last}, where the backup ends, are lost."),
         "The old members cannot rejoin with their data. An on-disk state machine needs a new database."

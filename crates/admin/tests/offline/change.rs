@@ -101,6 +101,9 @@ async fn a_refused_restore_creates_nothing() {
         data.expect("restore old.backup moved --node 2 --group 5 --yes", REFUSED);
         data.expect("restore old.backup old/log --node 1 --yes", REFUSED);
     });
+    fs::remove_file(data.path("old/store.redb")).unwrap();
+    data.unchanged("", || drop(data.expect("restore old.backup old --node 1 --yes", REFUSED)));
+    data.expect("restore old.backup old/log --node 1 --yes", DONE);
 }
 
 #[test]
