@@ -205,6 +205,10 @@ impl DiskStateMachine for Machine {
         self.state.tables.damage().map_or(Ok(()), Damage::check)
     }
 
+    fn keep_copy(&mut self) -> io::Result<()> {
+        self.state.tables.database.as_ref().map_or(Ok(()), |database| database.keep_copy())
+    }
+
     fn is_at_known_path(&self) -> bool {
         self.is_at_known_path
     }

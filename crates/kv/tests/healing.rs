@@ -4,7 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_kv::raft::StateMachine;
 use quorate_kv::raft::recovery::Backup;
+use quorate_kv::raft::state_machine::Checkpoint;
 use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
@@ -99,4 +101,35 @@ async fn a_marker_does_not_hinder_a_restore_or_a_new_start() {
         fs::remove_dir_all(&log).and_then(|()| fs::remove_file(&store)).unwrap();
         assert!(store.with_extension("marker").exists());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_a_majority_contradicts_is_kept() {
+    let (directory, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1.into()));
+    let mut members = Vec::new();
+    for id in 1..=3 {
+        let config = Config::new(id).members((1..=3u64).map(|id| (id, format!("memory:{id}"))));
+        let mut store = Store::open_healing(directory.path().join(format!("store{id}")), 0).unwrap();
+        // This one starts with other rows, which pass its own checks.
+        if id == 3 {
+            let disk = store.as_disk().unwrap();
+            disk.restore(&mut &other_state().await[..]).unwrap();
+            disk.commit(&Checkpoint::default(), true).unwrap();
+        }
+        let log = Log::open_healing(directory.path().join(format!("log{id}"))).unwrap();
+        let transport = Arc::new(network.join(id.into()));
+        members
+            .push(Member::start_with(config, log, transport, store, ServerConfig::default()).await.unwrap());
+    }
+    sleep(30 * SECOND).await;
+    assert_eq!(members[2].get("only here").await, Ok(None));
+    let kept = Store::open(directory.path().join("store3.damaged-1"), 0).unwrap().snapshot();
+    assert!(kept.windows(9).any(|window| window == b"only here"));
+}
+
+async fn other_state() -> Vec<u8> {
+    let directory = tempfile::tempdir().unwrap();
+    let member = start(&MemoryNetwork::new(1.into()), directory.path(), 1, 1).await;
+    member.put("only here", "").await.unwrap();
+    member.node().local(|store| store.snapshot().into()).await.unwrap()
 }

@@ -49,7 +49,6 @@ use crate::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::feed::buffer::Buffer;
 use crate::links::{Inbox, Links, addresses};
 use crate::read_token::ReadToken;
-use crate::seed::Doubt;
 use crate::state_machine::StateMachine;
 use crate::status::Availability;
 use crate::storage::{HealthCheck, Storage};
@@ -93,8 +92,8 @@ pub(crate) struct Running<S: StateMachine> {
 pub(crate) struct Opened {
     pub(crate) storage: Box<dyn Storage>,
     pub(crate) check: Option<HealthCheck>,
-    /// Why the recovery of a log that heals has failed.
-    pub(crate) damage: Option<String>,
+    /// Set if the recovery of a log that heals has failed.
+    pub(crate) damage: Option<Damage>,
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
@@ -108,8 +107,8 @@ pub(crate) fn start<S: StateMachine>(
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
     core.run_in_node(healer.is_some());
-    if let Some(cause) = damage {
-        core.handle(Time::ZERO, Damage::LogFailed(cause).into());
+    if let Some(damage) = damage {
+        core.handle(Time::ZERO, damage.into());
     }
     // The first hellos carry the clock.
     core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
@@ -211,12 +210,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
-            Request::Seed(SeedRequest::Emit(event)) => {
-                if let Event::Waiting(Doubt::ClusterMissing(_)) = event {
-                    cx.core_mut().cluster_is_missing();
-                }
-                self.observer.event(event);
-            }
+            Request::Seed(SeedRequest::ClusterMissing) => cx.core_mut().cluster_is_missing(),
+            Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
         }
     }
 
@@ -251,6 +246,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 }
                 cx.submit(DiskJob::Heal(step));
             }
+            EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => self.ask(Job::KeepState),
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
             EngineOutput::SyncStateMachine => self.ask(Job::Sync),
             EngineOutput::Digest => self.ask(Job::Digest),

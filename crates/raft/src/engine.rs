@@ -260,8 +260,8 @@ impl Engine {
         if is_from_backup && has_data && applier.instance() != state.identity().instance {
             return Err(Misconfiguration::RestoreOverStateMachine);
         }
-        if applier.on_disk && !has_data && snapshot == 0 {
-            // A new database replays the whole log.
+        if applier.on_disk && !has_data && snapshot == 0 && state.log.last() > 0 {
+            // A new database replays the whole log. An empty log stays in quarantine, which binds it to its cluster.
             state.record_quarantine(false);
         }
         let is_behind = applied.index < snapshot;
@@ -319,6 +319,7 @@ impl Engine {
             application_version: committed.application_version(),
             has_bincode_data: self.snapshots.has_bincode_data(state),
             has_damaged_log: self.has_damaged_log(),
+            is_disputed: self.is_disputed(),
             availability: self.readiness.availability(
                 state,
                 self.snapshots.download_progress(),

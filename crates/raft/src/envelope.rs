@@ -153,6 +153,8 @@ pub(crate) enum Repair {
     Confirmed(BootId),
     /// Any member's answer that too many voters have lost their logs.
     MajorityLost(BootId),
+    /// From a leader: some replicas differ, and no quorum agrees with either.
+    Disputed,
 }
 
 /// Introduces a node to a peer that it has no working contact with.

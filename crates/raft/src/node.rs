@@ -25,6 +25,7 @@ use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::seed::{self, Seeding};
 use crate::driver::{self, Gauge, Opened, Quota, RaftHost, Running, Stop, StopReason};
+use crate::engine::tasks::Damage;
 use crate::engine::{Applier, Engine, Event, Status};
 use crate::error::{SettingError, StartError};
 use crate::feed::buffer::Buffer;
@@ -424,10 +425,11 @@ fn open(mut storage: Box<dyn Storage>) -> Result<(Opened, Recovered), StorageErr
         }
         Err(error) => error,
     };
-    let damage = error.corrupt_data().map(str::to_owned);
-    let check = damage.as_ref().and_then(|_| storage.health_check());
-    let identity = check.as_ref().and_then(HealthCheck::healer).and_then(|(log, group)| log.identity(group));
-    let hard_state = identity.ok_or(error)?.replacement(0);
+    let cause = error.corrupt_data().map(str::to_owned);
+    let check = cause.as_ref().and_then(|_| storage.health_check());
+    let recorded = check.as_ref().and_then(HealthCheck::healer).and_then(|(log, group)| log.identity(group));
+    let (cause, (identity, voters)) = cause.zip(recorded).ok_or(error)?;
+    let (damage, hard_state) = (Some(Damage::LogUnopened(cause, voters)), identity.replacement(0));
     Ok((Opened { storage, check, damage }, Recovered { hard_state, ..Recovered::default() }))
 }
 

@@ -173,6 +173,10 @@ impl Database for Disk {
         Ok(digest)
     }
 
+    fn keep_copy(&self) -> io::Result<()> {
+        self.files.keep_copy()
+    }
+
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
         if let Some((next, extra)) = self.recheck.clone() {
             self.finish_write()?;

@@ -193,6 +193,7 @@ impl<S: StateMachine> Worker<S> {
         Ok(match job {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
+            Job::KeepState => self.aside(applier, none, Applier::keep_state).await?.0,
             Job::DropEvents => {
                 self.feed.restart(applier.applied().index);
                 applier

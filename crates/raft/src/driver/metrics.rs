@@ -97,9 +97,10 @@ impl Drop for Metrics {
 
 type Reading = fn(&Status) -> u64;
 
-const STATUS: [(&str, Reading); 11] = [
+const STATUS: [(&str, Reading); 12] = [
     ("quorate_raft_is_quarantined", |status| (status.availability == Availability::Quarantined).into()),
     ("quorate_raft_has_damaged_log", |status| status.has_damaged_log.into()),
+    ("quorate_raft_is_disputed", |status| status.is_disputed.into()),
     ("quorate_raft_term", |status| status.term),
     ("quorate_raft_has_leader", |status| status.leader.is_some().into()),
     ("quorate_raft_is_leader", |status| (status.leader == Some(status.node)).into()),

@@ -36,6 +36,8 @@ pub(crate) enum SeedRequest {
     Own(JoinHandle<()>),
     Overview(oneshot::Sender<Overview>),
     Form(Formation),
+    /// All expected processes have answered, and none has a log.
+    ClusterMissing,
     Emit(Event),
 }
 

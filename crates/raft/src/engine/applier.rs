@@ -414,6 +414,11 @@ impl<S: StateMachine> Applier<S> {
         self.machine.as_disk().map_or(Ok(()), |disk| disk.check_damage().map_err(ApplyError::database))
     }
 
+    pub(crate) fn keep_state(&mut self) -> Result<(), ApplyError> {
+        self.commit(true)?;
+        self.machine.as_disk().map_or(Ok(()), |disk| disk.keep_copy().map_err(ApplyError::database))
+    }
+
     pub(crate) fn has_known_path(&mut self) -> bool {
         self.machine.as_disk().is_some_and(|disk| disk.is_at_known_path())
     }

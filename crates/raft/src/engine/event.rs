@@ -91,7 +91,8 @@ pub enum Event {
     #[doc(alias("corruption", "inconsistency"))]
     #[non_exhaustive]
     Diverged {
-        /// The replica that differs from the most common state or, in a tie, from the leader's.
+        /// The replica that differs from the most common state or, in a tie, from the leader's. With
+        /// [`quarantine`](crate::Config::quarantine), both sides are named unless a majority agrees with one.
         node: NodeId,
         /// The last applied entry when the states were compared.
         index: Index,

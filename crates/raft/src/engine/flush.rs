@@ -29,6 +29,7 @@ impl Engine {
         self.state.seal_write();
         if self.state.is_leader() {
             if self.state.attachment.has_digest && self.verification.advance(&mut self.state, &self.sleep) {
+                self.repairs.get_or_insert_default();
                 self.wake(false);
                 if let Some(index) = self.verification.take_own_contradiction() {
                     self.contradicted(index);

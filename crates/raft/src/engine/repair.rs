@@ -21,6 +21,7 @@ use self::suspension::Suspension;
 use super::handshake::Sender;
 use super::state::Attachment;
 use super::tasks::{Damage, HealStep, Task};
+use super::verification::dispute;
 use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
 use crate::envelope::{Control, Envelope, LogState, Repair};
@@ -35,6 +36,10 @@ pub(super) struct Repairs {
     quarantine: Quarantine,
     confirmations: Confirmations,
     log_damage: Option<String>,
+    /// The last entry when that was found, until a snapshot of it is requested.
+    damaged_through: Option<Index>,
+    /// Until when the leader's report of a dispute holds.
+    disputed_until: Option<Time>,
     suspension: Option<Suspension>,
     corrupt_snapshot: Option<Index>,
     /// The applied index of a database that was in quarantine at the start.
@@ -46,6 +51,13 @@ impl Engine {
         self.repairs.as_ref().is_some_and(|repairs| repairs.log_damage.is_some())
     }
 
+    /// Whether replicas are known to differ, with no quorum on either side.
+    pub(super) fn is_disputed(&self) -> bool {
+        self.repairs
+            .as_ref()
+            .is_some_and(|repairs| repairs.disputed_until.is_some() || dispute::is_open(&self.state))
+    }
+
     pub(super) fn is_suspended(&self) -> bool {
         self.repairs.as_ref().is_some_and(|repairs| repairs.suspension.is_some())
     }
@@ -54,7 +66,8 @@ impl Engine {
     pub(super) fn repair_deadline(&self) -> Option<Time> {
         let (repairs, state) = (self.repairs.as_ref()?, &self.state);
         let is_healing = state.attachment.heals && repairs.log_damage.is_some();
-        (is_healing || state.is_quarantined() || self.snapshots.required() > state.log.snapshot().index)
+        let needs_snapshot = self.snapshots.required() > state.log.snapshot().index;
+        (is_healing || needs_snapshot || state.is_quarantined() || self.is_disputed())
             .then_some(repairs.deadline)
     }
 
@@ -68,7 +81,11 @@ impl Engine {
                 self.state.event(Event::LogSetAside);
             }
             _ if repairs.suspension.is_some() => return,
-            Damage::LogFailed(cause) => self.suspend(cause),
+            Damage::LogFailed(cause) => {
+                let voters = state.configuration().voters.keys().copied().collect();
+                self.suspend(cause, voters);
+            }
+            Damage::LogUnopened(cause, voters) => self.suspend(cause, voters),
             Damage::NotHealable(cause) => {
                 state.attachment.heals = false;
                 state.event(Event::Damaged { cause });
@@ -87,10 +104,18 @@ impl Engine {
             }
             Damage::Log(damage) => {
                 let was_damaged = std::mem::replace(&mut repairs.log_damage, damage.clone()).is_some();
-                let Some(cause) = damage.filter(|_| !was_damaged) else { return };
-                // The node then never needs to read the entries.
-                self.snapshots.require_without_log(state.log.commit());
-                state.event(Event::Damaged { cause });
+                // Once the entries are discarded, the node never reads them, and the log can retire their segment.
+                if let Some(cause) = damage.filter(|_| !was_damaged) {
+                    repairs.damaged_through =
+                        Some(state.log.last()).filter(|last| *last > state.log.commit());
+                    self.snapshots.require_without_log(state.log.commit());
+                    state.event(Event::Damaged { cause });
+                } else if let Some(last) = repairs.damaged_through.take_if(|last| *last <= state.log.commit())
+                {
+                    self.snapshots.require_without_log(last);
+                } else {
+                    return;
+                }
             }
         }
         self.wake(true);
@@ -140,13 +165,13 @@ impl Engine {
             || self.repairs.get_or_insert_default().quarantine.may_campaign(&self.state)
     }
 
-    fn suspend(&mut self, cause: String) {
+    fn suspend(&mut self, cause: String, voters: Vec<NodeId>) {
         if self.state.identity().instance.is_none() {
             return self.state.stop(Misconfiguration::Unrepairable { damage: cause });
         }
         self.quarantine(cause.clone());
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
-        repairs.suspension = Some(Suspension::new(state));
+        repairs.suspension = Some(Suspension::new(state, voters));
         repairs.log_damage = Some(cause.clone());
         let hard_state = state.identity().replacement(state.unique());
         self.restart(Recovered { hard_state, ..Recovered::default() });
@@ -178,17 +203,24 @@ impl Engine {
     pub(super) fn continue_repair(&mut self) {
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
         repairs.deadline = state.now + state.config.election_timeout_min;
+        repairs.disputed_until.take_if(|until| *until <= state.now);
         if let Some(suspension) = &mut repairs.suspension {
             if !suspension.ask(state) {
                 let cause = repairs.log_damage.as_deref().unwrap_or_default();
                 state.stop(Misconfiguration::Unrepairable {
-                    damage: format!("a group on its log has no quorum without it; {cause}"),
+                    damage: format!("too many voters have lost their logs; here, {cause}"),
                 });
             }
             return;
         }
         if state.is_quarantined() {
             repairs.quarantine.announce(state);
+        }
+        if dispute::is_open(state) {
+            state
+                .peers()
+                .into_iter()
+                .for_each(|peer| state.send_control(peer, Control::Repair(Repair::Disputed)));
         }
         let is_stuck = state.leadership().is_some_and(|leadership| leadership.quorum_needs_snapshot(state));
         if is_stuck && repairs.corrupt_snapshot == Some(self.applying.dispatched()) {
@@ -230,7 +262,7 @@ impl Engine {
             .is_none_or(|suspension| suspension.admit(&self.state, from, envelope))
     }
 
-    /// No process behind the seed has this cluster's log.
+    /// All processes that the seed expects have answered, and none has this cluster's log.
     #[cfg(feature = "driver")]
     pub(crate) fn cluster_is_missing(&mut self) {
         if let Some(suspension) = self.repairs.as_mut().and_then(|repairs| repairs.suspension.as_mut()) {
@@ -251,7 +283,6 @@ impl Engine {
                 if boot == state.boot && (from_leader || suspension.is_some()) =>
             {
                 let (is_suspended, valid_for) = (suspension.is_some(), memory(state).saturating_mul(2));
-                suspension.iter_mut().for_each(|suspension| suspension.confirmed(state));
                 state.outbox.push(Task::Heal(HealStep::Confirmed { is_suspended, valid_for }));
             }
             (Repair::MajorityLost(boot), Some(suspension)) if boot == state.boot => {
@@ -284,6 +315,9 @@ impl Engine {
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
+            (Repair::Disputed, None) if from_leader => {
+                repairs.disputed_until = Some(state.now + memory(state));
+            }
             _ => {}
         }
     }
@@ -292,6 +326,7 @@ impl Engine {
         if self.state.config.quarantine && self.verification.gave_digest_at(index) {
             self.quarantine(format!("a majority has another state at entry {index}"));
             self.state.record_quarantine(true);
+            self.state.outbox.push(Task::KeepState);
         }
     }
 }

@@ -43,6 +43,9 @@ pub struct Status {
     pub availability: Availability,
     /// Whether its log is known to be corrupt, so that it would not open again.
     pub has_damaged_log: bool,
+    /// With [`quarantine`](crate::Config::quarantine): whether the replicas' states are known to differ, and no majority
+    /// agrees with either. They still answer calls, and some answers may be wrong.
+    pub is_disputed: bool,
 }
 
 /// Whether a node can answer proposals and linearizable reads, as far as it knows.

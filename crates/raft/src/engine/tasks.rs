@@ -29,6 +29,8 @@ pub(crate) enum Task {
     /// Only `Node` carries it out, and only its own inputs lead to it.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     Heal(HealStep),
+    /// Has the state machine keep a copy of a state that a majority contradicts. Only `Node` carries it out.
+    KeepState,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +54,8 @@ pub(crate) enum Damage {
     Log(Option<String>),
     /// A log that heals cannot be used any more.
     LogFailed(String),
+    /// Such a log did not open. It last had these voters.
+    LogUnopened(String, Vec<NodeId>),
     /// Such a log still works, but will not be replaced.
     NotHealable(String),
     /// Such a log has been replaced.

@@ -28,6 +28,8 @@ pub(super) struct Verification {
     round: Option<Box<Round>>,
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
+    /// The peers that have started since they were last asked, and when.
+    restarted: BTreeMap<NodeId, Time>,
     /// The index of the last round.
     last: Index,
     /// The earliest time for the next round by the config, and by the cost of a digest.
@@ -91,8 +93,14 @@ impl Round {
 
 impl Verification {
     /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
-    pub(super) fn peer_restarted(&mut self, node: NodeId) {
+    /// With quarantine, that happens as soon as it has caught up.
+    pub(super) fn peer_restarted(&mut self, state: &State, node: NodeId) {
         self.verified.remove(&node);
+        if state.config.quarantine
+            && state.leadership().is_some_and(|leadership| leadership.peer(node).is_some())
+        {
+            self.restarted.insert(node, state.now);
+        }
     }
 
     pub(super) fn gave_digest_at(&self, index: Index) -> bool {
@@ -125,9 +133,15 @@ impl Verification {
             && (self.judged != state.term() || dispute::holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
+            let is_back = |(node, since): (&NodeId, &Time)| {
+                leadership
+                    .peer(*node)
+                    .is_none_or(|peer| peer.heard > Some(*since) && peer.matched >= state.log.commit())
+            };
             // A group that is about to sleep has no later chance.
             let is_due = self.next_round.max(state.started + interval) <= state.now
-                || (self.last != index && sleep.is_idle(state));
+                || (self.last != index && sleep.is_idle(state))
+                || self.restarted.iter().any(is_back);
             let is_due = (is_due && self.affordable <= state.now)
                 || (is_urgent && leadership.has_committed_in_term(state) && leadership.reaches_quorum(state));
             if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
@@ -135,6 +149,7 @@ impl Verification {
             }
             if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
                 self.last = index;
+                self.restarted.retain(|node, since| !is_back((node, since)));
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
                 self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
                 broadcast(state, &Control::Verify(index));
@@ -154,12 +169,15 @@ impl Verification {
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
-        let (index, outliers) = (round.index, round.outliers(state.node()));
+        let (index, mut outliers) = (round.index, round.outliers(state.node()));
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
         let is_repaired = self
             .round
             .take()
             .is_some_and(|round| state.config.quarantine && self.judge(state, &round, is_complete));
+        if !outliers.is_empty() && !outliers.contains(&state.node()) && dispute::is_open(state) {
+            outliers.push(state.node());
+        }
         let is_silent =
             outliers.is_empty() || (state.config.quarantine && !is_repaired && state.now < self.next_alarm);
         if !is_silent {

@@ -29,8 +29,9 @@ impl<S: StateMachine> Handle for Node<S> {
         self.0.driver.events(Node::events(self).into())
     }
 
-    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log. It sends no message, so a partition is noticed
-    /// after an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
+    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log and no
+    /// [dispute](Status::is_disputed). It sends no message, so a partition is noticed after an election timeout,
+    /// and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     ///
     /// With an [autopilot](crate::seed::Autopilot), a process that starts without a vote first waits until it has one, or
     /// is a stable spare beside a full set of voters. It is then safe to stop another node.
@@ -39,9 +40,15 @@ impl<S: StateMachine> Handle for Node<S> {
         let status = Node::status(self);
         if status.has_damaged_log {
             return Err(Unhealthy::new(
-                "this node's log is corrupt; with `Log::open_healing` it is replaced once a majority works without this \
-                 node, and otherwise start the node on an empty directory; if no majority is intact, use \
-                 `quorate-admin recover` or restore a backup",
+                "this node's log is corrupt and may not open again, so take a backup before you stop the node; with \
+                 `Log::open_healing` it is replaced once a majority works without this node, and otherwise start the node \
+                 on an empty directory; if no majority is intact, use `quorate-admin recover` or restore a backup",
+            ));
+        }
+        if status.is_disputed {
+            return Err(Unhealthy::new(
+                "the replicas' states differ and no majority agrees with either, so answers may be wrong; start the missing \
+                 voters, or back up each replica and then remove the wrong one or `quorate-admin recover` the correct one",
             ));
         }
         if let Some(doubt) = self.doubt().filter(|_| status.availability != Availability::Quarantined) {

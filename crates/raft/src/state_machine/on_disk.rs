@@ -104,6 +104,12 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Keeps a copy of the database, because a majority contradicts it and [`restore`](Self::restore) will overwrite it. The
+    /// majority can be wrong. It follows a commit with `sync`. The default keeps nothing.
+    fn keep_copy(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether the database is known to have been at this path before, so that an empty or outdated one is damage and not a
     /// wrong path. The default is `false`. Called once.
     fn is_at_known_path(&self) -> bool {

@@ -2,6 +2,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::NodeId;
+
 use super::StorageError;
 use crate::identity::Identity;
 
@@ -35,8 +37,8 @@ pub(crate) trait Maintenance: Send + Sync {
     /// Whether a corrupt log may be set aside. It does not block.
     fn heals(&self) -> bool;
 
-    /// A group's node and cluster, from outside the log.
-    fn identity(&self, group: u64) -> Option<Identity>;
+    /// A group's node and cluster, and its last voters if they are known, from outside the log.
+    fn identity(&self, group: u64) -> Option<(Identity, Vec<NodeId>)>;
 
     /// Records for a while that a group has a quorum without this log, and whether its node has stopped using the log. Once all
     /// groups have the quorum, the log fails. Once all have also stopped, it is replaced. Returns whether the log is sound.
@@ -50,7 +52,6 @@ pub(crate) struct Findings {
     pub(crate) log: Option<String>,
     /// Whether the previous tick reported some.
     pub(crate) was_damaged: bool,
-
     /// A group's corrupt snapshot file.
     pub(crate) snapshot: Option<(u64, String)>,
     /// Why a file could not be verified.

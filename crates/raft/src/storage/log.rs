@@ -27,8 +27,9 @@ use super::{
     HardState, HealthCheck, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageClaim,
     StorageError, Write,
 };
-use crate::entry::{Entry, EntryId, Index};
+use crate::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::identity::Identity;
+use crate::membership::Configuration;
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///
@@ -293,7 +294,22 @@ impl<D: Disk> Log<D> {
             wal.append_parts(stream, entry.id.index, &[&head, &payload]).map_err(failed)?;
             self.outline.append(entry);
         }
+        let is_membership = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
+        if write.snapshot.is_some()
+            || write.truncate_from.is_some()
+            || write.entries.iter().any(is_membership)
+        {
+            self.record_voters()?;
+        }
         Ok(())
+    }
+
+    fn record_voters(&self) -> Result<(), StorageError> {
+        let Some(healer) = &self.shared.device.healer else { return Ok(()) };
+        let membership = self.outline.membership().or(self.snapshot.as_ref().map(|meta| &meta.membership));
+        let configuration = membership.and_then(|membership| Configuration::from_membership(membership).ok());
+        let voters = configuration.iter().flat_map(|configuration| configuration.voters.keys().copied());
+        lock(healer).record_voters(self.group, voters.collect())
     }
 
     fn put_state(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
@@ -368,6 +384,7 @@ impl<D: Disk> Log<D> {
             self.drop_discarded(wal)?;
         }
         wal.commit().map_err(failed)?;
+        self.record_voters()?;
         Ok(self.outline.recovered(wal.store_id(), self.hard.clone(), self.snapshot.clone()))
     }
 

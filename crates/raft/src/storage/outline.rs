@@ -85,6 +85,12 @@ impl Outline {
         self.memberships.retain(|(index, _)| *index > through);
     }
 
+    /// The last membership entry.
+    #[cfg(feature = "wal")]
+    pub(super) fn membership(&self) -> Option<&Membership> {
+        self.memberships.last().map(|(_, membership)| membership)
+    }
+
     /// Builds the result of a recovery.
     pub(super) fn recovered(
         &self,

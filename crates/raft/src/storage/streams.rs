@@ -159,7 +159,7 @@ impl Snapshots {
             }
             (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
             (Task::Remove, Some(files)) => remove(files),
-            (Task::Heal(_), _) | (_, None) => Ok(None),
+            (Task::Heal(_) | Task::KeepState, _) | (_, None) => Ok(None),
         }
     }
 

@@ -1,88 +1,10 @@
-use quorate_raft::error::{ProposeError, ReadError};
-use quorate_raft::status::Availability;
-use quorate_raft::{Handle, Log, Node};
-use quorate_sim::Seeds;
-use quorate_sim::driver::{self, Plan};
+use quorate_raft::{Change, Event, Handle, Log, Node};
 use quorate_wal::Disk;
 use tokio::time::sleep;
 
 use super::list::{DATABASE, List};
-use super::{Cluster, Hosts, SECOND, disk, failure, is_sound, kill, nodes, until};
-
-/// Runs a case on an idle cluster that holds the numbers below 30, with node 1 as its leader.
-fn case(hosts: impl Fn() -> Hosts + Sync, steps: impl AsyncFn(&Cluster) + Sync) {
-    Seeds::from_env(0..2, "cargo test -p quorate-raft repair").unwrap().check(|run| {
-        driver::simulate(run, &Plan::default(), hosts(), async |cluster| {
-            until(&cluster, "formed", is_sound).await;
-            node(&cluster, 1).transfer_leadership(1).await.unwrap();
-            write(&cluster, 1, 0..30).await;
-            sleep(3 * SECOND).await;
-            Box::pin(steps(&cluster)).await;
-            Ok(())
-        })
-    });
-}
-
-fn healing() -> Hosts {
-    Hosts { heals: true.into(), ..Hosts::default() }
-}
-
-fn quarantining() -> Hosts {
-    Hosts { quarantines: true, ..Hosts::default() }
-}
-
-fn node(cluster: &Cluster, id: u64) -> Node<List> {
-    nodes(cluster, id).remove(0)
-}
-
-async fn write(cluster: &Cluster, id: u64, values: std::ops::Range<u64>) {
-    for value in values {
-        node(cluster, id).propose(value).await.unwrap();
-    }
-}
-
-async fn all_hold(cluster: &Cluster, count: u64) {
-    until(cluster, "sound", is_sound).await;
-    for id in 1..=3 {
-        assert_eq!(
-            node(cluster, id).read(|list| list.values().unwrap()).await.unwrap(),
-            Vec::from_iter(0..count)
-        );
-    }
-}
-
-/// Flips a bit in the middle of the written part of the first file whose name contains `part`.
-fn flip(cluster: &Cluster, id: u64, part: &str) {
-    let disk = disk(cluster, id);
-    let name =
-        disk.names().into_iter().find(|name| name.contains(part) && !name.contains(".damaged")).unwrap();
-    let end = disk.contents(&name).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
-    assert!(disk.flip_bit(&name, 4 * end as u64));
-}
-
-async fn restart_damaged(cluster: &Cluster, id: u64, part: &str) {
-    kill(cluster, id);
-    flip(cluster, id, part);
-    cluster.start(id).await.unwrap();
-}
-
-fn has_set_aside(cluster: &Cluster, id: u64) -> bool {
-    disk(cluster, id).names().iter().any(|name| name.contains(".damaged-"))
-}
-
-async fn replace_disk(cluster: &Cluster, id: u64) {
-    cluster.crash(id);
-    cluster.program().disks.borrow_mut().remove(&id.into());
-    cluster.start(id).await.unwrap();
-}
-
-async fn diverge(cluster: &Cluster, id: u64) {
-    node(cluster, id).local(|list| list.tail.lock().unwrap()[0] = 9000).await.unwrap();
-}
-
-async fn quarantined(cluster: &Cluster, id: u64) {
-    node(cluster, id).wait(|status| status.availability == Availability::Quarantined).await.unwrap();
-}
+use super::steps::*;
+use super::{Hosts, SECOND, disk, failure, kill, nodes, until};
 
 #[test]
 fn a_leader_writes_a_new_snapshot_when_its_own_is_corrupt() {
@@ -111,53 +33,6 @@ fn the_scrub_has_idle_nodes_rewrite_their_snapshots() {
         all_hold(cluster, 30).await;
         assert!(!(1..=3).any(|id| has_set_aside(cluster, id)));
     });
-}
-
-#[test]
-fn a_diverged_replica_is_quarantined_across_a_restart_and_rebuilt() {
-    for id in [1, 3] {
-        case(quarantining, async |cluster| {
-            for (value, restarts) in [(30, false), (31, true)] {
-                diverge(cluster, id).await;
-                write(cluster, 2, value..value + 1).await;
-                quarantined(cluster, id).await;
-                if restarts {
-                    sleep(SECOND / 10).await;
-                    cluster.crash(id);
-                    cluster.start(id).await.unwrap();
-                }
-                let node = node(cluster, id);
-                assert!(node.health().unwrap_err().to_string().contains("quarantined"));
-                let answers = tokio::join!(node.local(|_| ()), node.backup(), node.propose(99));
-                assert_eq!(
-                    answers,
-                    (
-                        Err(ReadError::Quarantined),
-                        Err(ReadError::Quarantined),
-                        Err(ProposeError::Quarantined)
-                    )
-                );
-                all_hold(cluster, value + 1).await;
-            }
-        });
-    }
-}
-
-#[test]
-fn a_diverged_leader_seeds_no_new_disk() {
-    for pause in [0, 5] {
-        case(quarantining, async |cluster| {
-            cluster.crash(3);
-            diverge(cluster, 1).await;
-            write(cluster, 1, 30..60).await;
-            sleep(pause * SECOND).await;
-            replace_disk(cluster, 3).await;
-            sleep(10 * SECOND).await;
-            cluster.crash(2);
-            sleep(5 * SECOND).await;
-            assert_eq!(node(cluster, 3).status().applied, 0);
-        });
-    }
 }
 
 #[test]
@@ -219,13 +94,55 @@ fn nodes_that_have_only_their_identities_left_do_not_bootstrap() {
 
 #[test]
 fn a_damaged_node_outlasts_the_absence_of_all_peers() {
-    case(healing, async |cluster| {
-        (1..=2).for_each(|id| cluster.crash(id));
-        restart_damaged(cluster, 3, "store").await;
-        sleep(30 * SECOND).await;
-        cluster.heal().await.unwrap();
-        all_hold(cluster, 30).await;
-    });
+    for (has_seed, lists_no_peer) in [(false, false), (false, true), (true, true)] {
+        case(
+            || Hosts { has_seed, ..healing() },
+            async |cluster| {
+                cluster.program().lists_no_peer.set(lists_no_peer);
+                (1..=2).for_each(|id| cluster.crash(id));
+                restart_damaged(cluster, 3, "store").await;
+                sleep(30 * SECOND).await;
+                cluster.heal().await.unwrap();
+                all_hold(cluster, 30).await;
+            },
+        );
+    }
+}
+
+#[test]
+fn a_shared_log_waits_for_a_group_whose_peer_is_down() {
+    case(
+        || Hosts { has_second_group: true, ..healing() },
+        async |cluster| {
+            nodes(cluster, 2)[1].shutdown().await;
+            restart_damaged(cluster, 3, "store").await;
+            sleep(30 * SECOND).await;
+            assert_eq!((failure(cluster, 3), has_set_aside(cluster, 3)), (None, false));
+            cluster.crash(2);
+            cluster.heal().await.unwrap();
+            all_hold(cluster, 30).await;
+        },
+    );
+}
+
+#[test]
+fn a_node_that_restarts_during_its_repair_joins_no_other_cluster() {
+    case(
+        || Hosts { is_on_disk: true, ..healing() },
+        async |cluster| {
+            restart_damaged(cluster, 3, "store").await;
+            let mut events = Handle::events(&node(cluster, 3));
+            while !matches!(events.next().await.unwrap(), Ok(Event::LogSetAside)) {}
+            (1..=3).for_each(|id| kill(cluster, id));
+            disk(cluster, 3).remove(DATABASE).unwrap();
+            let log = Log::with_disk(disk(cluster, 1), quorate_wal::Config::with_segment_bytes(16 << 10));
+            quorate_raft::recovery::force_recover(log.unwrap(), 1).unwrap();
+            cluster.start(1).await.unwrap();
+            cluster.start(3).await.unwrap();
+            assert!(node(cluster, 1).change_members(Change::new().add_voter(3, "memory:3")).await.is_err());
+            assert_eq!(node(cluster, 3).status().last.index, 0);
+        },
+    );
 }
 
 #[test]
@@ -382,11 +299,14 @@ fn a_newer_format_a_stray_file_and_an_io_error_are_not_damage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plain_log_marks_its_end_when_idle_and_reports_what_its_scrub_finds() {
+async fn a_plain_log_marks_its_end_when_idle_and_retires_a_segment_that_its_scrub_finds_damaged() {
     let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
-    let (config, log) = (quorate_raft::Config::new(1).bootstrap([1]), Log::open(&directory).unwrap());
-    let node = Node::start(config, log, List::new(None), transport).await.unwrap();
+    let start = async || {
+        let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
+        let (config, log) = (quorate_raft::Config::new(1).bootstrap([1]), Log::open(&directory).unwrap());
+        Node::start(config, log, List::new(None), transport).await.unwrap()
+    };
+    let node = start().await;
     node.propose(7).await.unwrap();
     let segment = directory.path().join("00000001.segment");
     let end = std::fs::read(&segment).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
@@ -400,7 +320,11 @@ async fn a_plain_log_marks_its_end_when_idle_and_reports_what_its_scrub_finds() 
     }
     assert!(Log::open(&copy).unwrap_err().is_corruption());
 
-    sleep(70 * SECOND).await;
+    node.wait(|status| status.has_damaged_log).await.unwrap();
     assert!(node.health().unwrap_err().to_string().contains("log is corrupt"));
     assert_eq!(node.propose(8).await, Ok(1));
+    sleep(70 * SECOND).await;
+    node.health().unwrap();
+    node.shutdown().await;
+    assert_eq!(start().await.read(|list| list.values().unwrap()).await.unwrap(), [7, 8]);
 }

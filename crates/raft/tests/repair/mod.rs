@@ -3,8 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod cases;
+mod divergence;
 mod list;
 mod seeds;
+mod steps;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -30,6 +32,9 @@ struct Hosts {
     has_parts: bool,
     has_seed: bool,
     has_second_group: bool,
+    check_interval: Option<Duration>,
+    /// Whether a config names no other node, as in a cluster that grew from one, or behind a name of running processes.
+    lists_no_peer: Cell<bool>,
 }
 
 impl Program for Hosts {
@@ -54,15 +59,18 @@ impl Hosts {
         let disk = self.disks.borrow_mut().entry(boot.node).or_insert(SimulatedDisk::new(boot.seed)).clone();
         let open = if self.heals.get() { Log::with_disk_healing } else { Log::with_disk };
         let log = open(disk.clone(), quorate_wal::Config::with_segment_bytes(16 << 10))?;
+        let listed = (1..=3u64).filter(|id| !self.lists_no_peer.get() || boot.node == (*id).into());
+        let (ids, addresses): (Vec<_>, Vec<_>) = listed.map(|id| (id, format!("memory:{id}"))).unzip();
         let mut config = match self.has_seed {
-            true => Config::new(boot.node).seed(Seed::new("memory:1 memory:2 memory:3", 3)),
-            false => Config::new(boot.node).members((1..=3u64).map(|id| (id, format!("memory:{id}")))),
+            true => Config::new(boot.node).seed(Seed::new(addresses.join(" "), 3)),
+            false => Config::new(boot.node).members(ids.into_iter().zip(addresses)),
         };
         (config.snapshot_after_entries, config.snapshot_keep_entries) = (Some(20), 5);
         (config.snapshot_part_bytes, config.snapshot_chunk_bytes) =
             (if self.has_parts { 100 } else { 1 << 20 }, 64);
         (config.scrub_interval, config.change_timeout) = (Some(2 * SECOND), 8 * SECOND);
         (config.quarantine, config.heartbeat_interval) = (self.quarantines, SECOND / 10);
+        config.divergence_check_interval = self.check_interval.or(config.divergence_check_interval);
         let mut nodes = Vec::new();
         for group in 0..=u64::from(self.has_second_group) {
             let list = List::new((self.is_on_disk && group == 0).then(|| disk.clone()));

@@ -62,6 +62,16 @@ impl Files {
         fs::rename(beside(&self.path, PARTIAL), &self.path).and_then(|()| self.sync_names())
     }
 
+    /// A second name is enough, because a restore replaces the file as a whole.
+    pub(super) fn keep_copy(&self) -> io::Result<()> {
+        let Some(aside) = self.name_for_damaged()? else { return Ok(()) };
+        let copy = |_| {
+            fs::copy(&self.path, &aside)?;
+            File::options().write(true).open(&aside)?.sync_all()
+        };
+        fs::hard_link(&self.path, &aside).or_else(copy).and_then(|()| self.sync_names())
+    }
+
     /// The name under which to keep the file, or `None` if it is gone.
     pub(super) fn name_for_damaged(&self) -> io::Result<Option<PathBuf>> {
         for number in 1..=DAMAGED_MAX {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Bound::{Excluded, Included};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
@@ -42,8 +43,11 @@ impl Redb {
     /// An empty file has no tables until the first write.
     pub(super) fn open(file: impl Medium, cache_bytes: usize, damage: &Damage) -> io::Result<Self> {
         let blocks = Blocks::open(file, damage)?;
-        let database =
-            redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(blocks.clone());
+        let open =
+            || redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(blocks.clone());
+        // An outdated header names pages that have been reused. They pass their checksums, but can fail redb's assertions.
+        let database = catch_unwind(AssertUnwindSafe(open))
+            .map_err(|_| damage.report("redb panicked while it opened the file"))?;
         Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
     }
 

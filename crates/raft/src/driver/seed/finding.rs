@@ -1,6 +1,6 @@
 //! The half of the task that finds a cluster or forms one, and then reports to its leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
@@ -142,7 +142,14 @@ impl<S: StateMachine> Task<S> {
         } else {
             match findings.initial_members(&self.seed, self.config.node, own) {
                 Err(Doubt::NotAdded(member)) => (Formation::Never, Some(not_added(member))),
-                Err(doubt) => (Formation::Wait, Some(doubt)),
+                Err(doubt) => {
+                    // A name may list only the processes that are running.
+                    let answered = BTreeSet::from_iter(findings.nodes().map(|(node, _)| node)).len();
+                    if matches!(doubt, Doubt::ClusterMissing(_)) && 1 + answered >= self.seed.size {
+                        self.send(SeedRequest::ClusterMissing);
+                    }
+                    (Formation::Wait, Some(doubt))
+                }
                 Ok(_) if is_listening => (Formation::Wait, Some(Doubt::Listening)),
                 Ok(members) => {
                     let other = findings.nodes().find(|(_, theirs)| theirs.view != view(&members));

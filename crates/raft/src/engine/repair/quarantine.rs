@@ -100,11 +100,12 @@ impl Quarantine {
         self.no_source_since = has_none.then(|| self.no_source_since.unwrap_or(state.now));
         if self.no_source_since.is_some_and(|since| state.now.since(since) > memory(state).saturating_mul(2))
         {
-            let can_replay = state.attachment.is_on_disk && state.log.snapshot().index == 0;
-            let hint = if can_replay {
-                "; this log is complete, so first try moving only the database away"
-            } else {
-                ""
+            let hint = match (state.attachment.is_on_disk, state.log.snapshot().index) {
+                (true, 0) => "; this log is complete, so first try moving only the database away",
+                (true, _) => {
+                    "; first try moving only the database away, because this log's snapshot may hold the data"
+                }
+                (false, _) => "",
             };
             state.stop(Misconfiguration::Unrepairable {
                 damage: format!("no voter has an intact, current state; here, {}{hint}", self.cause),

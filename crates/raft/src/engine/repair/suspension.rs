@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, Time};
 
-use super::quarantine::memory;
 use crate::engine::admission;
 use crate::engine::state::State;
 use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
@@ -13,19 +12,18 @@ use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
 pub(super) struct Suspension {
     /// The nodes that are known to be of this cluster, and whether each last had no log either.
     peers: BTreeMap<NodeId, bool>,
+    /// The voters in the lost log's last configuration or, if that is unknown, the initial members.
+    voters: Vec<NodeId>,
     /// When to give up, unless a leader is heard first.
     until: Option<Time>,
-    /// Until then this group is confirmed, and only another group of the log can be in the way.
-    confirmed_until: Time,
 }
 
 impl Suspension {
-    pub(super) fn new(state: &State) -> Self {
-        Self {
-            peers: state.peers().into_iter().map(|peer| (peer, false)).collect(),
-            until: None,
-            confirmed_until: Time::ZERO,
-        }
+    pub(super) fn new(state: &State, voters: Vec<NodeId>) -> Self {
+        let voters = if voters.is_empty() { state.config.initial_members() } else { voters };
+        let peers = state.peers().into_iter().chain(voters.iter().copied());
+        let peers = peers.filter(|peer| *peer != state.node()).map(|peer| (peer, false)).collect();
+        Self { peers, voters, until: None }
     }
 
     /// Notes a message's sender, and returns whether the engine handles the message.
@@ -43,14 +41,9 @@ impl Suspension {
             self.peers.insert(from, header.log == LogState::Empty);
             let has_leader =
                 envelope.message().is_some_and(|message| admission::is_from_leader(&message.payload));
-            self.until.take_if(|_| has_leader && self.confirmed_until <= state.now);
+            self.until.take_if(|_| has_leader);
         }
         is_handled
-    }
-
-    pub(super) fn confirmed(&mut self, state: &State) {
-        self.confirmed_until = state.now + memory(state).saturating_mul(2);
-        self.majority_lost(state);
     }
 
     pub(super) fn majority_lost(&mut self, state: &State) {
@@ -59,9 +52,8 @@ impl Suspension {
 
     /// Asks all peers again. Returns false once it is time to give up.
     pub(super) fn ask(&mut self, state: &mut State) -> bool {
-        // With a seed, the peers may be a few of many. Its task reports a cluster without a log.
-        let without_log = 1 + self.peers.values().filter(|is_empty| **is_empty).count();
-        if state.config.seed.is_none() && 2 * without_log > self.peers.len() {
+        let has_no_log = |node: &&NodeId| **node == state.node() || self.peers.get(node) == Some(&true);
+        if 2 * self.voters.iter().filter(has_no_log).count() >= self.voters.len().max(1) {
             self.majority_lost(state);
         }
         self.peers

@@ -1,7 +1,7 @@
 //! With quarantine, a leader sends a snapshot only after a later comparison has left its state undisputed. A copy of a wrong
 //! state would count as a second witness for it, and could outvote the correct replica.
 
-use quorate_core::{NodeId, StoreId, Time};
+use quorate_core::Time;
 
 use crate::engine::replication::{self, Leadership, Progress};
 use crate::engine::state::State;
@@ -16,14 +16,19 @@ pub(crate) fn may_send_snapshot(state: &State) -> bool {
         && state.attachment.has_digest
         && state.config.divergence_check_interval.is_some()
         && state.log.committed_configuration().revision.is_some();
-    let still_dissents = |(node, store): (&NodeId, &StoreId)| {
+    // A comparison needs a committed entry.
+    let is_compared = leadership.uncompared_since.is_none() || leadership.quorum_needs_snapshot(state);
+    !compares || (is_compared && !is_open(state))
+}
+
+/// On a leader: whether a member's state differs from its own, with no quorum known on either side.
+pub(crate) fn is_open(state: &State) -> bool {
+    let Some(leadership) = state.leadership().filter(|_| state.config.quarantine) else { return false };
+    state.dissent.iter().any(|(node, store)| {
         leadership
             .peer(*node)
             .is_some_and(|peer| peer.store.is_none_or(|now| now == *store) && !peer.is_being_rebuilt())
-    };
-    // A comparison needs a committed entry.
-    let is_compared = leadership.uncompared_since.is_none() || leadership.quorum_needs_snapshot(state);
-    !compares || (is_compared && !state.dissent.iter().any(still_dissents))
+    })
 }
 
 /// Whether a peer waits for the next comparison.

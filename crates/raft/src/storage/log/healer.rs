@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
+use quorate_core::NodeId;
 use quorate_wal::disk::{has_log, is_log_file, set_aside};
 use quorate_wal::{Config, Disk, Log as Wal, Salvage, StreamId};
 
@@ -33,6 +34,10 @@ impl<D: Disk> Healer<D> {
         &self.identities.groups
     }
 
+    pub(super) fn voters(&self, group: u64) -> Vec<NodeId> {
+        self.identities.voters.get(&group).cloned().unwrap_or_default()
+    }
+
     /// Opens the WAL, after finishing an interrupted replacement.
     pub(super) fn open(&mut self) -> Result<Wal<D>, StorageError> {
         let setting_aside = self.identities.setting_aside;
@@ -54,7 +59,8 @@ impl<D: Disk> Healer<D> {
         }
         wal.sync().map_err(failed)?;
         let groups = identities(wal.streams().map(|stream| (stream, wal.state(stream))))?;
-        self.identities = Identities { setting_aside: None, groups };
+        self.identities.voters.retain(|group, _| groups.contains_key(group));
+        (self.identities.setting_aside, self.identities.groups) = (None, groups);
         self.refresh().map(|()| wal)
     }
 
@@ -81,9 +87,21 @@ impl<D: Disk> Healer<D> {
     pub(super) fn record(&mut self, group: u64, identity: Option<Identity>) -> Result<(), StorageError> {
         let previous = match identity {
             Some(identity) => self.identities.groups.insert(group, identity),
-            None => self.identities.groups.remove(&group),
+            None => {
+                self.identities.voters.remove(&group);
+                self.identities.groups.remove(&group)
+            }
         };
         if previous == identity { Ok(()) } else { self.refresh() }
+    }
+
+    /// Records the voters of a group that has an identity.
+    pub(super) fn record_voters(&mut self, group: u64, voters: Vec<NodeId>) -> Result<(), StorageError> {
+        if voters.is_empty() || voters == self.voters(group) || !self.groups().contains_key(&group) {
+            return Ok(());
+        }
+        self.identities.voters.insert(group, voters);
+        self.refresh()
     }
 
     /// Rewrites the file of identities if it is outdated or corrupt.

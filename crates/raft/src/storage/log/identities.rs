@@ -1,12 +1,13 @@
 //! The file `raft-identity`, which says whose log a directory holds when the log itself cannot.
 //!
-//! It has a version (u8, 1), the number under which files are being set aside or zero (u32), for each group its ID, node and
-//! cluster instance or zero (u64 each), and a CRC-32C. Integers are little-endian.
+//! It has a version (u8, 1), the number under which files are being set aside or zero (u32), the groups, and a CRC-32C.
+//! A group is its ID, node, cluster instance or zero, number of voters and their IDs (u64 each). Integers are little-endian.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::{Buf, BufMut};
+use quorate_core::NodeId;
 use quorate_wal::disk::{Disk, File, Open};
 
 use crate::identity::{Identity, Instance};
@@ -17,6 +18,8 @@ pub(super) struct Identities {
     pub(super) setting_aside: Option<u32>,
     /// The groups that have something to lose. One without an instance can get no leader's confirmation.
     pub(super) groups: BTreeMap<u64, Identity>,
+    /// The last voters of those groups, by which a node without its log recognizes a lost majority. No list is empty.
+    pub(super) voters: BTreeMap<u64, Vec<NodeId>>,
 }
 
 /// What the file keeps of a group's hard state.
@@ -55,9 +58,12 @@ impl Identities {
         let mut out = vec![VERSION];
         out.put_u32_le(self.setting_aside.unwrap_or(0));
         for (group, identity) in &self.groups {
-            for word in [*group, identity.node.get(), Instance::encode(identity.instance)] {
-                out.put_u64_le(word);
-            }
+            let voters = self.voters.get(group).map_or(&[][..], Vec::as_slice);
+            let head =
+                [*group, identity.node.get(), Instance::encode(identity.instance), voters.len() as u64];
+            head.into_iter()
+                .chain(voters.iter().map(|node| node.get()))
+                .for_each(|word| out.put_u64_le(word));
         }
         out.put_u32_le(crc32c::crc32c(&out));
         out
@@ -73,13 +79,18 @@ impl Identities {
                 "the file `{NAME}` has format version {version}; use the release that wrote it"
             )));
         };
-        let group = |mut words: &[u8]| {
-            let (group, node, instance) =
-                (words.get_u64_le(), words.get_u64_le().into(), Instance::decode(words.get_u64_le()));
-            (group, Identity { node, instance, ..Identity::default() })
-        };
         let setting_aside = Some(u32::from_le_bytes(*number)).filter(|number| *number > 0);
-        Ok(Some(Self { setting_aside, groups: groups.chunks_exact(24).map(group).collect() }))
+        let mut decoded = Self { setting_aside, ..Self::default() };
+        let mut words = groups.chunks_exact(8).map(|mut word| word.get_u64_le());
+        while let [Some(group), Some(node), Some(instance), Some(count)] = [(); 4].map(|()| words.next()) {
+            let identity =
+                Identity { node: node.into(), instance: Instance::decode(instance), ..Identity::default() };
+            decoded.groups.insert(group, identity);
+            if count > 0 {
+                decoded.voters.insert(group, words.by_ref().take(count as usize).map(NodeId::new).collect());
+            }
+        }
+        Ok(Some(decoded))
     }
 }
 
@@ -97,7 +108,11 @@ mod tests {
     fn sample(group: u64, instance: u64) -> Identities {
         let identity =
             Identity { node: 4.into(), instance: Instance::decode(instance), ..Identity::default() };
-        Identities { setting_aside: Some(2), groups: [(group, identity)].into() }
+        Identities {
+            setting_aside: Some(2),
+            groups: [(group, identity)].into(),
+            voters: [(group, vec![6.into()])].into(),
+        }
     }
 
     #[test]
@@ -105,14 +120,14 @@ mod tests {
         let sealed = |body: &[u8]| [body, &crc32c::crc32c(body).to_le_bytes()].concat();
         assert_eq!(
             sample(3, 5).encode(),
-            sealed(b"\x01\x02\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0")
+            sealed(b"\x01\x02\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0")
         );
         assert!(Identities::decode(&sealed(b"\x02\0\0\0\0")).is_err());
     }
 
     proptest! {
         #[test]
-        fn it_round_trips_and_damage_is_noticed(group: u64, instance: u64, at in 0..33usize, mask in 1..=255u8) {
+        fn it_round_trips_and_damage_is_noticed(group: u64, instance: u64, at in 0..49usize, mask in 1..=255u8) {
             let mut bytes = sample(group, instance).encode();
             prop_assert_eq!(Identities::decode(&bytes).unwrap(), Some(sample(group, instance)));
             prop_assert_eq!(Identities::decode(&bytes[..at]).unwrap(), None);

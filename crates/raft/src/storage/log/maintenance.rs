@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_core::NodeId;
 use quorate_wal::{Disk, Error as WalError, Scrub};
 
 use super::errors::failed;
@@ -83,13 +84,11 @@ impl<D: Disk> Maintenance for Maintainer<D> {
         self.heals
     }
 
-    fn identity(&self, group: u64) -> Option<Identity> {
-        lock(&self.work)
-            .as_ref()?
-            .device
-            .identities()
-            .remove(&group)
-            .filter(|identity| identity.instance.is_some())
+    fn identity(&self, group: u64) -> Option<(Identity, Vec<NodeId>)> {
+        let work = lock(&self.work);
+        let healer = lock(work.as_ref()?.device.healer.as_ref()?);
+        let identity = healer.groups().get(&group).filter(|identity| identity.instance.is_some())?;
+        Some((*identity, healer.voters(group)))
     }
 
     fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError> {
@@ -112,12 +111,13 @@ impl<D: Disk> Work<D> {
         self.device.damage().or_else(|| self.scrubbed.clone())
     }
 
-    /// Without the marker, damage to the last write would look like a torn write after a crash.
+    /// Without the marker, damage to the last write would look like a torn write after a crash. A damaged segment is
+    /// retired here, once its entries are discarded.
     fn mark_if_idle(&mut self) {
         if let Ok(Ok(wal)) = self.device.wal.try_lock().as_deref_mut() {
             if std::mem::replace(&mut self.written, wal.written()) == wal.written() {
                 // A failure stops the WAL, which the next check reports.
-                let _ = wal.mark();
+                let _ = if self.scrubbed.is_some() { wal.maintain() } else { wal.mark() };
                 wal.record_end();
             }
         }
@@ -152,7 +152,10 @@ impl<D: Disk> Work<D> {
         };
         if group.is_none() {
             self.pass.iter_mut().for_each(|pass| pass.is_clean = false);
-            self.scrubbed = Some(text.clone());
+            if self.scrubbed.replace(text.clone()).is_none() {
+                // The current segment could not be retired. A failure stops the WAL, or leaves the damage in place.
+                let _ = lock(&self.device.wal).as_mut().map(|wal| wal.start_segment());
+            }
         }
         Some((group?, text))
     }

@@ -1,0 +1,93 @@
+//! Replicas whose states differ.
+
+use futures_util::StreamExt;
+use quorate_raft::error::{ProposeError, ReadError};
+use quorate_raft::{Event, Handle};
+use tokio::time::{sleep, timeout};
+
+use super::steps::*;
+use super::{Hosts, SECOND};
+
+#[test]
+fn a_diverged_replica_is_quarantined_across_a_restart_and_rebuilt() {
+    for id in [1, 3] {
+        case(quarantining, async |cluster| {
+            for (value, restarts) in [(30, false), (31, true)] {
+                diverge(cluster, id).await;
+                write(cluster, 2, value..value + 1).await;
+                quarantined(cluster, id).await;
+                if restarts {
+                    sleep(SECOND / 10).await;
+                    cluster.crash(id);
+                    cluster.start(id).await.unwrap();
+                }
+                let node = node(cluster, id);
+                assert!(node.health().unwrap_err().to_string().contains("quarantined"));
+                let answers = tokio::join!(node.local(|_| ()), node.backup(), node.propose(99));
+                assert_eq!(
+                    answers,
+                    (
+                        Err(ReadError::Quarantined),
+                        Err(ReadError::Quarantined),
+                        Err(ProposeError::Quarantined)
+                    )
+                );
+                all_hold(cluster, value + 1).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_diverged_leader_seeds_no_new_disk() {
+    for pause in [0, 5] {
+        case(quarantining, async |cluster| {
+            cluster.crash(3);
+            diverge(cluster, 1).await;
+            write(cluster, 1, 30..60).await;
+            sleep(pause * SECOND).await;
+            replace_disk(cluster, 3).await;
+            sleep(10 * SECOND).await;
+            cluster.crash(2);
+            sleep(5 * SECOND).await;
+            assert_eq!(node(cluster, 3).status().applied, 0);
+        });
+    }
+}
+
+#[test]
+fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
+    for wrong in [1, 2] {
+        case(quarantining, async |cluster| {
+            cluster.crash(3);
+            let events = Handle::events(&node(cluster, 2));
+            diverge(cluster, wrong).await;
+            write(cluster, 1, 30..31).await;
+            let named = events.filter_map(async |event| match event {
+                Ok(Event::Diverged { node, .. }) => Some(node.get()),
+                _ => None,
+            });
+            assert_eq!(named.take(2).collect::<Vec<_>>().await, [2, 1]);
+            for pause in [2, 60] {
+                sleep(pause * SECOND).await;
+                for id in [1, 2] {
+                    assert!(node(cluster, id).health().unwrap_err().to_string().contains("states differ"));
+                }
+            }
+            cluster.start(3).await.unwrap();
+            all_hold(cluster, 31).await;
+        });
+    }
+}
+
+#[test]
+fn a_restarted_replica_is_compared_before_the_next_regular_round() {
+    let hosts = || Hosts { is_on_disk: true, check_interval: Some(600 * SECOND), ..quarantining() };
+    case(hosts, async |cluster| {
+        cluster.crash(3);
+        cluster.start(3).await.unwrap();
+        node(cluster, 3).local(|list| list.tail.lock().unwrap().push(9000)).await.unwrap();
+        timeout(2 * SECOND, quarantined(cluster, 3)).await.unwrap();
+        all_hold(cluster, 30).await;
+    });
+}
