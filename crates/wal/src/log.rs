@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
 
@@ -74,6 +74,8 @@ pub struct Log<#[cfg(any(unix, windows))] D: Disk = Directory, #[cfg(not(any(uni
     /// Segments without live data, each with the group that must be durable before it retires.
     pub(crate) retiring: VecDeque<(u32, u64)>,
     pub(crate) cleaner: Cleaner,
+    /// The files of live segments that are damaged, and must not be reused.
+    pub(crate) abandoned: BTreeSet<String>,
     pub(crate) ended: Ended,
     /// Dropped last, after all of this log's threads have stopped writing.
     pub(crate) _claim: Claim,

@@ -344,6 +344,7 @@ fn start_log<D: Disk>(
         unmarked: end.unmarked,
         retiring: VecDeque::new(),
         cleaner: Cleaner::default(),
+        abandoned: Default::default(),
         ended,
         _claim: claim,
     };

@@ -12,6 +12,40 @@ use crate::prepare::Spare;
 use crate::{Disk, Error, Log};
 
 impl<D: Disk> Log<D> {
+    /// Stops writing to a segment file in which a [scrub](Log::scrub) has found damage. Returns whether the file is in use.
+    ///
+    /// An unused file is deleted at once. One in use is deleted when it retires, so remove the records that were written
+    /// before this call, and call [`maintain`](Log::maintain). The log then opens again. Other names are ignored.
+    ///
+    /// # Errors
+    /// As [`commit`](Log::commit). After [`Error::Full`], the log stays in its current segment.
+    #[doc(alias("roll", "rotate"))]
+    pub fn abandon_segment(&mut self, file: &str) -> Result<bool, Error> {
+        self.commit()?;
+        let unused =
+            self.spares.iter().position(|spare| spare.name == file).map(|at| self.spares.swap_remove(at));
+        if let Some(spare) = unused.or_else(|| self.reserve.take_if(|spare| spare.name == file)) {
+            self.preparer.delete(spare);
+        }
+        if self.segment(self.head).name() == file {
+            self.await_preparer()?;
+            let length = self.next_length();
+            let spare = self.take_or_prepare(length)?.ok_or(full(length))?;
+            self.spares.push(spare);
+            // A full disk can have left an empty group staged for the next segment.
+            if self.segments.back().is_some_and(|last| last.sequence == self.head) {
+                self.plan_segment(0)?;
+                self.stage_group(0)?;
+            }
+            self.commit()?;
+        }
+        let is_in_use = self.segments.iter().any(|segment| segment.name() == file);
+        if is_in_use {
+            self.abandoned.insert(file.to_owned());
+        }
+        Ok(is_in_use)
+    }
+
     /// Finds a file for a planned segment. On a full disk it may not have the planned length.
     pub(crate) fn file_for(&mut self, sequence: u32) -> Result<Spare<D::File>, Error> {
         let (planned, end) = (self.segment(sequence).length, self.segment(sequence).end);

@@ -105,21 +105,6 @@ impl<D: Disk> Log<D> {
         self.sync_head()
     }
 
-    /// Commits, and continues in a new segment. Only a segment that is no longer written can be retired, so call it after
-    /// a [scrub](Log::scrub) has found damage. Then remove the older records, and call [`maintain`](Log::maintain).
-    ///
-    /// # Errors
-    /// As [`commit`](Log::commit). On a full disk, later writes wait for the new segment.
-    #[doc(alias("roll", "rotate"))]
-    pub fn start_segment(&mut self) -> Result<(), Error> {
-        self.commit()?;
-        if self.stage.groups.is_empty() {
-            self.plan_segment(0)?;
-            self.stage_group(0)?;
-        }
-        self.commit()
-    }
-
     /// Commits, writes the [durability marker](Log::mark) if the disk has room for it, and closes the log.
     ///
     /// Dropping the log instead discards staged changes and writes no marker.
@@ -207,7 +192,12 @@ impl<D: Disk> Log<D> {
             if let Some(segment) = self.segments.pop_front() {
                 self.first_live = segment.sequence + 1;
                 if let Some((name, file)) = segment.file {
-                    self.recycle(Spare { name, file, length: segment.length });
+                    let spare = Spare { name, file, length: segment.length };
+                    if self.abandoned.remove(&spare.name) {
+                        self.preparer.delete(spare)
+                    } else {
+                        self.recycle(spare)
+                    }
                 }
             }
         }

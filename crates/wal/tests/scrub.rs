@@ -70,18 +70,50 @@ fn zeros_over_the_last_commit_and_its_marker_are_damage() {
 }
 
 #[test]
-fn a_damaged_segment_is_retired_after_its_records_are_removed() {
+fn an_abandoned_segment_is_deleted_after_its_records_are_removed() {
+    // In the header, and in a record.
+    for byte in [20, 1500] {
+        let disk = SimulatedDisk::new(1);
+        let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
+        log.set_state(STREAM, b"vote").unwrap();
+        append(&mut log, 1..10);
+        assert!(disk.flip_bit("00000001.segment", 8 * byte) && scrub(&log).is_err());
+        assert!(log.abandon_segment("00000001.segment").unwrap() && !log.abandon_segment("store").unwrap());
+        append(&mut log, 10..11);
+        log.remove_prefix(STREAM, 10).unwrap();
+        log.maintain().unwrap();
+        scrub(&log).unwrap();
+        drop(log);
+        let log = Log::with_disk(disk, Config::default()).unwrap();
+        assert_eq!((log.range(STREAM), log.state(STREAM)), (10..11, Some("vote".into())));
+    }
+}
+
+#[test]
+fn a_segment_that_cannot_be_abandoned_on_a_full_disk_takes_more_records() {
     let disk = SimulatedDisk::new(1);
     let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
-    log.set_state(STREAM, b"vote").unwrap();
     append(&mut log, 1..10);
-    assert!(disk.flip_bit("00000001.segment", 8 * 1500) && scrub(&log).is_err());
-    log.start_segment().unwrap();
+    disk.set_capacity(Some(disk.used()));
+    assert!(matches!(log.abandon_segment("00000001.segment"), Err(Error::Full { .. })));
     append(&mut log, 10..11);
-    log.remove_prefix(STREAM, 10).unwrap();
-    log.maintain().unwrap();
-    scrub(&log).unwrap();
-    drop(log);
-    let log = Log::with_disk(disk, Config::default()).unwrap();
-    assert_eq!((log.range(STREAM), log.state(STREAM)), (10..11, Some("vote".into())));
+}
+
+#[test]
+#[cfg(unix)]
+fn it_does_not_make_the_log_accept_a_copy_of_its_segment() {
+    let directory = tempfile::tempdir().unwrap();
+    let [segment, copy] = ["00000001.segment", "copy"].map(|name| directory.path().join(name));
+    for is_reopened in [false, true] {
+        let mut log = Log::open(&directory).unwrap();
+        if !is_reopened {
+            append(&mut log, 1..5);
+        }
+        std::fs::copy(&segment, &copy).and_then(|_| std::fs::rename(&copy, &segment)).unwrap();
+        assert!(log.scrub().unwrap().step(usize::MAX).unwrap());
+        assert!(matches!(
+            log.append(STREAM, 5, b"lost").and_then(|()| log.commit()),
+            Err(Error::Deleted { .. })
+        ));
+    }
 }

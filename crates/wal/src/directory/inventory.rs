@@ -16,6 +16,8 @@ use crate::names::{STORE, sealed_name, segment_slot};
 pub(super) struct Inventory {
     /// The segments and the lock, which stay open, so that a copy cannot stand in for them. Also `store`.
     essential: BTreeMap<String, Option<Identity>>,
+    /// Those that the log has not opened since it claimed the directory.
+    unopened: BTreeSet<String>,
     sealed: BTreeSet<String>,
     /// The directory's modification time and when it was first seen.
     modified: Option<(SystemTime, Instant)>,
@@ -30,6 +32,7 @@ impl Inventory {
         let lock = self.essential.remove_entry(LOCK);
         *self = Self { essential: lock.into_iter().collect(), ..Self::default() };
         directory.list()?.iter().filter(|name| *name != LOCK).for_each(|name| self.add(directory, name));
+        self.unopened = self.essential.keys().cloned().collect();
         Ok(())
     }
 
@@ -44,15 +47,17 @@ impl Inventory {
         }
     }
 
-    /// An overlay file system may give a file a new identity when it is first opened for writing.
+    /// An overlay file system may give a file a new identity when it is first opened for writing. A later open, such as the
+    /// scrub's, must not accept a replacement.
     pub(super) fn opened(&mut self, directory: &Handle, name: &str) {
-        if self.essential.contains_key(name) {
+        if self.unopened.remove(name) {
             self.add(directory, name);
         }
     }
 
     pub(super) fn remove(&mut self, name: &str) {
         self.essential.remove(name);
+        self.unopened.remove(name);
         self.sealed.remove(name);
     }
 
