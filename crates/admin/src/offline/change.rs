@@ -146,14 +146,16 @@ impl Plan {
         eprint!("{}\nStop all other members first.\n{}", effects.join("\n"), warning_lines(&warnings));
         let written = if yes || is_confirmed() {
             drop(findings);
-            Progress::during("writing", &log, |progress| write(Log::open(&log)?.group(group), progress))
+            // A log that heals must record its new cluster.
+            let open = if log.join("raft-identity").exists() { Log::open_healing } else { Log::open };
+            Progress::during("writing", &log, |progress| write(open(&log)?.group(group), progress))
         } else {
             Err(Kind::Refused
                 .because("not confirmed, so nothing was changed")
                 .remedy("to go ahead, add --yes"))
         };
         let mut report = written.map_or_else(Problem::report, |last| Report {
-            text: format!("node {node} is the only voter, with the data up to entry {last}; start it, then add empty nodes\n"),
+            text: format!("node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add empty nodes\n"),
             json: json!({ "result": "done", "problems": [] }),
             status: 0,
         });

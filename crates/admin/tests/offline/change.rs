@@ -75,7 +75,9 @@ async fn a_restored_and_a_recovered_store_serve_their_data() {
     data.write_kv("old").await;
     data.expect("restore old.backup new/log --node 1 --yes", DONE);
     data.expect("verify new --store old/store.redb", WRONG_PATH);
+    let identity = fs::read(data.path("old/log/raft-identity")).unwrap();
     data.expect("recover old --yes", DONE);
+    assert_ne!(fs::read(data.path("old/log/raft-identity")).unwrap(), identity);
     for name in ["new", "old"] {
         data.expect(&format!("verify {name}"), OK);
         let kv = data.start_kv(name).await;
