@@ -205,8 +205,8 @@ impl DiskStateMachine for Machine {
         self.state.tables.damage().map_or(Ok(()), Damage::check)
     }
 
-    fn keep_copy(&mut self) -> io::Result<()> {
-        self.state.tables.database.as_ref().map_or(Ok(()), |database| database.keep_copy())
+    fn diverged_backup_path(&self, index: u64) -> io::Result<Option<std::path::PathBuf>> {
+        self.state.tables.database.as_ref().map(|database| database.diverged_backup_path(index)).transpose()
     }
 
     fn is_at_known_path(&self) -> bool {

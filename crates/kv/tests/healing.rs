@@ -104,27 +104,42 @@ async fn a_marker_does_not_hinder_a_restore_or_a_new_start() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_a_majority_contradicts_is_kept() {
-    let (directory, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1.into()));
-    let mut members = Vec::new();
-    for id in 1..=3 {
-        let config = Config::new(id).members((1..=3u64).map(|id| (id, format!("memory:{id}"))));
-        let mut store = Store::open_healing(directory.path().join(format!("store{id}")), 0).unwrap();
-        // This one starts with other rows, which pass its own checks.
-        if id == 3 {
-            let disk = store.as_disk().unwrap();
-            disk.restore(&mut &other_state().await[..]).unwrap();
-            disk.commit(&Checkpoint::default(), true).unwrap();
+async fn a_store_that_a_majority_contradicts_is_backed_up_even_if_its_member_stops_first() {
+    for is_at_limit in [false, true] {
+        let (directory, network) = (tempfile::tempdir().unwrap(), MemoryNetwork::new(1.into()));
+        let (path, mut members) = (directory.path(), Vec::new());
+        let backups = || {
+            let files = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+            Vec::from_iter(files.filter(|file| file.to_str().unwrap().contains("store3.diverged-")))
+        };
+        if is_at_limit {
+            (1001..=1003)
+                .for_each(|index| fs::write(path.join(format!("store3.diverged-{index}")), "").unwrap());
         }
-        let log = Log::open_healing(directory.path().join(format!("log{id}"))).unwrap();
-        let transport = Arc::new(network.join(id.into()));
-        members
-            .push(Member::start_with(config, log, transport, store, ServerConfig::default()).await.unwrap());
+        // This one starts with other rows, which pass its own checks.
+        let mut store = Store::open(path.join("store3"), 0).unwrap();
+        let disk = store.as_disk().unwrap();
+        disk.restore(&mut &other_state().await[..]).unwrap();
+        disk.commit(&Checkpoint::default(), true).unwrap();
+        drop(store);
+        for id in 1..=3 {
+            members.push(start(&network, path, id, 3).await);
+        }
+        if is_at_limit {
+            assert!(members[2].stopped().await.to_string().contains("diverged again"));
+            members.remove(2).shutdown().await;
+            network.crash(3.into());
+            backups().iter().for_each(|backup| fs::remove_file(backup).unwrap());
+            members.push(start(&network, path, 3, 3).await);
+        }
+        sleep(30 * SECOND).await;
+        assert_eq!(members[2].get("only here").await, Ok(None));
+
+        let restored = tempfile::tempdir().unwrap();
+        Backup::restore_file(&backups()[0], Log::open(restored.path().join("log1")).unwrap(), 1).unwrap();
+        let member = start(&MemoryNetwork::new(1.into()), restored.path(), 1, 1).await;
+        assert!(member.get("only here").await.unwrap().is_some());
     }
-    sleep(30 * SECOND).await;
-    assert_eq!(members[2].get("only here").await, Ok(None));
-    let kept = Store::open(directory.path().join("store3.damaged-1"), 0).unwrap().snapshot();
-    assert!(kept.windows(9).any(|window| window == b"only here"));
 }
 
 async fn other_state() -> Vec<u8> {

@@ -210,7 +210,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
             Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
-            Request::Seed(SeedRequest::ClusterMissing) => cx.core_mut().cluster_is_missing(),
+            Request::Seed(SeedRequest::ClusterMissing(processes)) => {
+                cx.core_mut().cluster_is_missing(processes)
+            }
             Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
         }
     }
@@ -246,7 +248,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 }
                 cx.submit(DiskJob::Heal(step));
             }
-            EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => self.ask(Job::KeepState),
+            EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
+                self.ask(Job::KeepState(cx.core().lineage()))
+            }
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
             EngineOutput::SyncStateMachine => self.ask(Job::Sync),
             EngineOutput::Digest => self.ask(Job::Digest),

@@ -277,6 +277,11 @@ impl Engine {
                 });
             }
             cause if state.identity().quarantined => {
+                // The other cause of a recorded quarantine is a replaced log.
+                let is_replaced = state.configuration().is_replaced(state.node(), state.store());
+                if has_data && cause.is_none() && state.log.contains(applied) && !is_replaced {
+                    state.outbox.push(Task::KeepState);
+                }
                 self.quarantine(
                     cause.unwrap_or_else(|| "its state was not rebuilt before it stopped".to_owned()),
                 );

@@ -11,7 +11,7 @@ mod overlay;
 mod tests;
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -173,8 +173,8 @@ impl Database for Disk {
         Ok(digest)
     }
 
-    fn keep_copy(&self) -> io::Result<()> {
-        self.files.keep_copy()
+    fn diverged_backup_path(&self, index: u64) -> io::Result<PathBuf> {
+        self.files.name_for_diverged(index)
     }
 
     fn scrub(&mut self, bytes: usize) -> io::Result<bool> {

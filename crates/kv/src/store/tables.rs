@@ -27,8 +27,7 @@ pub(super) trait Database: Send + Sync {
     fn poll(&mut self) -> io::Result<()>;
     /// Replaces all rows, together with the next write, which must sync. Returns their digest.
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
-    /// Keeps the current rows beyond the next replacement. No write may come before that.
-    fn keep_copy(&self) -> io::Result<()>;
+    fn diverged_backup_path(&self, index: u64) -> io::Result<std::path::PathBuf>;
     /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
 }

@@ -189,8 +189,13 @@ impl Damage {
         self.check()?;
         let panicked = |_| Err(Error::Corrupted("redb panicked".to_owned()));
         let result = catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(panicked);
-        if let Err(Error::Corrupted(what)) = &result {
-            self.0.get_or_init(|| what.clone());
+        let is_corruption = |error: &&Error| match error {
+            Error::Corrupted(_) | Error::TableDoesNotExist(_) | Error::TableTypeMismatch { .. } => true,
+            Error::Io(error) => error.kind() == io::ErrorKind::UnexpectedEof,
+            _ => false,
+        };
+        if let Some(error) = result.as_ref().err().filter(is_corruption) {
+            self.0.get_or_init(|| error.to_string());
         }
         self.check()?;
         result.map_err(|error| if let Error::Io(error) = error { error } else { io::Error::other(error) })

@@ -15,7 +15,7 @@ use quorate_driver::handle::Publisher;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, timeout};
 
-use super::integrity::{Policy, STEP_BYTES, ScrubTimer};
+use super::integrity::{Policy, STEP_BYTES, ScrubTimer, keep_state};
 use super::observer::publish;
 use super::stop::{Stop, StopReason, panic_text};
 use super::watchdog::Watchdog;
@@ -193,7 +193,9 @@ impl<S: StateMachine> Worker<S> {
         Ok(match job {
             Job::Apply(..) => applier,
             Job::Scrub => self.scrub(applier).await?,
-            Job::KeepState => self.aside(applier, none, Applier::keep_state).await?.0,
+            Job::KeepState(lineage) => {
+                self.aside(applier, none, move |applier| keep_state(applier, &lineage)).await?.0
+            }
             Job::DropEvents => {
                 self.feed.restart(applier.applied().index);
                 applier

@@ -89,6 +89,9 @@ fn tick(
     } else if findings.log.is_some() || findings.was_damaged {
         tell(check, None, &Damage::Log(findings.log));
     }
+    if findings.has_abandoned_segment {
+        tell(check, None, &Damage::SegmentAbandoned);
+    }
     Ok(())
 }
 

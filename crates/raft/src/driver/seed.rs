@@ -36,8 +36,8 @@ pub(crate) enum SeedRequest {
     Own(JoinHandle<()>),
     Overview(oneshot::Sender<Overview>),
     Form(Formation),
-    /// All expected processes have answered, and none has a log.
-    ClusterMissing,
+    /// All expected processes have answered, and none has a log. It has their number.
+    ClusterMissing(usize),
     Emit(Event),
 }
 

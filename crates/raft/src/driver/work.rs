@@ -124,7 +124,7 @@ pub(crate) enum Job<S: StateMachine> {
     Backup(Vec<Instance>, BackupJob),
     Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
     Scrub,
-    KeepState,
+    KeepState(Vec<Instance>),
     RewriteSessions,
     DropEvents,
 }

@@ -414,9 +414,11 @@ impl<S: StateMachine> Applier<S> {
         self.machine.as_disk().map_or(Ok(()), |disk| disk.check_damage().map_err(ApplyError::database))
     }
 
-    pub(crate) fn keep_state(&mut self) -> Result<(), ApplyError> {
-        self.commit(true)?;
-        self.machine.as_disk().map_or(Ok(()), |disk| disk.keep_copy().map_err(ApplyError::database))
+    pub(crate) fn diverged_backup_path(&mut self) -> Result<Option<std::path::PathBuf>, ApplyError> {
+        let index = self.applied().index;
+        self.machine
+            .as_disk()
+            .map_or(Ok(None), |disk| disk.diverged_backup_path(index).map_err(ApplyError::database))
     }
 
     pub(crate) fn has_known_path(&mut self) -> bool {

@@ -21,7 +21,6 @@ use self::suspension::Suspension;
 use super::handshake::Sender;
 use super::state::Attachment;
 use super::tasks::{Damage, HealStep, Task};
-use super::verification::dispute;
 use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
 use crate::envelope::{Control, Envelope, LogState, Repair};
@@ -36,8 +35,8 @@ pub(super) struct Repairs {
     quarantine: Quarantine,
     confirmations: Confirmations,
     log_damage: Option<String>,
-    /// The last entry when that was found, until a snapshot of it is requested.
-    damaged_through: Option<Index>,
+    /// The last entry that an abandoned segment may hold, until it is committed.
+    abandoned_through: Option<Index>,
     /// Until when the leader's report of a dispute holds.
     disputed_until: Option<Time>,
     suspension: Option<Suspension>,
@@ -53,9 +52,9 @@ impl Engine {
 
     /// Whether replicas are known to differ, with no quorum on either side.
     pub(super) fn is_disputed(&self) -> bool {
-        self.repairs
-            .as_ref()
-            .is_some_and(|repairs| repairs.disputed_until.is_some() || dispute::is_open(&self.state))
+        self.repairs.as_ref().is_some_and(|repairs| {
+            repairs.disputed_until.is_some() || self.verification.has_found_dispute(&self.state)
+        })
     }
 
     pub(super) fn is_suspended(&self) -> bool {
@@ -104,18 +103,20 @@ impl Engine {
             }
             Damage::Log(damage) => {
                 let was_damaged = std::mem::replace(&mut repairs.log_damage, damage.clone()).is_some();
-                // Once the entries are discarded, the node never reads them, and the log can retire their segment.
-                if let Some(cause) = damage.filter(|_| !was_damaged) {
-                    repairs.damaged_through =
-                        Some(state.log.last()).filter(|last| *last > state.log.commit());
-                    self.snapshots.require_without_log(state.log.commit());
-                    state.event(Event::Damaged { cause });
-                } else if let Some(last) = repairs.damaged_through.take_if(|last| *last <= state.log.commit())
-                {
+                if let Some(last) = repairs.abandoned_through.take_if(|last| *last <= state.log.commit()) {
                     self.snapshots.require_without_log(last);
-                } else {
+                } else if was_damaged {
                     return;
                 }
+                damage
+                    .into_iter()
+                    .filter(|_| !was_damaged)
+                    .for_each(|cause| state.event(Event::Damaged { cause }));
+            }
+            Damage::SegmentAbandoned => {
+                // The node then never needs to read the entries.
+                repairs.abandoned_through = Some(state.log.last()).filter(|last| *last > state.log.commit());
+                self.snapshots.require_without_log(state.log.commit());
             }
         }
         self.wake(true);
@@ -216,7 +217,7 @@ impl Engine {
         if state.is_quarantined() {
             repairs.quarantine.announce(state);
         }
-        if dispute::is_open(state) {
+        if self.verification.has_found_dispute(state) {
             state
                 .peers()
                 .into_iter()
@@ -264,9 +265,9 @@ impl Engine {
 
     /// All processes that the seed expects have answered, and none has this cluster's log.
     #[cfg(feature = "driver")]
-    pub(crate) fn cluster_is_missing(&mut self) {
+    pub(crate) fn cluster_is_missing(&mut self, processes: usize) {
         if let Some(suspension) = self.repairs.as_mut().and_then(|repairs| repairs.suspension.as_mut()) {
-            suspension.majority_lost(&self.state);
+            suspension.cluster_is_missing(&self.state, processes);
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) enum Task {
     /// Only `Node` carries it out, and only its own inputs lead to it.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     Heal(HealStep),
-    /// Has the state machine keep a copy of a state that a majority contradicts. Only `Node` carries it out.
+    /// Backs up a state that a majority contradicts. Only `Node` carries it out.
     KeepState,
 }
 
@@ -52,6 +52,8 @@ pub(crate) enum Damage {
     State(String),
     /// The log still works but would not open again, or that is over.
     Log(Option<String>),
+    /// The log can retire a corrupt segment once the entries so far are discarded.
+    SegmentAbandoned,
     /// A log that heals cannot be used any more.
     LogFailed(String),
     /// Such a log did not open. It last had these voters.

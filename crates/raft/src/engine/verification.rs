@@ -103,6 +103,11 @@ impl Verification {
         }
     }
 
+    /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be settled.
+    pub(super) fn has_found_dispute(&self, state: &State) -> bool {
+        self.judged == state.term() && dispute::is_open(state)
+    }
+
     pub(super) fn gave_digest_at(&self, index: Index) -> bool {
         self.answered.is_some_and(|(at, _)| at == index)
     }

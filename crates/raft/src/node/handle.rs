@@ -40,15 +40,17 @@ impl<S: StateMachine> Handle for Node<S> {
         let status = Node::status(self);
         if status.has_damaged_log {
             return Err(Unhealthy::new(
-                "this node's log is corrupt and may not open again, so take a backup before you stop the node; with \
-                 `Log::open_healing` it is replaced once a majority works without this node, and otherwise start the node \
-                 on an empty directory; if no majority is intact, use `quorate-admin recover` or restore a backup",
+                "this node's log is corrupt and may not open again, so back the node up if it still serves; with \
+                 `Log::open_healing` it is replaced once each group on it runs here and has a majority without this node, and \
+                 otherwise start the node on an empty directory; if no majority is intact, use `quorate-admin recover` or \
+                 restore a backup",
             ));
         }
         if status.is_disputed {
             return Err(Unhealthy::new(
                 "the replicas' states differ and no majority agrees with either, so answers may be wrong; start the missing \
-                 voters, or back up each replica and then remove the wrong one or `quorate-admin recover` the correct one",
+                 voters; if they need a snapshot, they cannot decide, so back up both sides and restart the wrong one on an \
+                 empty directory",
             ));
         }
         if let Some(doubt) = self.doubt().filter(|_| status.availability != Availability::Quarantined) {

@@ -104,10 +104,11 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Keeps a copy of the database, because a majority contradicts it and [`restore`](Self::restore) will overwrite it. The
-    /// majority can be wrong. It follows a commit with `sync`. The default keeps nothing.
-    fn keep_copy(&mut self) -> io::Result<()> {
-        Ok(())
+    /// Where to write a backup of the state at `index`, which a majority contradicts, before the rebuild overwrites it. The
+    /// majority can be wrong. An existing file counts as that backup. By default, none is written.
+    fn diverged_backup_path(&self, index: u64) -> io::Result<Option<std::path::PathBuf>> {
+        let _ = index;
+        Ok(None)
     }
 
     /// Whether the database is known to have been at this path before, so that an empty or outdated one is damage and not a

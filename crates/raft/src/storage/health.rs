@@ -52,6 +52,8 @@ pub(crate) struct Findings {
     pub(crate) log: Option<String>,
     /// Whether the previous tick reported some.
     pub(crate) was_damaged: bool,
+    /// Whether a corrupt segment is no longer written, and waits for its entries to be discarded.
+    pub(crate) has_abandoned_segment: bool,
     /// A group's corrupt snapshot file.
     pub(crate) snapshot: Option<(u64, String)>,
     /// Why a file could not be verified.

@@ -328,3 +328,43 @@ async fn a_plain_log_marks_its_end_when_idle_and_retires_a_segment_that_its_scru
     node.shutdown().await;
     assert_eq!(start().await.read(|list| list.values().unwrap()).await.unwrap(), [7, 8]);
 }
+
+#[test]
+fn each_damaged_segment_is_retired_even_without_a_quorum_to_heal_from() {
+    case(healing, async |cluster| {
+        cluster.crash(3);
+        for value in 30..33 {
+            let (disk, before) = (disk(cluster, 1), node(cluster, 1).status().snapshot);
+            write(cluster, 1, value..value + 1).await;
+            let segments = disk.names().into_iter().filter(|name| name.ends_with(".segment"));
+            segments.for_each(|name| assert!(disk.flip_bit(&name, 8 * 20)));
+            node(cluster, 1).wait(|status| status.snapshot != before).await.unwrap();
+        }
+        until(cluster, "healthy", |cluster| node(cluster, 1).health().is_ok()).await;
+        kill(cluster, 1);
+        cluster.heal().await.unwrap();
+        all_hold(cluster, 33).await;
+        assert!(!has_set_aside(cluster, 1));
+    });
+}
+
+#[test]
+fn the_members_can_change_on_full_disks() {
+    case(healing, async |cluster| {
+        node(cluster, 1).snapshot().await.unwrap();
+        disk(cluster, 1).set_capacity(Some(disk(cluster, 1).used()));
+        node(cluster, 1).change_members(Change::new().remove(3)).await.unwrap();
+        assert_eq!(failure(cluster, 1), None);
+    });
+}
+
+#[test]
+fn a_damaged_node_stops_if_the_other_voters_have_new_disks() {
+    case(healing, async |cluster| {
+        (1..=2).for_each(|id| cluster.crash(id));
+        restart_damaged(cluster, 3, "store").await;
+        replace_disk(cluster, 1).await;
+        replace_disk(cluster, 2).await;
+        assert!(node(cluster, 3).stopped().await.to_string().contains("restore a backup"));
+    });
+}

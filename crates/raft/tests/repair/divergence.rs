@@ -76,6 +76,30 @@ fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
             }
             cluster.start(3).await.unwrap();
             all_hold(cluster, 31).await;
+            for leader in [1, 2, 3] {
+                node(cluster, 3).transfer_leadership(leader).await.unwrap();
+                for _ in 0..50 {
+                    assert!((1..=3).all(|id| !node(cluster, id).status().is_disputed));
+                    sleep(SECOND / 50).await;
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn emptying_the_wrong_replica_ends_a_dispute_that_no_third_can_decide() {
+    for wrong in [1, 2] {
+        case(quarantining, async |cluster| {
+            cluster.crash(3);
+            diverge(cluster, wrong).await;
+            write(cluster, 1, 30..90).await;
+            sleep(5 * SECOND).await;
+            cluster.start(3).await.unwrap();
+            sleep(10 * SECOND).await;
+            assert!(node(cluster, 3).health().unwrap_err().to_string().contains("on an empty directory"));
+            replace_disk(cluster, wrong).await;
+            all_hold(cluster, 90).await;
         });
     }
 }

@@ -62,14 +62,25 @@ impl Files {
         fs::rename(beside(&self.path, PARTIAL), &self.path).and_then(|()| self.sync_names())
     }
 
-    /// A second name is enough, because a restore replaces the file as a whole.
-    pub(super) fn keep_copy(&self) -> io::Result<()> {
-        let Some(aside) = self.name_for_damaged()? else { return Ok(()) };
-        let copy = |_| {
-            fs::copy(&self.path, &aside)?;
-            File::options().write(true).open(&aside)?.sync_all()
-        };
-        fs::hard_link(&self.path, &aside).or_else(copy).and_then(|()| self.sync_names())
+    /// The name for a backup of the state at `index`. Fails at the limit, which bad memory or a bug reaches.
+    pub(super) fn name_for_diverged(&self, index: u64) -> io::Result<PathBuf> {
+        let (name, prefix) =
+            (beside(&self.path, &format!("{DIVERGED}{index}")), beside(&self.path, DIVERGED));
+        let mut others = 0;
+        for entry in fs::read_dir(self.path.with_file_name(""))? {
+            let other = entry?.path();
+            let is_backup =
+                other.as_os_str().as_encoded_bytes().starts_with(prefix.as_os_str().as_encoded_bytes());
+            others += usize::from(is_backup && other != name);
+        }
+        if others < DAMAGED_MAX {
+            return Ok(name);
+        }
+        Err(io::Error::other(format!(
+            "the store has diverged again after {DAMAGED_MAX} repairs; check the machine, move the backups {}* away, and \
+             restart the member",
+            prefix.display()
+        )))
     }
 
     /// The name under which to keep the file, or `None` if it is gone.
@@ -219,5 +230,6 @@ impl Drop for Locked {
 }
 
 const MARKER: &str = "marker";
+const DIVERGED: &str = "diverged-";
 const PARTIAL: &str = "partial";
 const DAMAGED_MAX: usize = 3;

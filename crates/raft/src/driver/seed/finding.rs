@@ -146,7 +146,7 @@ impl<S: StateMachine> Task<S> {
                     // A name may list only the processes that are running.
                     let answered = BTreeSet::from_iter(findings.nodes().map(|(node, _)| node)).len();
                     if matches!(doubt, Doubt::ClusterMissing(_)) && 1 + answered >= self.seed.size {
-                        self.send(SeedRequest::ClusterMissing);
+                        self.send(SeedRequest::ClusterMissing(1 + answered));
                     }
                     (Formation::Wait, Some(doubt))
                 }

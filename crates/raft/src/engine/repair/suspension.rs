@@ -12,7 +12,7 @@ use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
 pub(super) struct Suspension {
     /// The nodes that are known to be of this cluster, and whether each last had no log either.
     peers: BTreeMap<NodeId, bool>,
-    /// The voters in the lost log's last configuration or, if that is unknown, the initial members.
+    /// The voters in the lost log's last configuration or, if that is unknown, the initial members or none.
     voters: Vec<NodeId>,
     /// When to give up, unless a leader is heard first.
     until: Option<Time>,
@@ -20,7 +20,10 @@ pub(super) struct Suspension {
 
 impl Suspension {
     pub(super) fn new(state: &State, voters: Vec<NodeId>) -> Self {
-        let voters = if voters.is_empty() { state.config.initial_members() } else { voters };
+        // A cluster that began with one node has probably grown.
+        let initial =
+            Some(state.config.initial_members()).filter(|initial| voters.is_empty() && initial.len() > 1);
+        let voters = initial.unwrap_or(voters);
         let peers = state.peers().into_iter().chain(voters.iter().copied());
         let peers = peers.filter(|peer| *peer != state.node()).map(|peer| (peer, false)).collect();
         Self { peers, voters, until: None }
@@ -34,7 +37,9 @@ impl Suspension {
                 (*header, matches!(message.control, Control::Hello(_) | Control::Repair(_)))
             }
         };
-        if header.instance == state.identity().instance
+        let is_wiped =
+            header.instance.is_none() && header.log == LogState::Empty && self.voters.contains(&from);
+        if (header.instance == state.identity().instance || is_wiped)
             && from != state.node()
             && self.peers.len() < PEERS_MAX
         {
@@ -48,6 +53,14 @@ impl Suspension {
 
     pub(super) fn majority_lost(&mut self, state: &State) {
         self.until.get_or_insert(state.now + state.config.change_timeout);
+    }
+
+    /// This many processes, itself included, have no log.
+    #[cfg(feature = "driver")]
+    pub(super) fn cluster_is_missing(&mut self, state: &State, processes: usize) {
+        if processes >= self.voters.len() {
+            self.majority_lost(state);
+        }
     }
 
     /// Asks all peers again. Returns false once it is time to give up.

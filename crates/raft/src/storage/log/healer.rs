@@ -101,7 +101,9 @@ impl<D: Disk> Healer<D> {
             return Ok(());
         }
         self.identities.voters.insert(group, voters);
+        // They are only a hint, and the scrub writes the file again.
         self.refresh()
+            .or_else(|error| if matches!(error, StorageError::Full(_)) { Ok(()) } else { Err(error) })
     }
 
     /// Rewrites the file of identities if it is outdated or corrupt.

@@ -73,7 +73,7 @@ impl<D: Disk> Maintenance for Maintainer<D> {
         work.now += TICK;
         work.mark_if_idle();
         match scrub_interval.map_or(Ok(()), |interval| work.scrub(interval)) {
-            Err(error) if error.is_corruption() => findings.snapshot = work.classify(&error),
+            Err(error) if error.is_corruption() => work.classify(&error, &mut findings),
             result => findings.skipped = result.err().map(|error| error.to_string()),
         }
         let log = work.damage();
@@ -142,22 +142,24 @@ impl<D: Disk> Work<D> {
         Ok(())
     }
 
-    /// Returns corruption that one group can repair by itself, and records any other.
-    fn classify(&mut self, error: &WalError) -> Option<(u64, String)> {
-        let (group, text) = match error {
+    /// Passes on corruption that one group can repair by itself, and records any other.
+    fn classify(&mut self, error: &WalError, findings: &mut Findings) {
+        let (file, text) = match error {
             WalError::Damaged { file, offset, reason } => {
-                (group_of(file), format!("{file} is damaged at byte {offset}: {reason}"))
+                (&file[..], format!("{file} is damaged at byte {offset}: {reason}"))
             }
-            error => (None, error.to_string()),
+            WalError::SegmentLength { file, .. } => (&file[..], error.to_string()),
+            error => ("", error.to_string()),
         };
-        if group.is_none() {
-            self.pass.iter_mut().for_each(|pass| pass.is_clean = false);
-            if self.scrubbed.replace(text.clone()).is_none() {
-                // The current segment could not be retired. A failure stops the WAL, or leaves the damage in place.
-                let _ = lock(&self.device.wal).as_mut().map(|wal| wal.start_segment());
-            }
+        if let Some(group) = group_of(file) {
+            findings.snapshot = Some((group, text));
+            return;
         }
-        Some((group?, text))
+        self.pass.iter_mut().for_each(|pass| pass.is_clean = false);
+        self.scrubbed = Some(text);
+        // A failure stops the WAL or, on a full disk, leaves the segment to the next pass.
+        findings.has_abandoned_segment =
+            lock(&self.device.wal).as_mut().is_ok_and(|wal| wal.abandon_segment(file).unwrap_or(false));
     }
 
     fn replace_if_confirmed(&mut self) -> Result<bool, StorageError> {
