@@ -37,6 +37,10 @@ impl<D: Disk> Log<D> {
     /// Copies up to about `budget` bytes, after the staged records. A group must be staged.
     pub(crate) fn clean(&mut self, mut budget: usize) {
         while let Some(segment) = self.oldest() {
+            if self.is_emptied_for_damage(segment) {
+                // States and bounds are copied from memory.
+                self.cleaner.blocked = None;
+            }
             if self.segment(segment).live() == 0 {
                 let Some(group) = self.stage.groups.back() else { return };
                 self.retiring.push_back((segment, group.sequence));
@@ -114,7 +118,12 @@ impl<D: Disk> Log<D> {
     fn may_empty(&self, segment: u32) -> bool {
         let oldest = self.segment(segment);
         let few = oldest.live_records == 0 && 2 * oldest.live_slots <= u64::from(oldest.end - SEGMENT_HEADER);
-        self.cleaner.blocked.is_none() && (few || self.is_crowded())
+        self.is_emptied_for_damage(segment) || (self.cleaner.blocked.is_none() && (few || self.is_crowded()))
+    }
+
+    /// Whether only states and bounds keep a segment, and thereby an abandoned one, from retiring.
+    fn is_emptied_for_damage(&self, segment: u32) -> bool {
+        !self.abandoned.is_empty() && self.segment(segment).live_records == 0
     }
 
     /// The oldest segment that is neither being written nor retiring.

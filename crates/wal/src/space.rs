@@ -25,7 +25,7 @@ impl<D: Disk> Log<D> {
         let unused =
             self.spares.iter().position(|spare| spare.name == file).map(|at| self.spares.swap_remove(at));
         if let Some(spare) = unused.or_else(|| self.reserve.take_if(|spare| spare.name == file)) {
-            self.preparer.delete(spare);
+            self.delete_damaged(spare)?;
         }
         if self.segment(self.head).name() == file {
             self.await_preparer()?;
@@ -44,6 +44,16 @@ impl<D: Disk> Log<D> {
             self.abandoned.insert(file.to_owned());
         }
         Ok(is_in_use)
+    }
+
+    /// The deletion is durable, because a damaged header would keep the log from opening.
+    pub(crate) fn delete_damaged(&mut self, spare: Spare<D::File>) -> Result<(), Error> {
+        let name = spare.name.clone();
+        self.preparer.delete(spare);
+        self.disk.sync_directory().map_err(|error| {
+            self.ended.set();
+            Error::write("delete", &name, error)
+        })
     }
 
     /// Finds a file for a planned segment. On a full disk it may not have the planned length.

@@ -55,7 +55,7 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`Error::Damaged`] once compaction has failed to read a live record. The log stays usable but grows until it is
-    /// reopened.
+    /// reopened, or the segment is [abandoned](Log::abandon_segment) and its records are removed.
     pub fn health(&self) -> Result<(), Error> {
         self.cleaner.refusal()
     }
@@ -194,7 +194,7 @@ impl<D: Disk> Log<D> {
                 if let Some((name, file)) = segment.file {
                     let spare = Spare { name, file, length: segment.length };
                     if self.abandoned.remove(&spare.name) {
-                        self.preparer.delete(spare)
+                        self.delete_damaged(spare)?
                     } else {
                         self.recycle(spare)
                     }

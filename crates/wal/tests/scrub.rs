@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
-use quorate_wal::{Config, Directory, Disk, Error, File, Log, Salvage, SimulatedDisk, StreamId};
+use quorate_wal::{Config, CrashFates, Directory, Disk, Error, File, Log, Salvage, SimulatedDisk, StreamId};
 
 const STREAM: StreamId = StreamId::new(1);
 
@@ -83,8 +83,8 @@ fn an_abandoned_segment_is_deleted_after_its_records_are_removed() {
         log.remove_prefix(STREAM, 10).unwrap();
         log.maintain().unwrap();
         scrub(&log).unwrap();
-        drop(log);
-        let log = Log::with_disk(disk, Config::default()).unwrap();
+        disk.crash(CrashFates::LoseAll);
+        let log = Log::with_disk(disk.fork(2), Config::default()).unwrap();
         assert_eq!((log.range(STREAM), log.state(STREAM)), (10..11, Some("vote".into())));
     }
 }
@@ -116,4 +116,22 @@ fn it_does_not_make_the_log_accept_a_copy_of_its_segment() {
             Err(Error::Deleted { .. })
         ));
     }
+}
+
+#[test]
+fn abandoning_a_segment_lets_a_blocked_compaction_continue() {
+    let (disk, idle) = (SimulatedDisk::new(1), StreamId::new(2));
+    let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
+    log.set_state(idle, b"vote").unwrap();
+    log.append(idle, 1, &[9; 1000]).and_then(|()| log.commit()).unwrap();
+    assert!(disk.flip_bit("00000001.segment", 8 * 1200));
+    for index in 1..100 {
+        append(&mut log, index..index + 1);
+        log.remove_prefix(STREAM, index + 1).unwrap();
+    }
+    assert!(log.health().is_err());
+    assert!(log.abandon_segment("00000001.segment").unwrap());
+    log.remove_prefix(idle, 2).unwrap();
+    log.maintain().unwrap();
+    scrub(&log).unwrap();
 }
