@@ -49,8 +49,8 @@ impl<S: StateMachine> Handle for Node<S> {
         if status.is_disputed {
             return Err(Unhealthy::new(
                 "the replicas' states differ and no majority agrees with either, so answers may be wrong; start the missing \
-                 voters; if they need a snapshot, they cannot decide, so back up both sides and restart the wrong one on an \
-                 empty directory",
+                 voters; if they need a snapshot, they cannot decide, so back up both sides, remove the wrong one and those \
+                 voters in one change, and add them again with empty directories",
             ));
         }
         if let Some(doubt) = self.doubt().filter(|_| status.availability != Availability::Quarantined) {

@@ -2,7 +2,7 @@
 
 use futures_util::StreamExt;
 use quorate_raft::error::{ProposeError, ReadError};
-use quorate_raft::{Event, Handle};
+use quorate_raft::{Change, Event, Handle};
 use tokio::time::{sleep, timeout};
 
 use super::steps::*;
@@ -88,17 +88,28 @@ fn both_sides_of_a_dispute_are_named_and_unhealthy_until_a_third_decides() {
 }
 
 #[test]
-fn emptying_the_wrong_replica_ends_a_dispute_that_no_third_can_decide() {
-    for wrong in [1, 2] {
+fn the_advice_of_health_ends_a_dispute_that_no_third_can_decide() {
+    for (wrong, right, has_new_disk) in [(1, 2, false), (2, 1, false), (1, 2, true), (2, 1, true)] {
         case(quarantining, async |cluster| {
             cluster.crash(3);
             diverge(cluster, wrong).await;
             write(cluster, 1, 30..90).await;
             sleep(5 * SECOND).await;
-            cluster.start(3).await.unwrap();
+            if has_new_disk {
+                replace_disk(cluster, 3).await
+            } else {
+                cluster.start(3).await.unwrap()
+            }
             sleep(10 * SECOND).await;
-            assert!(node(cluster, 3).health().unwrap_err().to_string().contains("on an empty directory"));
-            replace_disk(cluster, wrong).await;
+            assert!(node(cluster, 3).health().unwrap_err().to_string().contains("in one change"));
+            node(cluster, right).change_members(Change::new().remove(wrong).remove(3)).await.unwrap();
+            for id in [wrong, 3] {
+                replace_disk(cluster, id).await;
+                node(cluster, right)
+                    .change_members(Change::new().add_voter(id, format!("memory:{id}")))
+                    .await
+                    .unwrap();
+            }
             all_hold(cluster, 90).await;
         });
     }
