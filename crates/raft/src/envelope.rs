@@ -151,7 +151,7 @@ pub(crate) enum Repair {
     LogDamaged(BootId),
     /// The leader's answer that there is.
     Confirmed(BootId),
-    /// Any member's answer that too many voters have lost their logs.
+    /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver stays unrepaired.
     MajorityLost(BootId),
     /// From a leader: some replicas differ, and no quorum agrees with either.
     Disputed,

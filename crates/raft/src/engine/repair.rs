@@ -209,7 +209,7 @@ impl Engine {
             if !suspension.ask(state) {
                 let cause = repairs.log_damage.as_deref().unwrap_or_default();
                 state.stop(Misconfiguration::Unrepairable {
-                    damage: format!("too many voters have lost their logs; here, {cause}"),
+                    damage: format!("too many voters have lost or damaged logs; here, {cause}"),
                 });
             }
             return;
@@ -298,9 +298,13 @@ impl Engine {
                 if !state.is_quarantined() && (repairs.log_damage.is_none() || from < state.node()) {
                     replication::peer_is_damaged(state, from, state.now + memory(state));
                 }
-                if repairs.confirmations.request(state, &repairs.quarantine, sender, boot) {
+                let is_confirmed = repairs.confirmations.request(state, &repairs.quarantine, sender, boot);
+                if is_confirmed {
                     state.send_control(from, Control::Repair(Repair::Confirmed(boot)));
-                } else if let Some(Misconfiguration::MajorityLost { .. }) = state.problem() {
+                }
+                if (is_confirmed && repairs.confirmations.involve_majority(state))
+                    || matches!(state.problem(), Some(Misconfiguration::MajorityLost { .. }))
+                {
                     state.send_control(from, Control::Repair(Repair::MajorityLost(boot)));
                 }
             }

@@ -368,3 +368,19 @@ fn a_damaged_node_stops_if_the_other_voters_have_new_disks() {
         assert!(node(cluster, 3).stopped().await.to_string().contains("restore a backup"));
     });
 }
+
+#[test]
+fn shared_logs_that_wait_for_each_other_stop_with_the_remedy() {
+    case(
+        || Hosts { has_second_group: true, ..healing() },
+        async |cluster| {
+            nodes(cluster, 1)[1].snapshot().await.unwrap();
+            nodes(cluster, 3)[1].snapshot().await.unwrap();
+            (2..=3).for_each(|id| kill(cluster, id));
+            flip(cluster, 2, "snapshot-0");
+            flip(cluster, 3, "snapshot-1");
+            cluster.heal().await.unwrap();
+            assert!(node(cluster, 2).stopped().await.to_string().contains("quorate-admin recover"));
+        },
+    );
+}

@@ -110,7 +110,9 @@ async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&Cluster) -> bool) 
         }
         sleep(SECOND / 50).await;
     }
-    panic!("not {what}: {:?}\n{:?}", [1, 2, 3].map(|id| failure(cluster, id)), cluster.running());
+    let describe = |node: &Node<List>| format!("\n{:?}: {:?}", node.health(), node.status());
+    let states = String::from_iter((1..=3).flat_map(|id| nodes(cluster, id)).map(|node| describe(&node)));
+    panic!("not {what}: {:?}{states}", [1, 2, 3].map(|id| failure(cluster, id)));
 }
 
 /// Kills a process, so that its disk keeps all writes.

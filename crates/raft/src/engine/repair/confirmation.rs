@@ -63,4 +63,11 @@ impl Confirmations {
         self.0.insert(from, Request { term, boot, at, commit, is_voting, confirmed });
         is_confirmed
     }
+
+    /// Whether half of the voters have recently asked. Groups that share their logs can then each confirm another one, so
+    /// that none is replaced.
+    pub(super) fn involve_majority(&self, state: &State) -> bool {
+        let voters = &state.configuration().voters;
+        2 * voters.keys().filter(|node| self.0.contains_key(node)).count() >= voters.len()
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, Time};
 
+use super::quarantine::memory;
 use crate::engine::admission;
 use crate::engine::state::State;
 use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
@@ -16,6 +17,8 @@ pub(super) struct Suspension {
     voters: Vec<NodeId>,
     /// When to give up, unless a leader is heard first.
     until: Option<Time>,
+    /// Until then a leader is no reason to hope, because the evidence is recent.
+    evidence_until: Time,
 }
 
 impl Suspension {
@@ -26,7 +29,7 @@ impl Suspension {
         let voters = initial.unwrap_or(voters);
         let peers = state.peers().into_iter().chain(voters.iter().copied());
         let peers = peers.filter(|peer| *peer != state.node()).map(|peer| (peer, false)).collect();
-        Self { peers, voters, until: None }
+        Self { peers, voters, until: None, evidence_until: Time::ZERO }
     }
 
     /// Notes a message's sender, and returns whether the engine handles the message.
@@ -46,13 +49,14 @@ impl Suspension {
             self.peers.insert(from, header.log == LogState::Empty);
             let has_leader =
                 envelope.message().is_some_and(|message| admission::is_from_leader(&message.payload));
-            self.until.take_if(|_| has_leader);
+            self.until.take_if(|_| has_leader && self.evidence_until <= state.now);
         }
         is_handled
     }
 
     pub(super) fn majority_lost(&mut self, state: &State) {
         self.until.get_or_insert(state.now + state.config.change_timeout);
+        self.evidence_until = state.now + memory(state).saturating_mul(2);
     }
 
     /// This many processes, itself included, have no log.
