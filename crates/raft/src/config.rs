@@ -68,6 +68,7 @@ pub struct Config {
     /// The first entry of [`Config::members`] that gave an ID a second address.
     pub(crate) repeated: Option<UnusableAddress>,
     /// Whether the group is meant to outgrow `bootstrap`.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) grows: bool,
     /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
     /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
