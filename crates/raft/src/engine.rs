@@ -67,6 +67,7 @@ use self::replication::{Chunk, Replication};
 use self::sleep::Sleep;
 use self::snapshots::Snapshotting;
 use self::state::{Attachment, State};
+use self::status::Availability;
 use self::tasks::{Completion, Task};
 use self::verification::Verification;
 use crate::config::Config;
@@ -246,6 +247,7 @@ impl Engine {
             state.clocks.enable();
         }
         versions::check_own(state)?;
+        self.verification.start(state);
         self.resume(applier)?;
         applier.keep_sessions_in(files.clone());
         Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
@@ -325,11 +327,14 @@ impl Engine {
             has_bincode_data: self.snapshots.has_bincode_data(state),
             has_damaged_log: self.has_damaged_log(),
             is_disputed: self.is_disputed(),
-            availability: self.readiness.availability(
+            availability: match self.readiness.availability(
                 state,
                 self.snapshots.download_progress(),
                 self.is_asleep(),
-            ),
+            ) {
+                Availability::Ready if self.verification.is_starting() => Availability::CatchingUp,
+                availability => availability,
+            },
         }
     }
 
@@ -476,7 +481,9 @@ impl Engine {
             self.replication.heartbeat_due(&mut self.state, pulse);
         }
         let (state, download) = (&mut self.state, self.snapshots.download_progress());
-        self.proposals.check_deadline(state, |state| self.readiness.is_catching_up(state, download));
+        self.proposals.check_deadline(state, |state| {
+            self.verification.is_starting() || self.readiness.is_catching_up(state, download)
+        });
         self.reads
             .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
         if !self.sleep.is_asleep() {

@@ -155,6 +155,10 @@ pub(crate) enum Repair {
     MajorityLost(BootId),
     /// From a leader: some replicas differ, and no quorum agrees with either.
     Disputed,
+    /// The sender has started with data, and holds its calls until the leader has compared its state.
+    Compare(BootId),
+    /// The leader's answer that nothing contradicts that state.
+    Compared(BootId),
 }
 
 /// Introduces a node to a peer that it has no working contact with.

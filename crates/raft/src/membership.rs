@@ -7,6 +7,6 @@ mod plan;
 
 pub use change::Change;
 pub(crate) use change::is_valid_address;
-pub(crate) use configuration::{Configuration, Goal, MemberRecord, Revision, Voters};
+pub(crate) use configuration::{Configuration, Goal, MemberRecord, Revision, VoterAddresses, Voters};
 pub use list::{Member, MemberRole, Members};
 pub(crate) use list::{Replica, Report};

@@ -116,7 +116,7 @@ impl Disk {
     fn contain(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
         let cause = error.corrupt_data().filter(|_| self.healer.is_some()).map(str::to_owned).ok_or(error)?;
         self.suspend();
-        Ok(Some(Damage::LogFailed(cause).into()))
+        Ok(Some(Damage::LogFailed(cause, None).into()))
     }
 }
 

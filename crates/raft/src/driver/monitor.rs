@@ -85,7 +85,7 @@ fn tick(
     }
     if let Some(Err(error)) = (is_check_due || findings.log.is_some()).then(|| check.run()) {
         let cause = error.corrupt_data().filter(|_| log.heals()).map(str::to_owned).ok_or(error)?;
-        tell(check, None, &Damage::LogFailed(cause));
+        tell(check, None, &Damage::LogFailed(cause, None));
     } else if findings.log.is_some() || findings.was_damaged {
         tell(check, None, &Damage::Log(findings.log));
     }

@@ -45,7 +45,7 @@ impl Engine {
         let is_current = match control {
             Control::Hello(hello) => {
                 if self.handshake.hello_received(state, &mut self.admin, sender, hello) {
-                    self.verification.peer_restarted(state, from);
+                    self.verification.peer_restarted(from);
                 }
                 return;
             }

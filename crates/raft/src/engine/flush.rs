@@ -20,6 +20,12 @@ impl Engine {
         let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
         self.readiness.update(&mut self.state, has_calls);
         self.readiness.track_applied(&self.state, self.applying.applied());
+        if self.verification.is_starting() {
+            let is_current = self.state.attachment.replaying.is_none()
+                && self.applying.is_restored()
+                && !self.readiness.is_catching_up(&self.state, self.snapshots.download_progress());
+            self.verification.continue_start(&mut self.state, is_current);
+        }
         if self.proposals.poll(self.state.now) {
             self.flush_proposals();
         }
@@ -52,7 +58,7 @@ impl Engine {
             self.snapshots.take_if_due(state, applying);
         }
         if !self.reads.is_idle() {
-            self.reads.release(state, applying);
+            self.reads.release(state, applying, self.verification.is_starting());
         }
         self.snapshots.flush(state, applying, &self.membership);
         state.log.evict();
@@ -89,13 +95,14 @@ impl Engine {
         if !is_encoded {
             self.handshake.ask_for_revision(state, &self.admin);
         }
+        let may_send = is_encoded && !self.verification.is_starting();
         if state.is_leader() {
-            if is_encoded && !self.membership.transfer.is_active() {
+            if may_send && !self.membership.transfer.is_active() {
                 self.proposals.append_waiting(state, &mut self.replication);
             }
         } else if let Some(leader) = state.leader() {
             let may_be_member = state.log.last() == 0 || state.is_member(state.node());
-            if is_encoded && may_be_member && !self.readiness.is_catching_up(state, download) {
+            if may_send && may_be_member && !self.readiness.is_catching_up(state, download) {
                 self.proposals.forward_waiting(state, leader);
             }
             self.proposals.finish_draining(state, leader);

@@ -207,20 +207,28 @@ impl Reads {
         }
     }
 
-    /// Releases the reads whose index has been handed to the state machine.
-    pub(super) fn release(&mut self, state: &mut State, applying: &Applying) {
+    /// Releases the reads whose index has been handed to the state machine. A state that has yet to be compared
+    /// answers only sequential reads, which need no leader.
+    pub(super) fn release(&mut self, state: &mut State, applying: &Applying, is_uncompared: bool) {
         if self.confirmed.is_empty() || !applying.is_restored() {
             return;
         }
-        let own = applying.read_token(state);
+        let (own, mut held) = (applying.read_token(state), Vec::new());
         while let Some(ready) = self.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
-            for ticket @ Ticket { id, .. } in ready.remove() {
+            for ticket @ Ticket { id, level, .. } in ready.remove() {
+                if is_uncompared && !matches!(level, ReadLevel::Sequential(_)) {
+                    held.push(ticket);
+                    continue;
+                }
                 self.count -= 1;
                 state.outbox.push(match ticket.is_foreign(own) {
                     true => Output::ReadFailed { id, error: ReadError::ForeignToken },
                     false => Output::ReadReady { id },
                 });
             }
+        }
+        if !held.is_empty() {
+            self.confirm(own.index, held);
         }
     }
 

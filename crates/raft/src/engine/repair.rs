@@ -25,9 +25,10 @@ use super::{Engine, Event, membership, replication};
 use crate::entry::{EntryPayload, Index};
 use crate::envelope::{Control, Envelope, LogState, Repair};
 use crate::error::Misconfiguration;
+use crate::membership::VoterAddresses;
 use crate::storage::Recovered;
 
-/// Allocated at the first sign of damage, here or on a peer.
+/// Allocated at the first sign of damage, or the first message about a repair.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repairs {
     /// When to repeat this node's requests.
@@ -80,11 +81,10 @@ impl Engine {
                 self.state.event(Event::LogSetAside);
             }
             _ if repairs.suspension.is_some() => return,
-            Damage::LogFailed(cause) => {
-                let voters = state.configuration().voters.keys().copied().collect();
-                self.suspend(cause, voters);
+            Damage::LogFailed(cause, recorded) => {
+                let voters = recorded.unwrap_or_else(|| state.configuration().voter_addresses());
+                self.suspend(cause, &voters);
             }
-            Damage::LogUnopened(cause, voters) => self.suspend(cause, voters),
             Damage::NotHealable(cause) => {
                 state.attachment.heals = false;
                 state.event(Event::Damaged { cause });
@@ -103,15 +103,15 @@ impl Engine {
             }
             Damage::Log(damage) => {
                 let was_damaged = std::mem::replace(&mut repairs.log_damage, damage.clone()).is_some();
-                if let Some(last) = repairs.abandoned_through.take_if(|last| *last <= state.log.commit()) {
-                    self.snapshots.require_without_log(last);
-                } else if was_damaged {
-                    return;
+                if let Some(cause) = damage.filter(|_| !was_damaged) {
+                    state.event(Event::Damaged { cause });
                 }
-                damage
-                    .into_iter()
-                    .filter(|_| !was_damaged)
-                    .for_each(|cause| state.event(Event::Damaged { cause }));
+                match repairs.abandoned_through.take_if(|last| *last <= state.log.commit()) {
+                    Some(last) => self.snapshots.require_without_log(last),
+                    // Each tick repeats the report, which must not keep the group awake.
+                    None if was_damaged => return,
+                    None => {}
+                }
             }
             Damage::SegmentAbandoned => {
                 // The node then never needs to read the entries.
@@ -166,17 +166,23 @@ impl Engine {
             || self.repairs.get_or_insert_default().quarantine.may_campaign(&self.state)
     }
 
-    fn suspend(&mut self, cause: String, voters: Vec<NodeId>) {
+    fn suspend(&mut self, cause: String, voters: &VoterAddresses) {
         if self.state.identity().instance.is_none() {
             return self.state.stop(Misconfiguration::Unrepairable { damage: cause });
         }
         self.quarantine(cause.clone());
         let (state, repairs) = (&mut self.state, self.repairs.get_or_insert_default());
-        repairs.suspension = Some(Suspension::new(state, voters));
+        repairs.suspension = Some(Suspension::new(state, voters.keys().copied().collect()));
         repairs.log_damage = Some(cause.clone());
         let hard_state = state.identity().replacement(state.unique());
         self.restart(Recovered { hard_state, ..Recovered::default() });
         self.state.outbox.push(Task::Heal(HealStep::Suspend));
+        // If all logs are lost, no peer introduces itself. A seed gives newer addresses.
+        for (&node, address) in voters {
+            if self.state.config.seed.is_none() && self.state.contacts.address(node).is_empty() {
+                self.state.set_address(node, 0, address);
+            }
+        }
         self.state.event(Event::LeaderChanged { term: 0, leader: None });
         self.state.event(Event::Quarantined { cause });
     }
@@ -206,11 +212,9 @@ impl Engine {
         repairs.deadline = state.now + state.config.election_timeout_min;
         repairs.disputed_until.take_if(|until| *until <= state.now);
         if let Some(suspension) = &mut repairs.suspension {
-            if !suspension.ask(state) {
+            if let Err(reason) = suspension.ask(state) {
                 let cause = repairs.log_damage.as_deref().unwrap_or_default();
-                state.stop(Misconfiguration::Unrepairable {
-                    damage: format!("too many voters have lost or damaged logs; here, {cause}"),
-                });
+                state.stop(Misconfiguration::Unrepairable { damage: format!("{reason}; here, {cause}") });
             }
             return;
         }
@@ -320,6 +324,10 @@ impl Engine {
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
+            (Repair::Compare(boot), None) if state.is_leader() => {
+                self.verification.comparison_requested(state, from, boot)
+            }
+            (Repair::Compared(boot), None) if boot == state.boot => self.verification.finish_start(),
             (Repair::Disputed, None) if from_leader => {
                 repairs.disputed_until = Some(state.now + memory(state));
             }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use crate::entry::{EntryId, Index, Term};
+use crate::membership::VoterAddresses;
 use crate::storage::{Recovered, SnapshotMeta};
 
 /// Work for [`Snapshots::run`](super::Snapshots::run).
@@ -54,10 +55,8 @@ pub(crate) enum Damage {
     Log(Option<String>),
     /// The log can retire a corrupt segment once the entries so far are discarded.
     SegmentAbandoned,
-    /// A log that heals cannot be used any more.
-    LogFailed(String),
-    /// Such a log did not open. It last had these voters.
-    LogUnopened(String, Vec<NodeId>),
+    /// A log that heals cannot be used any more. If it did not open, this has the voters that were recorded beside it.
+    LogFailed(String, Option<VoterAddresses>),
     /// Such a log still works, but will not be replaced.
     NotHealable(String),
     /// Such a log has been replaced.

@@ -153,6 +153,7 @@ impl Engine {
             (&self.state.log, [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()]);
         calls == [None; 3]
             && self.repair_deadline().is_none()
+            && !self.verification.is_starting()
             && !self.snapshots.is_converting(&self.state)
             && log.commit() == log.last()
             && log.stable() == log.commit()

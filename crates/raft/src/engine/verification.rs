@@ -4,12 +4,16 @@
 //! exactly that entry, and the leader compares them. A round that a message or a node misses is only repeated.
 
 pub(super) mod dispute;
+mod round;
+mod startup;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{NodeId, Time};
+use quorate_core::{BootId, NodeId, Time};
 
+use self::round::{Digest, Round};
+use self::startup::Startup;
 use super::applying::Applying;
 use super::replication::Progress;
 use super::sleep::Sleep;
@@ -18,9 +22,6 @@ use super::{EngineOutput, Event};
 use crate::entry::{Index, Term};
 use crate::envelope::{Control, Repair};
 
-/// An application version and a digest. States of different versions are not compared.
-type Digest = (u32, u64);
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verification {
     /// The index at which this node owes a digest.
@@ -28,8 +29,9 @@ pub(super) struct Verification {
     round: Option<Box<Round>>,
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
-    /// The peers that have started since they were last asked, and when.
-    restarted: BTreeMap<NodeId, Time>,
+    startup: Startup,
+    /// On a leader: the members that hold their calls until the next round, itself included.
+    waiting: BTreeMap<NodeId, BootId>,
     /// The index of the last round.
     last: Index,
     /// The earliest time for the next round by the config, and by the cost of a digest.
@@ -43,63 +45,63 @@ pub(super) struct Verification {
     next_alarm: Time,
 }
 
-#[derive(Clone, Debug)]
-struct Round {
-    term: Term,
-    index: Index,
-    began: Time,
-    /// How long the leader's own digest took.
-    took: Option<Duration>,
-    digests: BTreeMap<NodeId, Option<Digest>>,
-}
-
-impl Round {
-    /// The digest that a quorum of voters has.
-    fn agreed(&self, state: &State) -> Option<Digest> {
-        let store = |node| {
-            if node == state.node() { Some(state.store()) } else { state.leadership()?.peer(node)?.store }
-        };
-        let has_quorum = |digest: &Digest| {
-            state
-                .configuration()
-                .has_quorum(|node| store(node).filter(|_| self.digests.get(&node) == Some(&Some(*digest))))
-        };
-        self.digests().map(|(_, digest)| digest).find(has_quorum)
-    }
-
-    fn differing_from(&self, reference: Digest) -> impl Iterator<Item = NodeId> {
-        self.digests()
-            .filter(move |(_, digest)| digest.0 == reference.0 && *digest != reference)
-            .map(|(node, _)| node)
-    }
-
-    fn digests(&self) -> impl Iterator<Item = (NodeId, Digest)> {
-        self.digests.iter().filter_map(|(node, digest)| Some((*node, (*digest)?)))
-    }
-
-    /// The nodes that differ from the most common digest of their version. A tie goes to the leader.
-    fn outliers(&self, leader: NodeId) -> Vec<NodeId> {
-        let digests = || self.digests();
-        let support = |of: Digest| digests().filter(|(_, digest)| *digest == of).count();
-        let reference = |version: u32| {
-            let comparable = digests().filter(|(_, digest)| digest.0 == version);
-            comparable
-                .max_by_key(|(node, digest)| (support(*digest), *node == leader))
-                .map(|(_, digest)| digest)
-        };
-        digests().filter(|(_, digest)| reference(digest.0) != Some(*digest)).map(|(node, _)| node).collect()
-    }
-}
-
 impl Verification {
     /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
-    /// With quarantine, that happens as soon as it has caught up.
-    pub(super) fn peer_restarted(&mut self, state: &State, node: NodeId) {
+    pub(super) fn peer_restarted(&mut self, node: NodeId) {
         self.verified.remove(&node);
-        if state.config.quarantine
-            && state.leadership().is_some_and(|leadership| leadership.peer(node).is_some())
-        {
-            self.restarted.insert(node, state.now);
+    }
+
+    pub(super) fn start(&mut self, state: &State) {
+        if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
+            self.startup = Startup::CatchingUp;
+        }
+    }
+
+    /// Whether this node has yet to be compared since its start.
+    #[inline]
+    pub(super) fn is_starting(&self) -> bool {
+        !matches!(self.startup, Startup::Done)
+    }
+
+    #[cold]
+    pub(super) fn continue_start(&mut self, state: &mut State, is_current: bool) {
+        let Some(leader) = state.leader() else {
+            self.startup = Startup::CatchingUp;
+            return;
+        };
+        match self.startup.poll(state, is_current) {
+            true if state.is_leader() => self.comparison_requested(state, leader, state.boot),
+            true => state.send_control(leader, Control::Repair(Repair::Compare(state.boot))),
+            false => {}
+        }
+    }
+
+    pub(super) fn finish_start(&mut self) {
+        self.startup = Startup::Done;
+    }
+
+    /// On a leader: has a member compared in a round that begins after its request.
+    pub(super) fn comparison_requested(&mut self, state: &mut State, node: NodeId, boot: BootId) {
+        if !is_enforced(state) || !state.is_member(node) {
+            return self.release(state, node, boot);
+        }
+        // A round that waits for a slow member would outlast the wait.
+        let covers = |round: &Round| round.term == state.term() && round.waiting.get(&node) == Some(&boot);
+        if let Some(round) = self.round.take_if(|round| !covers(round)) {
+            self.waiting.extend(round.waiting);
+        }
+        if self.round.is_none() {
+            self.waiting.insert(node, boot);
+            self.verified.clear();
+        }
+    }
+
+    fn release(&mut self, state: &mut State, node: NodeId, boot: BootId) {
+        if node == state.node() {
+            self.finish_start();
+            state.dirty = true;
+        } else {
+            state.send_control(node, Control::Repair(Repair::Compared(boot)));
         }
     }
 
@@ -121,6 +123,7 @@ impl Verification {
     /// The state is about to be replaced.
     pub(super) fn forget_digest(&mut self) {
         (self.answered, self.target, self.round) = (None, None, None);
+        self.finish_start();
     }
 
     /// The index beyond which nothing may be applied, because a digest is owed there.
@@ -135,18 +138,14 @@ impl Verification {
         };
         let Some(interval) = state.config.divergence_check_interval else { return false };
         let is_urgent = state.config.quarantine
-            && (self.judged != state.term() || dispute::holds_back_snapshot(state, leadership));
+            && (self.judged != state.term()
+                || !self.waiting.is_empty()
+                || dispute::holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
-            let is_back = |(node, since): (&NodeId, &Time)| {
-                leadership
-                    .peer(*node)
-                    .is_none_or(|peer| peer.heard > Some(*since) && peer.matched >= state.log.commit())
-            };
             // A group that is about to sleep has no later chance.
             let is_due = self.next_round.max(state.started + interval) <= state.now
-                || (self.last != index && sleep.is_idle(state))
-                || self.restarted.iter().any(is_back);
+                || (self.last != index && sleep.is_idle(state));
             let is_due = (is_due && self.affordable <= state.now)
                 || (is_urgent && leadership.has_committed_in_term(state) && leadership.reaches_quorum(state));
             if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
@@ -154,9 +153,9 @@ impl Verification {
             }
             if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
                 self.last = index;
-                self.restarted.retain(|node, since| !is_back((node, since)));
+                let waiting = std::mem::take(&mut self.waiting);
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
-                self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
+                self.round = Some(Box::new(Round { term, index, began, took: None, digests, waiting }));
                 broadcast(state, &Control::Verify(index));
                 self.digest_requested(state, index);
             }
@@ -170,8 +169,18 @@ impl Verification {
             .peers()
             .iter()
             .all(|(node, peer)| round.digests.contains_key(node) || is_excused(peer));
-        let patience = if is_urgent { interval.min(state.config.proposal_timeout) } else { interval };
-        if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
+        let patience = match (round.waiting.is_empty(), is_urgent) {
+            (false, _) => state.config.election_timeout_max,
+            (true, true) => interval.min(state.config.proposal_timeout),
+            (true, false) => interval,
+        };
+        let is_decided = !round.waiting.is_empty()
+            && round.waiting.keys().all(|node| round.digests.contains_key(node))
+            && round.agreed(state).is_some();
+        if !is_complete
+            && !is_decided
+            && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience)
+        {
             return false;
         }
         let (index, mut outliers) = (round.index, round.outliers(state.node()));
@@ -208,6 +217,15 @@ impl Verification {
                 self.answered = Some((round.index, true));
             } else {
                 state.send_control(node, Control::Repair(Repair::Contradicted(round.index)));
+            }
+        }
+        for (&node, &boot) in &round.waiting {
+            let is_contradicted =
+                agreed.is_some_and(|agreed| round.differing_from(agreed).any(|it| it == node));
+            // A node that differs with no quorum on either side asks again, because a third may soon decide.
+            let is_undisputed = agreed.is_some() || (is_complete && round.outliers(state.node()).is_empty());
+            if matches!(round.digests.get(&node), Some(Some(_))) && is_undisputed && !is_contradicted {
+                self.release(state, node, boot);
             }
         }
         state
@@ -297,6 +315,14 @@ impl Verification {
             round.digests.insert(from, digest);
         }
     }
+}
+
+/// Whether replicas are compared, and quarantined if they differ.
+fn is_enforced(state: &State) -> bool {
+    state.config.quarantine
+        && state.attachment.has_digest
+        && state.config.divergence_check_interval.is_some()
+        && state.log.committed_configuration().revision.is_some()
 }
 
 fn broadcast(state: &mut State, control: &Control) {

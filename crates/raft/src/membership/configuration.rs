@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
 
@@ -38,6 +40,9 @@ pub(crate) struct Revision {
 /// Each voter with the only store that may vote for it. A voter without a store counts as down.
 pub(crate) type Voters = NodeMap<Option<StoreId>>;
 
+/// Each voter with its recorded address, which may be empty.
+pub(crate) type VoterAddresses = BTreeMap<NodeId, String>;
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct MemberRecord {
     pub(crate) address: String,
@@ -59,6 +64,11 @@ pub(crate) enum Goal {
 }
 
 impl Configuration {
+    pub(crate) fn voter_addresses(&self) -> VoterAddresses {
+        let address = |node| self.members.get(node).map(|member| member.address.clone()).unwrap_or_default();
+        self.voters.keys().map(|node| (*node, address(*node))).collect()
+    }
+
     /// A format 1 configuration.
     pub(crate) fn of_voters(membership: &Membership) -> Self {
         let record =

@@ -2,10 +2,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::NodeId;
-
 use super::StorageError;
 use crate::identity::Identity;
+use crate::membership::VoterAddresses;
 
 /// A test that a storage is still usable, from [`Storage::health_check`](super::Storage::health_check).
 ///
@@ -38,7 +37,7 @@ pub(crate) trait Maintenance: Send + Sync {
     fn heals(&self) -> bool;
 
     /// A group's node and cluster, and its last voters if they are known, from outside the log.
-    fn identity(&self, group: u64) -> Option<(Identity, Vec<NodeId>)>;
+    fn identity(&self, group: u64) -> Option<(Identity, VoterAddresses)>;
 
     /// Records for a while that a group has a quorum without this log, and whether its node has stopped using the log. Once all
     /// groups have the quorum, the log fails. Once all have also stopped, it is replaced. Returns whether the log is sound.

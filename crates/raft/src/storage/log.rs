@@ -3,6 +3,8 @@ mod files;
 mod healer;
 mod identities;
 mod maintenance;
+mod recovery;
+mod restored;
 mod shared;
 
 use std::fmt;
@@ -91,8 +93,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, and
-    /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
+    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` has just
+    /// written it into the directory above or below. [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
     /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::with_disk(directory(path.as_ref())?, default_config())
@@ -280,6 +282,7 @@ impl<D: Disk> Log<D> {
                 self.outline.truncate(from);
             }
         }
+        let mut may_change_voters = write.snapshot.is_some() || write.truncate_from.is_some();
         for entry in &write.entries {
             if !self.outline.accepts(entry.id) {
                 let last = self.outline.last();
@@ -293,12 +296,9 @@ impl<D: Disk> Log<D> {
             }
             wal.append_parts(stream, entry.id.index, &[&head, &payload]).map_err(failed)?;
             self.outline.append(entry);
+            may_change_voters |= matches!(entry.payload, EntryPayload::Membership(_));
         }
-        let is_membership = |entry: &Entry| matches!(entry.payload, EntryPayload::Membership(_));
-        if write.snapshot.is_some()
-            || write.truncate_from.is_some()
-            || write.entries.iter().any(is_membership)
-        {
+        if may_change_voters {
             self.record_voters()?;
         }
         Ok(())
@@ -308,8 +308,7 @@ impl<D: Disk> Log<D> {
         let Some(healer) = &self.shared.device.healer else { return Ok(()) };
         let membership = self.outline.membership().or(self.snapshot.as_ref().map(|meta| &meta.membership));
         let configuration = membership.and_then(|membership| Configuration::from_membership(membership).ok());
-        let voters = configuration.iter().flat_map(|configuration| configuration.voters.keys().copied());
-        lock(healer).record_voters(self.group, voters.collect())
+        lock(healer).record_voters(self.group, configuration.unwrap_or_default().voter_addresses())
     }
 
     fn put_state(&self, wal: &mut quorate_wal::Log<D>) -> Result<(), StorageError> {
@@ -347,84 +346,6 @@ impl<D: Disk> Log<D> {
             let _ = wal.remove_sealed(&self.name(older.last));
         }
         self.read = None;
-        Ok(())
-    }
-
-    fn recover_from(&mut self, wal: &mut quorate_wal::Log<D>) -> Result<Recovered, StorageError> {
-        let names = self.snapshot_names(wal)?;
-        self.read = match names.last() {
-            Some((last, name)) => Some(self.read_snapshot(wal, *last, name)?),
-            None => None,
-        };
-        self.snapshot = self.read.as_ref().map(|snapshot| snapshot.meta.clone());
-        let mut floor = EntryId::ZERO;
-        if let Some(state) = wal.state(self.stream()) {
-            (self.hard, floor) = decode_state(state).map_err(|error| damaged("the hard state", error))?;
-        }
-        let covered = self.snapshot.as_ref().map_or(EntryId::ZERO, |snapshot| snapshot.last);
-        self.scan(wal, floor, covered)?;
-        let before_first = self.outline.before_first();
-        if covered.index < before_first.index {
-            return Err(StorageError::corruption(format!(
-                "the log: no snapshot covers the discarded entries up to {before_first}"
-            )));
-        }
-        // Before any write, because the disk may be full.
-        for (_, name) in names.iter().rev().skip(1) {
-            wal.remove_sealed(name).map_err(failed)?;
-        }
-        if self.outline.term(covered.index) != Some(covered.term) {
-            // The snapshot was installed over a log that it does not continue, and a crash came before the
-            // log was dropped.
-            self.restart(wal, covered)?;
-        } else if self.outline.before_first() != floor {
-            self.put_state(wal)?;
-        }
-        if wal.range(self.stream()).end > 0 {
-            self.drop_discarded(wal)?;
-        }
-        wal.commit().map_err(failed)?;
-        self.record_voters()?;
-        Ok(self.outline.recovered(wal.store_id(), self.hard.clone(), self.snapshot.clone()))
-    }
-
-    /// Rebuilds the outline by reading all entries.
-    fn scan(
-        &mut self,
-        wal: &quorate_wal::Log<D>,
-        floor: EntryId,
-        covered: EntryId,
-    ) -> Result<(), StorageError> {
-        let range = wal.range(self.stream());
-        let is_known = range.end > 0;
-        let next = floor.index + 1;
-        self.outline = Outline::new(floor);
-        if !is_known && floor == EntryId::ZERO {
-            return Ok(());
-        }
-        if range.start > next && range.start == covered.index + 1 {
-            // The log was dropped for the snapshot, and a crash came before the state said so.
-            self.outline = Outline::new(covered);
-        } else if range.start > next || range.end < next {
-            let text = format!("entries {}..{} do not continue from {floor}", range.start, range.end);
-            return Err(damaged("the log", text));
-        }
-        let mut at = self.outline.last().index + 1;
-        while at < range.end {
-            let records = wal.read(self.stream(), at, range.end, SCAN_BYTES).map_err(reading)?;
-            if records.is_empty() {
-                return Err(damaged("the log", format!("entry {at} is missing")));
-            }
-            for (index, record) in records {
-                let entry = decode_entry(index, record).map_err(|error| damaged("an entry", error))?;
-                if !self.outline.accepts(entry.id) {
-                    let last = self.outline.last();
-                    return Err(damaged("the log", format!("entry {} does not follow {last}", entry.id)));
-                }
-                self.outline.append(&entry);
-                at = index + 1;
-            }
-        }
         Ok(())
     }
 
@@ -586,6 +507,7 @@ impl<D: Disk> fmt::Debug for Log<D> {
 }
 
 fn directory(path: &Path) -> Result<Directory, StorageError> {
+    restored::check(path)?;
     Directory::open(path).map_err(|source| match source.kind() {
         std::io::ErrorKind::WouldBlock => opening(WalError::Locked),
         _ => opening(WalError::Read { action: "open", file: path.display().to_string(), source }),
@@ -602,5 +524,3 @@ const SNAPSHOT_BYTES_MAX: u64 = 5 << 30;
 const STAGE_BYTES_MAX: usize = 8 << 20;
 /// An upper bound for two WAL headers and the entry's own.
 const RECORD_OVERHEAD_BYTES: usize = 128;
-/// The read size during recovery.
-const SCAN_BYTES: usize = 1 << 20;

@@ -159,6 +159,8 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 Repair::Confirmed(boot) => (26, boot.get()),
                 Repair::MajorityLost(boot) => (27, boot.get()),
                 Repair::Disputed => (28, 0),
+                Repair::Compare(boot) => (29, boot.get()),
+                Repair::Compared(boot) => (30, boot.get()),
             };
             out.put_u8(kind);
             out.put_u64_le(word);
@@ -248,6 +250,8 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
         27 => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
         28 => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
+        29 => Control::Repair(Repair::Compare(BootId::new(reader.u64()?))),
+        30 => Control::Repair(Repair::Compared(BootId::new(reader.u64()?))),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -265,8 +269,9 @@ mod tests {
         #[test]
         fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
-            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
-            for (kind, control) in (22..).zip(indexed.into_iter().chain(others).chain([Repair::Disputed]).map(Control::Repair)) {
+            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost, |_| Repair::Disputed, Repair::Compare, Repair::Compared]
+                .map(|new| new(BootId::new(word)));
+            for (kind, control) in (22..).zip(indexed.into_iter().chain(others).map(Control::Repair)) {
                 let word = if kind == 28 { 0 } else { word };
                 let mut out = BytesMut::new();
                 put_control(&mut out, &control);

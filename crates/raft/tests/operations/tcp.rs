@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_net::{ClusterId, Endpoint};
 use quorate_raft::{
     Bytes, Change, Config, Event, MemberRole, Memory, Misconfiguration, Node, Outcome, RestoreError,
@@ -238,4 +239,31 @@ async fn old_nodes_find_a_restore_under_a_new_id_at_a_voters_address() {
         );
     }
     restored.propose("").await.unwrap();
+}
+
+#[tokio::test]
+async fn nodes_whose_logs_held_the_only_addresses_find_that_all_are_damaged() {
+    let (directory, endpoints) =
+        (tempfile::tempdir().unwrap(), [bind(1).await, bind(2).await, bind(3).await]);
+    let path = |id: u64| directory.path().join(id.to_string());
+    let start = async |id: u64, mut config: Config| {
+        config.change_timeout = Duration::from_secs(1);
+        let log = quorate_raft::Log::open_healing(path(id)).unwrap();
+        Node::start(config, log, Slow, endpoints[id as usize - 1].clone()).await.unwrap()
+    };
+    let nodes = join_all((1..=3).map(|id| start(id, config(id, &endpoints)))).await;
+    for node in &nodes {
+        soon(node.wait(|status| status.voter && status.durable >= status.commit)).await.unwrap();
+    }
+    join_all(nodes.iter().map(Node::shutdown)).await;
+    for (id, endpoint) in (1..).zip(&endpoints) {
+        std::fs::write(path(id).join("store"), [0; 48]).unwrap();
+        for peer in 1..=3u64 {
+            endpoint.remove_peer(peer.into());
+        }
+    }
+    let nodes = join_all((1..=3).map(|id| start(id, Config::new(id)))).await;
+    for node in &nodes {
+        assert!(soon(node.stopped()).await.to_string().contains("too many voters"));
+    }
 }

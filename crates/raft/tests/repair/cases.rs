@@ -384,3 +384,19 @@ fn shared_logs_that_wait_for_each_other_stop_with_the_remedy() {
         },
     );
 }
+
+#[test]
+fn nodes_that_never_recorded_their_voters_heal_or_stop() {
+    case(Hosts::default, async |cluster| {
+        cluster.program().lists_no_peer.set(true);
+        cluster.program().heals.set(true);
+        (1..=2).for_each(|id| cluster.crash(id));
+        restart_damaged(cluster, 3, "snapshot-").await;
+        until(cluster, "stopped", |cluster| failure(cluster, 3).is_some()).await;
+        let reason = failure(cluster, 3).unwrap();
+        assert!(reason.contains("only down") && reason.contains("restore a backup"), "{reason}");
+        cluster.crash(3);
+        cluster.heal().await.unwrap();
+        all_hold(cluster, 30).await;
+    });
+}

@@ -2,6 +2,7 @@
 
 use futures_util::StreamExt;
 use quorate_raft::error::{ProposeError, ReadError};
+use quorate_raft::status::Availability;
 use quorate_raft::{Change, Event, Handle};
 use tokio::time::{sleep, timeout};
 
@@ -116,13 +117,39 @@ fn the_advice_of_health_ends_a_dispute_that_no_third_can_decide() {
 }
 
 #[test]
-fn a_restarted_replica_is_compared_before_the_next_regular_round() {
+fn a_restarted_replica_answers_no_call_before_it_is_compared() {
     let hosts = || Hosts { is_on_disk: true, check_interval: Some(600 * SECOND), ..quarantining() };
-    case(hosts, async |cluster| {
-        cluster.crash(3);
-        cluster.start(3).await.unwrap();
-        node(cluster, 3).local(|list| list.tail.lock().unwrap().push(9000)).await.unwrap();
-        timeout(2 * SECOND, quarantined(cluster, 3)).await.unwrap();
-        all_hold(cluster, 30).await;
+    for (restarted, wrong) in [(3..=3, 3), (1..=3, 1), (1..=3, 2), (1..=3, 3)] {
+        case(hosts, async |cluster| {
+            restarted.clone().for_each(|id| cluster.crash(id));
+            cluster.heal().await.unwrap();
+            let node = node(cluster, wrong);
+            node.local(|list| list.tail.lock().unwrap().push(9000)).await.unwrap();
+            let (length, position, status) = tokio::join!(
+                node.read(|list| list.values().unwrap().len()),
+                node.propose(30),
+                node.wait(|status| matches!(
+                    status.availability,
+                    Availability::Ready | Availability::Quarantined
+                )),
+            );
+            assert!(matches!(length, Ok(30) | Err(ReadError::Quarantined)), "{length:?}");
+            assert_eq!(position, Err(ProposeError::Quarantined));
+            assert_eq!(status.unwrap().availability, Availability::Quarantined);
+            all_hold(cluster, 30).await;
+        });
+    }
+}
+
+#[test]
+fn an_intact_replica_serves_soon_after_a_restart_also_beside_one_that_is_down() {
+    case(quarantining, async |cluster| {
+        for value in [30, 31] {
+            cluster.crash(3);
+            cluster.start(3).await.unwrap();
+            node(cluster, 3).wait(|status| status.leader.is_some()).await.unwrap();
+            timeout(SECOND, write(cluster, 3, value..value + 1)).await.unwrap();
+            cluster.crash(2);
+        }
     });
 }

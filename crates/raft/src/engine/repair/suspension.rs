@@ -1,4 +1,5 @@
-//! A node without a usable log asks its peers for a confirmation. It gives up only on evidence that none can come.
+//! A node without a usable log asks its peers for a confirmation. It gives up on evidence that none can come, or if it
+//! could not recognize such evidence.
 
 use std::collections::BTreeMap;
 
@@ -67,8 +68,11 @@ impl Suspension {
         }
     }
 
-    /// Asks all peers again. Returns false once it is time to give up.
-    pub(super) fn ask(&mut self, state: &mut State) -> bool {
+    /// Asks all peers again. Fails with the reason once it is time to give up.
+    pub(super) fn ask(&mut self, state: &mut State) -> Result<(), &'static str> {
+        if self.voters.is_empty() {
+            self.until.get_or_insert(state.now + state.config.change_timeout);
+        }
         let has_no_log = |node: &&NodeId| **node == state.node() || self.peers.get(node) == Some(&true);
         if 2 * self.voters.iter().filter(has_no_log).count() >= self.voters.len().max(1) {
             self.majority_lost(state);
@@ -76,7 +80,14 @@ impl Suspension {
         self.peers
             .keys()
             .for_each(|peer| state.send_control(*peer, Control::Repair(Repair::LogDamaged(state.boot))));
-        self.until.is_none_or(|until| until > state.now)
+        match self.until.filter(|until| *until <= state.now) {
+            None => Ok(()),
+            Some(_) if self.evidence_until > Time::ZERO => Err("too many voters have lost or damaged logs"),
+            Some(_) => Err(
+                "no leader was heard, and the voters are unknown; if other members are only down, start them and \
+                 then restart this node",
+            ),
+        }
     }
 }
 

@@ -12,13 +12,9 @@ pub(crate) fn may_send_snapshot(state: &State) -> bool {
     else {
         return false;
     };
-    let compares = state.config.quarantine
-        && state.attachment.has_digest
-        && state.config.divergence_check_interval.is_some()
-        && state.log.committed_configuration().revision.is_some();
     // A comparison needs a committed entry.
     let is_compared = leadership.uncompared_since.is_none() || leadership.quorum_needs_snapshot(state);
-    !compares || (is_compared && !is_open(state))
+    !super::is_enforced(state) || (is_compared && !is_open(state))
 }
 
 /// On a leader: whether a member's state differs from its own, with no quorum known on either side.

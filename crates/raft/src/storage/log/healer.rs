@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
 use quorate_wal::disk::{has_log, is_log_file, set_aside};
 use quorate_wal::{Config, Disk, Log as Wal, Salvage, StreamId};
 
@@ -14,6 +13,7 @@ use super::errors::{damaged, failed, opening};
 use super::identities::{Identities, recorded};
 use crate::entry::EntryId;
 use crate::identity::Identity;
+use crate::membership::VoterAddresses;
 use crate::storage::StorageError;
 use crate::storage::layout::{decode_state, encode_state};
 
@@ -34,7 +34,7 @@ impl<D: Disk> Healer<D> {
         &self.identities.groups
     }
 
-    pub(super) fn voters(&self, group: u64) -> Vec<NodeId> {
+    pub(super) fn voters(&self, group: u64) -> VoterAddresses {
         self.identities.voters.get(&group).cloned().unwrap_or_default()
     }
 
@@ -96,7 +96,7 @@ impl<D: Disk> Healer<D> {
     }
 
     /// Records the voters of a group that has an identity.
-    pub(super) fn record_voters(&mut self, group: u64, voters: Vec<NodeId>) -> Result<(), StorageError> {
+    pub(super) fn record_voters(&mut self, group: u64, voters: VoterAddresses) -> Result<(), StorageError> {
         if voters.is_empty() || voters == self.voters(group) || !self.groups().contains_key(&group) {
             return Ok(());
         }

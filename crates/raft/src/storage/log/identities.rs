@@ -1,16 +1,17 @@
 //! The file `raft-identity`, which says whose log a directory holds when the log itself cannot.
 //!
-//! It has a version (u8, 1), the number under which files are being set aside or zero (u32), the groups, and a CRC-32C.
-//! A group is its ID, node, cluster instance or zero, number of voters and their IDs (u64 each). Integers are little-endian.
+//! It has a version (u8, 2), the number under which files are being set aside or zero (u32), the groups, and a CRC-32C.
+//! A group is its ID, node, cluster instance or zero, number of voters (u64 each) and the voters. A voter is its ID, the
+//! length of its address (u64 each) and that address; in version 1, only its ID. Integers are little-endian.
 
 use std::collections::BTreeMap;
 use std::io;
 
 use bytes::{Buf, BufMut};
-use quorate_core::NodeId;
 use quorate_wal::disk::{Disk, File, Open};
 
 use crate::identity::{Identity, Instance};
+use crate::membership::VoterAddresses;
 use crate::storage::HardState;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -19,7 +20,7 @@ pub(super) struct Identities {
     /// The groups that have something to lose. One without an instance can get no leader's confirmation.
     pub(super) groups: BTreeMap<u64, Identity>,
     /// The last voters of those groups, by which a node without its log recognizes a lost majority. No list is empty.
-    pub(super) voters: BTreeMap<u64, Vec<NodeId>>,
+    pub(super) voters: BTreeMap<u64, VoterAddresses>,
 }
 
 /// What the file keeps of a group's hard state.
@@ -58,12 +59,15 @@ impl Identities {
         let mut out = vec![VERSION];
         out.put_u32_le(self.setting_aside.unwrap_or(0));
         for (group, identity) in &self.groups {
-            let voters = self.voters.get(group).map_or(&[][..], Vec::as_slice);
+            let voters = self.voters.get(group).cloned().unwrap_or_default();
             let head =
                 [*group, identity.node.get(), Instance::encode(identity.instance), voters.len() as u64];
-            head.into_iter()
-                .chain(voters.iter().map(|node| node.get()))
-                .for_each(|word| out.put_u64_le(word));
+            head.into_iter().for_each(|word| out.put_u64_le(word));
+            for (node, address) in voters {
+                out.put_u64_le(node.get());
+                out.put_u64_le(address.len() as u64);
+                out.put_slice(address.as_bytes());
+            }
         }
         out.put_u32_le(crc32c::crc32c(&out));
         out
@@ -74,29 +78,38 @@ impl Identities {
             .split_last_chunk()
             .filter(|(body, checksum)| crc32c::crc32c(body).to_le_bytes() == **checksum);
         let Some(([version, body @ ..], _)) = verified else { return Ok(None) };
-        let Some((number, groups)) = body.split_first_chunk().filter(|_| *version == VERSION) else {
+        if !(1..=VERSION).contains(version) {
             return Err(io::Error::other(format!(
                 "the file `{NAME}` has format version {version}; use the release that wrote it"
             )));
-        };
+        }
+        Ok(Self::decode_body(*version, body))
+    }
+
+    fn decode_body(version: u8, body: &[u8]) -> Option<Self> {
+        let word = |rest: &mut &[u8]| (rest.len() >= 8).then(|| rest.get_u64_le());
+        let (number, mut rest) = body.split_first_chunk()?;
         let setting_aside = Some(u32::from_le_bytes(*number)).filter(|number| *number > 0);
         let mut decoded = Self { setting_aside, ..Self::default() };
-        let mut words = groups.chunks_exact(8).map(|mut word| word.get_u64_le());
-        while let [Some(group), Some(node), Some(instance), Some(count)] = [(); 4].map(|()| words.next()) {
-            let identity =
-                Identity { node: node.into(), instance: Instance::decode(instance), ..Identity::default() };
-            decoded.groups.insert(group, identity);
-            if count > 0 {
-                decoded.voters.insert(group, words.by_ref().take(count as usize).map(NodeId::new).collect());
+        while !rest.is_empty() {
+            let (group, node) = (word(&mut rest)?, word(&mut rest)?.into());
+            let instance = Instance::decode(word(&mut rest)?);
+            decoded.groups.insert(group, Identity { node, instance, ..Identity::default() });
+            for _ in 0..word(&mut rest)? {
+                let voter = word(&mut rest)?.into();
+                let length = if version == 1 { 0 } else { word(&mut rest)?.try_into().ok()? };
+                let address = String::from_utf8(rest.get(..length)?.to_vec()).ok()?;
+                rest.advance(length);
+                decoded.voters.entry(group).or_default().insert(voter, address);
             }
         }
-        Ok(Some(decoded))
+        Some(decoded)
     }
 }
 
 const NAME: &str = "raft-identity";
 const TEMPORARY: &str = "raft-identity.new";
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const BYTES_MAX: u64 = 64 << 20;
 
 #[cfg(test)]
@@ -111,28 +124,29 @@ mod tests {
         Identities {
             setting_aside: Some(2),
             groups: [(group, identity)].into(),
-            voters: [(group, vec![6.into()])].into(),
+            voters: [(group, [(6.into(), "a:1".to_owned())].into())].into(),
         }
     }
 
     #[test]
-    fn version_1_is_frozen_and_a_newer_one_is_not_taken_for_damage() {
+    fn the_versions_are_frozen_and_a_newer_one_is_not_taken_for_damage() {
         let sealed = |body: &[u8]| [body, &crc32c::crc32c(body).to_le_bytes()].concat();
-        assert_eq!(
-            sample(3, 5).encode(),
-            sealed(b"\x01\x02\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0")
-        );
-        assert!(Identities::decode(&sealed(b"\x02\0\0\0\0")).is_err());
+        let body = &b"\x02\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0"[..];
+        assert_eq!(sample(3, 5).encode(), sealed(&[b"\x02", body, b"\x03\0\0\0\0\0\0\0a:1"].concat()));
+        let first = Identities { voters: [(3, [(6.into(), String::new())].into())].into(), ..sample(3, 5) };
+        assert_eq!(Identities::decode(&sealed(&[b"\x01", body].concat())).unwrap(), Some(first));
+        assert!(Identities::decode(&sealed(b"\x03\0\0\0\0")).is_err());
     }
 
     proptest! {
         #[test]
-        fn it_round_trips_and_damage_is_noticed(group: u64, instance: u64, at in 0..49usize, mask in 1..=255u8) {
+        fn it_round_trips_and_damage_is_noticed(group: u64, instance: u64, at in 0..60usize, mask in 1..=255u8) {
             let mut bytes = sample(group, instance).encode();
             prop_assert_eq!(Identities::decode(&bytes).unwrap(), Some(sample(group, instance)));
             prop_assert_eq!(Identities::decode(&bytes[..at]).unwrap(), None);
             bytes[at] ^= mask;
             prop_assert_eq!(Identities::decode(&bytes).unwrap(), None);
+            prop_assert!(!(1..56).contains(&at) || Identities::decode_body(2, &bytes[1..56]) != Some(sample(group, instance)));
         }
     }
 }

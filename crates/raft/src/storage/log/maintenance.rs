@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_core::NodeId;
 use quorate_wal::{Disk, Error as WalError, Scrub};
 
 use super::errors::failed;
 use super::files::group_of;
 use super::shared::{Device, lock};
 use crate::identity::Identity;
+use crate::membership::VoterAddresses;
 use crate::storage::StorageError;
 use crate::storage::health::{Findings, Maintenance, TICK};
 
@@ -84,7 +84,7 @@ impl<D: Disk> Maintenance for Maintainer<D> {
         self.heals
     }
 
-    fn identity(&self, group: u64) -> Option<(Identity, Vec<NodeId>)> {
+    fn identity(&self, group: u64) -> Option<(Identity, VoterAddresses)> {
         let work = lock(&self.work);
         let healer = lock(work.as_ref()?.device.healer.as_ref()?);
         let identity = healer.groups().get(&group).filter(|identity| identity.instance.is_some())?;

@@ -1,0 +1,62 @@
+//! The digests that a leader has collected at one index.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::{BootId, NodeId, Time};
+
+use crate::engine::state::State;
+use crate::entry::{Index, Term};
+
+/// An application version and a digest. States of different versions are not compared.
+pub(crate) type Digest = (u32, u64);
+
+#[derive(Clone, Debug)]
+pub(super) struct Round {
+    pub(super) term: Term,
+    pub(super) index: Index,
+    pub(super) began: Time,
+    /// How long the leader's own digest took.
+    pub(super) took: Option<Duration>,
+    pub(super) digests: BTreeMap<NodeId, Option<Digest>>,
+    /// The members that hold their calls until this round has compared them.
+    pub(super) waiting: BTreeMap<NodeId, BootId>,
+}
+
+impl Round {
+    /// The digest that a quorum of voters has.
+    pub(super) fn agreed(&self, state: &State) -> Option<Digest> {
+        let store = |node| {
+            if node == state.node() { Some(state.store()) } else { state.leadership()?.peer(node)?.store }
+        };
+        let has_quorum = |digest: &Digest| {
+            state
+                .configuration()
+                .has_quorum(|node| store(node).filter(|_| self.digests.get(&node) == Some(&Some(*digest))))
+        };
+        self.digests().map(|(_, digest)| digest).find(has_quorum)
+    }
+
+    pub(super) fn differing_from(&self, reference: Digest) -> impl Iterator<Item = NodeId> {
+        self.digests()
+            .filter(move |(_, digest)| digest.0 == reference.0 && *digest != reference)
+            .map(|(node, _)| node)
+    }
+
+    pub(super) fn digests(&self) -> impl Iterator<Item = (NodeId, Digest)> {
+        self.digests.iter().filter_map(|(node, digest)| Some((*node, (*digest)?)))
+    }
+
+    /// The nodes that differ from the most common digest of their version. A tie goes to the leader.
+    pub(super) fn outliers(&self, leader: NodeId) -> Vec<NodeId> {
+        let digests = || self.digests();
+        let support = |of: Digest| digests().filter(|(_, digest)| *digest == of).count();
+        let reference = |version: u32| {
+            let comparable = digests().filter(|(_, digest)| digest.0 == version);
+            comparable
+                .max_by_key(|(node, digest)| (support(*digest), *node == leader))
+                .map(|(_, digest)| digest)
+        };
+        digests().filter(|(_, digest)| reference(digest.0) != Some(*digest)).map(|(node, _)| node).collect()
+    }
+}
