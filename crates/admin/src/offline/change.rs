@@ -1,5 +1,6 @@
 //! `restore` and `recover`: each verifies, says what would be lost, asks, and only then writes.
 
+use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
@@ -61,8 +62,11 @@ pub(super) fn restore(
         "The old members cannot rejoin with their data. An on-disk state machine needs a new database."
             .to_owned(),
     ];
+    // Until a node opens this log, `Log::open` creates none in the directory above or below.
+    let marker = log.join("raft-restored");
     let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
     Ok(plan.carry_out(yes, findings, |log, progress| {
+        fs::write(&marker, "").map_err(|error| Problem::io(&marker, &error))?;
         restore_file(file, log, node, &|bytes| progress.add(bytes)).map_err(failed)
     }))
 }

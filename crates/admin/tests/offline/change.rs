@@ -163,3 +163,20 @@ async fn a_store_and_a_log_stand_in_for_each_other() {
     assert!(data.expect("recover parts --yes", DONE)["warnings"].to_string().contains("damaged snapshot"));
     serves("parts").await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_does_not_start_empty_beside_a_backup_in_the_wrong_directory() {
+    let data = Data::empty();
+    data.write_kv("old").await;
+    for (restored, opened) in [("below/log", "below"), ("above", "above/log")] {
+        data.expect(&format!("restore old.backup {restored} --node 1 --yes"), DONE);
+        data.expect(&format!("verify {restored}"), OK);
+        let error = Log::open(data.path(opened)).unwrap_err().to_string();
+        assert!(error.contains("a backup was restored into"), "{error}");
+    }
+    fs::create_dir(data.path("moved")).unwrap();
+    fs::rename(data.path("above"), data.path("moved/log")).unwrap();
+    assert_eq!(data.start_kv("moved").await.get("key").await.unwrap().unwrap().value, VALUE);
+    // A log that has been opened no longer stands in the way of another.
+    Log::open(data.path("moved/log/nested")).unwrap();
+}
