@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `kv/put`, `kv/get` | writes and linearizable reads of 256-byte values, by 64 remote clients on one connection |
 //! | `kv/watch` | the time from the start of a put to its arrival, at 1,000 watchers of the key on ten connections |
+//! | `kv/integrity` | the CPU time of checksums and the scrub; needs Linux and `perf`, and runs only if the filter names it |
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
 //! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
@@ -13,10 +14,10 @@
 mod etcd;
 mod etcd_calls;
 mod hiqlite;
+mod integrity;
 mod load;
 mod ours;
 #[path = "../raft/process.rs"]
-#[expect(dead_code, reason = "this benchmark measures no child's memory")]
 mod process;
 mod scale;
 
@@ -32,7 +33,9 @@ fn main() {
     match quorate_benches::role() {
         Some(role) => ours::member(&role),
         None => {
-            compare(&Builder::new_current_thread().enable_all().build().expect("a runtime"));
+            let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+            compare(&runtime);
+            integrity::run(&runtime);
             scale::run();
         }
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use quorate_benches::this_program;
@@ -14,16 +15,37 @@ use crate::process::{self, Process};
 
 pub(crate) struct Cluster {
     seed: String,
-    _members: [Process; 3],
-    _directory: TempDir,
+    members: Vec<Process>,
+    directory: TempDir,
+}
+
+/// When a member first scrubs its log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scrub {
+    Default,
+    AtOnce,
+    Off,
 }
 
 impl Cluster {
     pub(crate) fn start() -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let seed = process::free_addresses::<3>().map(|address| address.to_string()).join(",");
-        let start = |id: u64| Process::start(this_program(&format!("{id} {seed}")).current_dir(&directory));
-        Self { _members: [1, 2, 3].map(start), seed, _directory: directory }
+        let mut cluster = Self { members: Vec::new(), seed, directory };
+        cluster.restart(Scrub::Default);
+        cluster
+    }
+
+    pub(crate) fn restart(&mut self, scrub: Scrub) {
+        self.members.clear();
+        self.members.extend((1..=3).map(|id| {
+            let mut command = this_program(&format!("{id} {}", self.seed));
+            Process::start(command.env("SCRUB", format!("{scrub:?}")).current_dir(&self.directory))
+        }));
+    }
+
+    pub(crate) fn pids(&self) -> [u32; 3] {
+        std::array::from_fn(|at| self.members[at].id())
     }
 
     /// A client with a connection of its own.
@@ -51,7 +73,12 @@ pub(crate) async fn start(
     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(addresses[id as usize - 1]).await?);
     let (log, store) =
         (Log::open(directory.join("log"))?, Store::open(directory.join("store.redb"), CACHE_BYTES)?);
-    let config = Config::new(id).members((1u64..).zip(addresses));
+    let mut config = Config::new(id).members((1u64..).zip(addresses));
+    match std::env::var("SCRUB").as_deref() {
+        Ok("AtOnce") => config.scrub_interval = Some(Duration::from_secs(1)),
+        Ok("Off") => config.scrub_interval = None,
+        _ => {}
+    }
     Ok(Member::start_with(config, log, transport, store, ServerConfig::default()).await?)
 }
 
