@@ -62,12 +62,16 @@ pub(super) fn restore(
         "The old members cannot rejoin with their data. An on-disk state machine needs a new database."
             .to_owned(),
     ];
-    // Until a node opens this log, `Log::open` creates none in the directory above or below.
-    let marker = log.join("raft-restored");
+    // `Log::open` looks for these, so that a node does not start empty by mistake.
+    let (marker, finished) = (log.join("raft-restoring"), log.join("raft-restored"));
     let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
     Ok(plan.carry_out(yes, findings, |log, progress| {
         fs::write(&marker, "").map_err(|error| Problem::io(&marker, &error))?;
-        restore_file(file, log, node, &|bytes| progress.add(bytes)).map_err(failed)
+        restore_file(file, log, node, &|bytes| progress.add(bytes)).map_err(failed)?;
+        let sync =
+            |()| if cfg!(unix) { fs::File::open(marker.with_file_name("."))?.sync_all() } else { Ok(()) };
+        fs::rename(&marker, finished).and_then(sync).map_err(|error| Kind::Unknown.because(error))?;
+        Ok(last)
     }))
 }
 
@@ -150,8 +154,6 @@ impl Plan {
         eprint!("{}\nStop all other members first.\n{}", effects.join("\n"), warning_lines(&warnings));
         let written = if yes || is_confirmed() {
             drop(findings);
-            // A log that heals must record its new cluster.
-            let open = if log.join("raft-identity").exists() { Log::open_healing } else { Log::open };
             Progress::during("writing", &log, |progress| write(open(&log)?.group(group), progress))
         } else {
             Err(Kind::Refused
@@ -169,6 +171,14 @@ impl Plan {
         });
         report
     }
+}
+
+/// Unlike `Log::open`, this neither heeds nor removes the files that mark a restore.
+fn open(path: &Path) -> Result<Log, Problem> {
+    let disk = quorate_wal::Directory::open(path).map_err(|error| Problem::io(path, &error))?;
+    // A log that heals must record its new cluster.
+    let open = if path.join("raft-identity").exists() { Log::with_disk_healing } else { Log::with_disk };
+    Ok(open(disk, quorate_wal::Config { sealed_bytes_max: u64::MAX, ..Default::default() })?)
 }
 
 fn is_confirmed() -> bool {

@@ -171,6 +171,7 @@ async fn a_node_does_not_start_empty_beside_a_backup_in_the_wrong_directory() {
     for (restored, opened) in [("below/log", "below"), ("above", "above/log")] {
         data.expect(&format!("restore old.backup {restored} --node 1 --yes"), DONE);
         data.expect(&format!("verify {restored}"), OK);
+        data.expect(&format!("recover {restored} --yes"), DONE);
         let error = Log::open(data.path(opened)).unwrap_err().to_string();
         assert!(error.contains("a backup was restored into"), "{error}");
     }
@@ -179,4 +180,15 @@ async fn a_node_does_not_start_empty_beside_a_backup_in_the_wrong_directory() {
     assert_eq!(data.start_kv("moved").await.get("key").await.unwrap().unwrap().value, VALUE);
     // A log that has been opened no longer stands in the way of another.
     Log::open(data.path("moved/log/nested")).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_does_not_start_on_an_interrupted_restore_which_can_be_repeated() {
+    let data = Data::empty();
+    data.write_kv("old").await;
+    Log::open(data.path("new/log")).unwrap();
+    fs::write(data.path("new/log/raft-restoring"), "").unwrap();
+    assert!(Log::open(data.path("new/log")).unwrap_err().to_string().contains("has not finished"));
+    data.expect("restore old.backup new/log --node 1 --yes", DONE);
+    assert_eq!(data.start_kv("new").await.get("key").await.unwrap().unwrap().value, VALUE);
 }

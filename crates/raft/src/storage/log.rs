@@ -93,8 +93,9 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` has just
-    /// written it into the directory above or below. [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
+    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` was
+    /// interrupted or has just written it into the directory above or below.
+    /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
     /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::with_disk(directory(path.as_ref())?, default_config())

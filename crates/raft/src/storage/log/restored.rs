@@ -1,15 +1,21 @@
-//! Keeps a node from starting empty beside a backup that was restored into the wrong one of `data` and `data/log`.
+//! Keeps a node from starting empty after a restore that was interrupted, or that went to the wrong one of `data` and `data/log`.
 //!
-//! `quorate-admin restore` leaves an empty file in the log's directory, and the first open removes it.
+//! `quorate-admin restore` creates the empty file `raft-restoring` in the log's directory, and renames it to `raft-restored` at
+//! the end. The first open removes that.
 
 use std::fs;
 use std::path::Path;
 
 use crate::storage::StorageError;
 
-/// Fails if `path` has no log, and a restored one that was never opened is just above or below it.
 pub(super) fn check(path: &Path) -> Result<(), StorageError> {
-    if path.join("store").exists() {
+    if path.join(RESTORING).exists() {
+        return Err(StorageError::Unavailable(format!(
+            "a restore into {path:?} has not finished; repeat it, or remove {:?} to start without its data",
+            path.join(RESTORING)
+        )));
+    }
+    if path.join("store").is_file() {
         // A marker that stays only affects a new log beside this one, and the error names it.
         let _ = fs::remove_file(path.join(RESTORED));
         return Ok(());
@@ -26,4 +32,5 @@ pub(super) fn check(path: &Path) -> Result<(), StorageError> {
     )))
 }
 
+const RESTORING: &str = "raft-restoring";
 const RESTORED: &str = "raft-restored";
