@@ -136,6 +136,7 @@ pub(crate) enum Control {
     /// Announces that this node's digest differed.
     Diverged(Index, NodeId),
     Repair(Repair),
+    Comparison(Comparison),
 }
 
 /// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as undecodable.
@@ -155,10 +156,17 @@ pub(crate) enum Repair {
     MajorityLost(BootId),
     /// From a leader: some replicas differ, and no quorum agrees with either.
     Disputed,
-    /// The sender has started with data, and holds its calls until the leader has compared its state.
-    Compare(BootId),
-    /// The leader's answer that nothing contradicts that state.
-    Compared(BootId),
+}
+
+/// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Comparison {
+    /// The sender holds its calls. It has the index of the last digest that its process gave, or zero.
+    Request(Index),
+    /// From a leader: no quorum contradicts that digest. With zero, the leader compares nothing.
+    Passed(Index),
+    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer.
+    Running(Index),
 }
 
 /// Introduces a node to a peer that it has no working contact with.

@@ -24,7 +24,7 @@ impl Engine {
             let is_current = self.state.attachment.replaying.is_none()
                 && self.applying.is_restored()
                 && !self.readiness.is_catching_up(&self.state, self.snapshots.download_progress());
-            self.verification.continue_start(&mut self.state, is_current);
+            self.verification.continue_start(&mut self.state, is_current.then(|| self.applying.applied()));
         }
         if self.proposals.poll(self.state.now) {
             self.flush_proposals();
@@ -58,7 +58,7 @@ impl Engine {
             self.snapshots.take_if_due(state, applying);
         }
         if !self.reads.is_idle() {
-            self.reads.release(state, applying, self.verification.is_starting());
+            self.reads.release(state, applying, &self.verification);
         }
         self.snapshots.flush(state, applying, &self.membership);
         state.log.evict();

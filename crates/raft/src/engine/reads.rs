@@ -11,6 +11,7 @@ use quorate_core::{BootId, NodeId, Time};
 use super::applying::Applying;
 use super::replication::{self, Replication};
 use super::state::State;
+use super::verification::Verification;
 use super::{Output, ReadId, ReadLevel};
 use crate::entry::Index;
 use crate::envelope::Control;
@@ -207,16 +208,15 @@ impl Reads {
         }
     }
 
-    /// Releases the reads whose index has been handed to the state machine. A state that has yet to be compared
-    /// answers only sequential reads, which need no leader.
-    pub(super) fn release(&mut self, state: &mut State, applying: &Applying, is_uncompared: bool) {
+    /// Releases the reads whose index has been handed to the state machine.
+    pub(super) fn release(&mut self, state: &mut State, applying: &Applying, verification: &Verification) {
         if self.confirmed.is_empty() || !applying.is_restored() {
             return;
         }
         let (own, mut held) = (applying.read_token(state), Vec::new());
         while let Some(ready) = self.confirmed.first_entry().filter(|first| *first.key() <= own.index) {
             for ticket @ Ticket { id, level, .. } in ready.remove() {
-                if is_uncompared && !matches!(level, ReadLevel::Sequential(_)) {
+                if verification.holds_read(state, level) {
                     held.push(ticket);
                     continue;
                 }

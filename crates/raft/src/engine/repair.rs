@@ -28,7 +28,7 @@ use crate::error::Misconfiguration;
 use crate::membership::VoterAddresses;
 use crate::storage::Recovered;
 
-/// Allocated at the first sign of damage, or the first message about a repair.
+/// Allocated at the first sign of damage, here or on a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repairs {
     /// When to repeat this node's requests.
@@ -324,10 +324,6 @@ impl Engine {
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
-            (Repair::Compare(boot), None) if state.is_leader() => {
-                self.verification.comparison_requested(state, from, boot)
-            }
-            (Repair::Compared(boot), None) if boot == state.boot => self.verification.finish_start(),
             (Repair::Disputed, None) if from_leader => {
                 repairs.disputed_until = Some(state.now + memory(state));
             }

@@ -10,17 +10,17 @@ mod startup;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 
-use self::round::{Digest, Round};
+use self::round::{Digest, Round, Verdict};
 use self::startup::Startup;
 use super::applying::Applying;
 use super::replication::Progress;
 use super::sleep::Sleep;
 use super::state::State;
-use super::{EngineOutput, Event};
+use super::{EngineOutput, Event, ReadLevel};
 use crate::entry::{Index, Term};
-use crate::envelope::{Control, Repair};
+use crate::envelope::{Comparison, Control, Repair};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verification {
@@ -30,8 +30,12 @@ pub(super) struct Verification {
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
     startup: Startup,
-    /// On a leader: the members that hold their calls until the next round, itself included.
-    waiting: BTreeMap<NodeId, BootId>,
+    /// On a leader: the members that hold their calls, itself included, and when each last asked for a verdict.
+    waiting: BTreeMap<NodeId, Time>,
+    /// With quarantine: the last round, until the next begins.
+    ended: Option<Box<Round>>,
+    /// The index of the last request to this node, and the answer once there is one.
+    requested: Option<(Index, Option<Option<Digest>>)>,
     /// The index of the last round.
     last: Index,
     /// The earliest time for the next round by the config, and by the cost of a digest.
@@ -63,45 +67,74 @@ impl Verification {
         !matches!(self.startup, Startup::Done)
     }
 
+    /// Whether a read must wait for that comparison. A sequential read needs no leader, so it does not wait long for one.
+    pub(super) fn holds_read(&self, state: &State, level: ReadLevel) -> bool {
+        self.is_starting()
+            && (!matches!(level, ReadLevel::Sequential(_))
+                || state.leader().is_some()
+                || state.now.since(state.started) < startup::patience(state))
+    }
+
     #[cold]
-    pub(super) fn continue_start(&mut self, state: &mut State, is_current: bool) {
-        let Some(leader) = state.leader() else {
-            self.startup = Startup::CatchingUp;
-            return;
-        };
-        match self.startup.poll(state, is_current) {
-            true if state.is_leader() => self.comparison_requested(state, leader, state.boot),
-            true => state.send_control(leader, Control::Repair(Repair::Compare(state.boot))),
-            false => {}
+    pub(super) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
+        if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
+            self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
         }
     }
 
-    pub(super) fn finish_start(&mut self) {
-        self.startup = Startup::Done;
+    pub(super) fn comparison_received(&mut self, state: &mut State, from: NodeId, message: Comparison) {
+        match message {
+            Comparison::Request(index) if state.is_leader() => self.verdict_requested(state, from, index),
+            _ if state.leader() != Some(from) => {}
+            Comparison::Passed(index) if index == 0 || self.gave_digest_at(index) => {
+                (self.startup, state.dirty) = (Startup::Done, true);
+            }
+            Comparison::Running(index) => {
+                self.startup.leader_is_comparing(state.now);
+                match self.requested.filter(|(at, _)| *at == index) {
+                    None => self.digest_requested(state, index),
+                    Some((_, Some(digest))) if from != state.node() => {
+                        state.send_control(from, Control::Digest(index, digest))
+                    }
+                    Some(_) => {}
+                }
+            }
+            _ => {}
+        }
     }
 
-    /// On a leader: has a member compared in a round that begins after its request.
-    pub(super) fn comparison_requested(&mut self, state: &mut State, node: NodeId, boot: BootId) {
+    /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it joins a round
+    /// that is running, and one that has ended answers a repeated request.
+    fn verdict_requested(&mut self, state: &mut State, node: NodeId, index: Index) {
         if !is_enforced(state) || !state.is_member(node) {
-            return self.release(state, node, boot);
+            return self.send(state, node, Comparison::Passed(0));
         }
-        // A round that waits for a slow member would outlast the wait.
-        let covers = |round: &Round| round.term == state.term() && round.waiting.get(&node) == Some(&boot);
-        if let Some(round) = self.round.take_if(|round| !covers(round)) {
-            self.waiting.extend(round.waiting);
-        }
-        if self.round.is_none() {
-            self.waiting.insert(node, boot);
-            self.verified.clear();
-        }
+        let running = self.round.as_ref().filter(|round| round.agreed(state).is_some());
+        let decided = running
+            .or(self.ended.as_ref())
+            .filter(|round| (round.term, round.index) == (state.term(), index));
+        match decided.map(|round| round.verdict(state, node)) {
+            Some(Verdict::Serve) => return self.send(state, node, Comparison::Passed(index)),
+            Some(Verdict::Contradicted) if running.is_none() && node != state.node() => {
+                return state.send_control(node, Control::Repair(Repair::Contradicted(index)));
+            }
+            Some(Verdict::Wait) => return,
+            _ => self.waiting.insert(node, state.now),
+        };
+        let Some(round) = self.round.as_mut().filter(|round| round.term == state.term()) else {
+            return self.verified.clear();
+        };
+        // Such a digest is from the node's previous process.
+        round.digests.retain(|from, digest| *from != node || digest.is_none() || index == round.index);
+        let (mut asked, running) = (state.peers(), Comparison::Running(round.index));
+        asked.retain(|peer| *peer != node && !round.digests.contains_key(peer));
+        asked.into_iter().chain([node]).for_each(|to| self.send(state, to, running));
     }
 
-    fn release(&mut self, state: &mut State, node: NodeId, boot: BootId) {
-        if node == state.node() {
-            self.finish_start();
-            state.dirty = true;
-        } else {
-            state.send_control(node, Control::Repair(Repair::Compared(boot)));
+    fn send(&mut self, state: &mut State, to: NodeId, message: Comparison) {
+        match to == state.node() {
+            true => self.comparison_received(state, to, message),
+            false => state.send_control(to, Control::Comparison(message)),
         }
     }
 
@@ -123,7 +156,7 @@ impl Verification {
     /// The state is about to be replaced.
     pub(super) fn forget_digest(&mut self) {
         (self.answered, self.target, self.round) = (None, None, None);
-        self.finish_start();
+        (self.requested, self.startup) = (None, Startup::Done);
     }
 
     /// The index beyond which nothing may be applied, because a digest is owed there.
@@ -152,10 +185,9 @@ impl Verification {
                 self.verified.clear();
             }
             if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
-                self.last = index;
-                let waiting = std::mem::take(&mut self.waiting);
+                (self.last, self.ended) = (index, None);
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
-                self.round = Some(Box::new(Round { term, index, began, took: None, digests, waiting }));
+                self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
                 broadcast(state, &Control::Verify(index));
                 self.digest_requested(state, index);
             }
@@ -169,26 +201,22 @@ impl Verification {
             .peers()
             .iter()
             .all(|(node, peer)| round.digests.contains_key(node) || is_excused(peer));
-        let patience = match (round.waiting.is_empty(), is_urgent) {
-            (false, _) => state.config.election_timeout_max,
-            (true, true) => interval.min(state.config.proposal_timeout),
-            (true, false) => interval,
+        let is_awaited = |(node, asked): (&NodeId, &Time)| {
+            !round.digests.contains_key(node) && state.now.since(*asked) < startup::patience(state)
         };
-        let is_decided = !round.waiting.is_empty()
-            && round.waiting.keys().all(|node| round.digests.contains_key(node))
-            && round.agreed(state).is_some();
-        if !is_complete
-            && !is_decided
-            && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience)
-        {
+        let patience = match is_urgent {
+            true if self.waiting.iter().any(is_awaited) => state.config.change_timeout,
+            true => interval.min(state.config.proposal_timeout),
+            false => interval,
+        };
+        if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
         let (index, mut outliers) = (round.index, round.outliers(state.node()));
         self.verified = round.digests().map(|(node, _)| (node, index)).collect();
-        let is_repaired = self
-            .round
-            .take()
-            .is_some_and(|round| state.config.quarantine && self.judge(state, &round, is_complete));
+        let ended = self.round.take().filter(|_| state.config.quarantine);
+        let is_repaired = ended.as_ref().is_some_and(|round| self.judge(state, round, is_complete));
+        self.ended = ended;
         if !outliers.is_empty() && !outliers.contains(&state.node()) && dispute::is_open(state) {
             outliers.push(state.node());
         }
@@ -219,13 +247,10 @@ impl Verification {
                 state.send_control(node, Control::Repair(Repair::Contradicted(round.index)));
             }
         }
-        for (&node, &boot) in &round.waiting {
-            let is_contradicted =
-                agreed.is_some_and(|agreed| round.differing_from(agreed).any(|it| it == node));
-            // A node that differs with no quorum on either side asks again, because a third may soon decide.
-            let is_undisputed = agreed.is_some() || (is_complete && round.outliers(state.node()).is_empty());
-            if matches!(round.digests.get(&node), Some(Some(_))) && is_undisputed && !is_contradicted {
-                self.release(state, node, boot);
+        // The others ask again.
+        for node in std::mem::take(&mut self.waiting).into_keys() {
+            if round.verdict(state, node) == Verdict::Serve {
+                self.send(state, node, Comparison::Passed(round.index));
             }
         }
         state
@@ -267,6 +292,8 @@ impl Verification {
     }
 
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
+        self.requested = Some((index, None));
+        self.startup.round_began();
         if state.attachment.has_digest && !state.is_quarantined() {
             self.target = Some(index);
         } else {
@@ -290,6 +317,9 @@ impl Verification {
     pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<u64>) {
         let digest = state.attachment.application_version.zip(digest).filter(|_| !state.is_quarantined());
         self.answered = digest.map(|_| (index, false));
+        if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
+            *answer = Some(digest);
+        }
         match state.leader() {
             Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
             Some(leader) => state.send_control(leader, Control::Digest(index, digest)),

@@ -67,7 +67,7 @@ impl<S: StateMachine> Handle for Node<S> {
             }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
             Availability::CatchingUp => {
-                "this node is catching up with the log, or waits for its vote on a new disk"
+                "this node is catching up with the log, or waits for a comparison of its state or for its vote on a new disk"
             }
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))

@@ -8,7 +8,7 @@ use super::configuration::{put_bytes, put_instances, put_list, put_optional, put
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
 use crate::envelope::{
-    Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse, Repair,
+    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse, Repair,
 };
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
@@ -150,6 +150,15 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(21);
             out.put_u64_le(node.get());
         }
+        Control::Comparison(message) => {
+            let (kind, index) = match *message {
+                Comparison::Request(index) => (29, index),
+                Comparison::Passed(index) => (30, index),
+                Comparison::Running(index) => (31, index),
+            };
+            out.put_u8(kind);
+            out.put_u64_le(index);
+        }
         Control::Repair(repair) => {
             let (kind, word) = match *repair {
                 Repair::Contradicted(index) => (22, index),
@@ -159,8 +168,6 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 Repair::Confirmed(boot) => (26, boot.get()),
                 Repair::MajorityLost(boot) => (27, boot.get()),
                 Repair::Disputed => (28, 0),
-                Repair::Compare(boot) => (29, boot.get()),
-                Repair::Compared(boot) => (30, boot.get()),
             };
             out.put_u8(kind);
             out.put_u64_le(word);
@@ -250,8 +257,9 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
         27 => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
         28 => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
-        29 => Control::Repair(Repair::Compare(BootId::new(reader.u64()?))),
-        30 => Control::Repair(Repair::Compared(BootId::new(reader.u64()?))),
+        29 => Control::Comparison(Comparison::Request(reader.u64()?)),
+        30 => Control::Comparison(Comparison::Passed(reader.u64()?)),
+        31 => Control::Comparison(Comparison::Running(reader.u64()?)),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -269,9 +277,10 @@ mod tests {
         #[test]
         fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
-            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost, |_| Repair::Disputed, Repair::Compare, Repair::Compared]
-                .map(|new| new(BootId::new(word)));
-            for (kind, control) in (22..).zip(indexed.into_iter().chain(others).map(Control::Repair)) {
+            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
+            let repairs = indexed.into_iter().chain(others).chain([Repair::Disputed]).map(Control::Repair);
+            let comparisons = [Comparison::Request, Comparison::Passed, Comparison::Running].map(|new| new(word));
+            for (kind, control) in (22..).zip(repairs.chain(comparisons.map(Control::Comparison))) {
                 let word = if kind == 28 { 0 } else { word };
                 let mut out = BytesMut::new();
                 put_control(&mut out, &control);

@@ -125,7 +125,9 @@ fn a_restarted_replica_answers_no_call_before_it_is_compared() {
             cluster.heal().await.unwrap();
             let node = node(cluster, wrong);
             node.local(|list| list.tail.lock().unwrap().push(9000)).await.unwrap();
-            let (length, position, status) = tokio::join!(
+            let mut token = Default::default();
+            let (is_wrong, length, position, status) = tokio::join!(
+                node.sequential_read(&mut token, |list| list.values().unwrap().contains(&9000)),
                 node.read(|list| list.values().unwrap().len()),
                 node.propose(30),
                 node.wait(|status| matches!(
@@ -134,6 +136,7 @@ fn a_restarted_replica_answers_no_call_before_it_is_compared() {
                 )),
             );
             assert!(matches!(length, Ok(30) | Err(ReadError::Quarantined)), "{length:?}");
+            assert_ne!(is_wrong, Ok(true));
             assert_eq!(position, Err(ProposeError::Quarantined));
             assert_eq!(status.unwrap().availability, Availability::Quarantined);
             all_hold(cluster, 30).await;
@@ -152,4 +155,28 @@ fn an_intact_replica_serves_soon_after_a_restart_also_beside_one_that_is_down() 
             cluster.crash(2);
         }
     });
+}
+
+#[test]
+fn a_restart_costs_one_digest_also_in_a_dispute() {
+    for is_disputed in [false, true] {
+        case(
+            || Hosts { check_interval: Some(600 * SECOND), ..quarantining() },
+            async |cluster| {
+                if is_disputed {
+                    cluster.crash(2);
+                    diverge(cluster, 1).await;
+                    sleep(SECOND).await;
+                }
+                let digests =
+                    async || node(cluster, 1).local(|list| *list.digests.lock().unwrap()).await.unwrap();
+                let before = digests().await;
+                cluster.crash(3);
+                cluster.start(3).await.unwrap();
+                sleep(5 * SECOND).await;
+                assert_eq!(node(cluster, 3).status().availability, Availability::Ready);
+                assert_eq!(digests().await - before, 1);
+            },
+        );
+    }
 }

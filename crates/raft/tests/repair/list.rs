@@ -17,12 +17,13 @@ pub(super) struct List {
     is_stored: bool,
     /// The rest. A test changes it to make the replica diverge.
     pub(super) tail: Mutex<Vec<u64>>,
+    pub(super) digests: Mutex<usize>,
 }
 
 impl List {
     pub(super) fn new(disk: Option<SimulatedDisk>) -> Self {
         let is_stored = disk.as_ref().is_some_and(|disk| disk.contents(DATABASE).is_some());
-        Self { disk, is_stored, tail: Mutex::default() }
+        Self { disk, is_stored, tail: Mutex::default(), digests: Mutex::default() }
     }
 
     pub(super) fn values(&self) -> io::Result<Vec<u64>> {
@@ -88,6 +89,7 @@ impl DiskStateMachine for List {
     }
 
     fn state_digest(&self) -> io::Result<Option<u64>> {
+        *self.digests.lock().unwrap() += 1;
         Ok(Some(crc32c::crc32c(&self.encode()?).into()))
     }
 

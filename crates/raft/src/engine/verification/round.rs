@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 
+use super::startup::patience;
 use crate::engine::state::State;
 use crate::entry::{Index, Term};
 
@@ -19,11 +20,41 @@ pub(super) struct Round {
     /// How long the leader's own digest took.
     pub(super) took: Option<Duration>,
     pub(super) digests: BTreeMap<NodeId, Option<Digest>>,
-    /// The members that hold their calls until this round has compared them.
-    pub(super) waiting: BTreeMap<NodeId, BootId>,
+}
+
+/// What a round means for a node that holds its calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Serve,
+    Contradicted,
+    /// A voter that could decide may still be starting.
+    Wait,
+    /// Another round could decide.
+    Repeat,
 }
 
 impl Round {
+    pub(super) fn verdict(&self, state: &State, node: NodeId) -> Verdict {
+        let has_digest = |node| self.digests.get(&node).is_some_and(Option::is_some);
+        let Some(leadership) = state.leadership().filter(|_| has_digest(node)) else {
+            return Verdict::Repeat;
+        };
+        let could_decide = |voter: &NodeId| {
+            !has_digest(*voter)
+                && leadership
+                    .peer(*voter)
+                    .is_some_and(|peer| peer.is_reachable(state) && !peer.receives_snapshot())
+        };
+        match self.agreed(state) {
+            Some(agreed) if self.differing_from(agreed).any(|other| other == node) => Verdict::Contradicted,
+            Some(_) => Verdict::Serve,
+            None if self.digests().count() > 1 && self.outliers(state.node()).is_empty() => Verdict::Serve,
+            None if state.configuration().voters.keys().any(could_decide) => Verdict::Repeat,
+            None if state.now.since(leadership.elected()) < patience(state) => Verdict::Wait,
+            None => Verdict::Serve,
+        }
+    }
+
     /// The digest that a quorum of voters has.
     pub(super) fn agreed(&self, state: &State) -> Option<Digest> {
         let store = |node| {
