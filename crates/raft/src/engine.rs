@@ -167,7 +167,10 @@ impl Engine {
         let mut engine = Self::unmanaged(config, recovered, boot, seed, now)?;
         let state = &mut engine.state;
         if state.identity().fenced {
-            return Err(Misconfiguration::Fenced.into());
+            return Err(match state.is_newly_recovered() {
+                true => Misconfiguration::RecoveryAbandoned.into(),
+                false => Misconfiguration::Fenced.into(),
+            });
         }
         state.managed = true;
         if is_owner && Identity::read(state.hard()).is_none() {

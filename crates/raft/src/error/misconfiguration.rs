@@ -143,6 +143,12 @@ pub enum Misconfiguration {
         /// What is corrupt, and what kept it from being repaired.
         damage: String,
     },
+    /// An earlier process on this storage stopped with [`RecoveryConflict`](Self::RecoveryConflict).
+    #[error(
+        "this node was restored or recovered, but then found a working or separately recovered cluster; \
+         start this node empty to join that one, or stop all nodes and repeat the recovery on one only"
+    )]
+    RecoveryAbandoned,
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {

@@ -87,6 +87,11 @@ async fn restore_in_conflict(fleet: &mut Fleet, backup: &Backup, id: u64) {
         _ => soon(fleet[id].stopped()).await,
     };
     assert!(matches!(reason, StopReason::Misconfigured(Misconfiguration::RecoveryConflict { .. })));
+    fleet.kill(id);
+    assert!(matches!(
+        fleet.try_start(id).await,
+        Err(StartError::Misconfigured(Misconfiguration::RecoveryAbandoned))
+    ));
     fleet.wipe(id);
 }
 
