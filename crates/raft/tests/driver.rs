@@ -3,7 +3,7 @@
 mod batches;
 pub(crate) mod cluster;
 mod deferral;
-mod storages;
+pub(crate) mod storages;
 mod uptime;
 
 use std::sync::Arc;

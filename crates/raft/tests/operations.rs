@@ -5,6 +5,7 @@ mod config;
 mod disks;
 mod duplicates;
 mod fleet;
+mod health;
 mod links;
 #[cfg(feature = "metrics")]
 mod logs;

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use self::introduction::Introduction;
 use super::{RaftHost, Request};
 use crate::config::Config;
-use crate::engine::{Event, Formation, Overview};
+use crate::engine::{Event, Formation, Overview, Status};
 use crate::error::StartError;
 use crate::links::{Links, TransportLinks};
 use crate::seed::{Doubt, Seed};
@@ -58,8 +58,14 @@ struct Board {
     /// On a leader: the members whose role is final for now.
     settled: BTreeSet<NodeId>,
     doubt: Option<Doubt>,
-    /// Whether this process has been ready in its final role.
+    /// Whether this process has been ready in its final role, and cannot have lost that role while it was out of touch.
     is_settled: bool,
+    /// Whether it has started or settled as a voter. That counts for as long as it has a vote.
+    was_voter: bool,
+    /// Whether the configuration has an address for this node that is not known to be its own.
+    has_moved: bool,
+    /// Whether the leader has no seed, and so records no address.
+    has_unseeded_leader: bool,
     is_leaving: bool,
 }
 
@@ -126,8 +132,20 @@ impl Seeding {
         self.lock().doubt.clone()
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
-        self.lock().is_settled
+    /// What a node that can answer calls still waits for, before the cluster can rely on it.
+    pub(crate) fn pending(&self, status: &Status) -> Option<&'static str> {
+        let board = self.lock();
+        if board.has_moved && !board.has_unseeded_leader {
+            return Some(match board.own.address.is_empty() {
+                true => {
+                    "this node does not know its own address; wait until the seed lists it, or have the transport advertise one"
+                }
+                false => "the leader has yet to record this node's new address",
+            });
+        }
+        let is_settled = !self.has_autopilot || board.is_settled || (board.was_voter && status.voter);
+        (!is_settled)
+            .then_some("the autopilot has yet to give this node a vote, or to find that it needs none")
     }
 
     /// Stops or resumes asking to be added. Returns the previous setting.
@@ -176,6 +194,13 @@ impl<S: StateMachine> Task<S> {
         let board = &mut *self.shared.lock();
         (board.own.instance, board.own.has_seen_cluster) = (overview.instance, overview.has_seen_cluster);
         board.own.wants_to_join = !board.is_leaving && overview.status.availability != Availability::Ready;
+        board.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != board.own.address);
+        board.was_voter |= board.is_settled && overview.status.voter;
+        board.is_settled &= match overview.status.availability {
+            Availability::Ready => true,
+            Availability::NotMember => false,
+            _ => !overview.status.voter,
+        };
         board.own.leader = overview.status.leader.and_then(|leader| {
             let heard = board.heard.get(&leader).map(|(_, theirs)| &theirs.address);
             let own = (leader == self.config.node).then_some(&board.own.address);

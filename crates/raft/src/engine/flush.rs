@@ -19,7 +19,7 @@ impl Engine {
         }
         let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
         self.readiness.update(&mut self.state, has_calls);
-        self.readiness.track_applied(&self.state, self.applying.applied());
+        self.readiness.track_progress(&self.state, self.applying.applied());
         if self.verification.is_starting() {
             let is_current = self.state.attachment.replaying.is_none()
                 && self.applying.is_restored()

@@ -6,7 +6,7 @@ mod leader_transfer;
 
 use std::collections::BTreeMap;
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Time};
 
 use self::duplicates::Duplicates;
 pub(super) use self::leader_transfer::{LeaderTransfer, successor};
@@ -24,12 +24,24 @@ pub(super) struct Membership {
     announced: Index,
     /// On a leader: the voters last reported as unavailable.
     unavailable: Vec<NodeId>,
+    /// On a leader: since when each peer has been behind at every quorum check.
+    behind: BTreeMap<NodeId, Time>,
 }
 
 impl Membership {
     pub(super) fn stepped_down(&mut self) {
         self.transfer = LeaderTransfer::default();
         self.unavailable.clear();
+        self.behind.clear();
+    }
+
+    /// Whether a peer's durable log has not caught up for long. One whose disk has stalled still answers heartbeats.
+    pub(super) fn is_lagging(&self, state: &State, node: NodeId) -> bool {
+        let is_behind = |leadership: &Leadership| {
+            leadership.peer(node).is_some_and(|peer| !leadership.is_caught_up(state, peer))
+        };
+        self.behind.get(&node).is_some_and(|since| state.now.since(*since) >= state.config.disk_stall_max)
+            && state.leadership().is_some_and(is_behind)
     }
 
     pub(super) fn members(&self, state: &State) -> Members {
@@ -126,11 +138,17 @@ impl Membership {
 
     fn check_fault_tolerance(&mut self, state: &mut State) {
         let report = report(state);
+        let behind =
+            report.replicas.iter().filter(|(_, replica)| replica.lag.is_some() && !replica.caught_up);
+        self.behind = behind.map(|(node, _)| (*node, *self.behind.get(node).unwrap_or(&state.now))).collect();
         if !state.managed || report.configuration.is_joint() {
             return;
         }
         let voters = report.configuration.voters.keys().copied();
-        let unavailable: Vec<_> = voters.clone().filter(|node| !report.is_healthy_voter(*node)).collect();
+        let unavailable: Vec<_> = voters
+            .clone()
+            .filter(|node| !report.is_healthy_voter(*node) || self.is_lagging(state, *node))
+            .collect();
         if self.unavailable != unavailable {
             self.unavailable.clone_from(&unavailable);
             state.event(Event::FaultToleranceChanged { voters: voters.len(), unavailable });

@@ -1,4 +1,4 @@
-//! Whether this node can answer calls: it may have been removed, or be far behind the leader.
+//! Whether this node can answer calls: it may have been removed, be far behind the leader, or wait for a stalled disk.
 //!
 //! A forwarded proposal ends with an unknown outcome if this node does not apply it in time. So a follower holds its
 //! proposals while it catches up, and refuses them if that will take too long.
@@ -30,6 +30,24 @@ pub(super) struct Readiness {
     pub(super) is_monitored: bool,
     /// A commit index that the state machine has not reached, and when that was first seen.
     unapplied: Option<(Index, Time)>,
+    disk: Stall,
+    commit: Stall,
+}
+
+/// A position with work pending beyond it, and since when it has not moved.
+#[derive(Clone, Copy, Debug, Default)]
+struct Stall(Option<(u64, Time)>);
+
+impl Stall {
+    #[inline]
+    fn observe(&mut self, position: u64, end: u64, now: Time) {
+        let unmoved = self.0.filter(|(previous, _)| *previous == position);
+        self.0 = (position < end).then(|| unmoved.unwrap_or((position, now)));
+    }
+
+    fn has_lasted(self, time: Duration, now: Time) -> bool {
+        self.0.is_some_and(|(_, since)| now.since(since) >= time)
+    }
 }
 
 /// The bytes received of a leader's snapshot and the total, if one is arriving.
@@ -46,7 +64,8 @@ struct Gap {
 impl Readiness {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
-            *self = Self { is_monitored: self.is_monitored, unapplied: self.unapplied, ..Self::default() };
+            let Self { is_monitored, unapplied, disk, .. } = *self;
+            *self = Self { is_monitored, unapplied, disk, ..Self::default() };
         }
     }
 
@@ -54,9 +73,11 @@ impl Readiness {
         self.leader_commit = self.leader_commit.max(Some(index));
     }
 
-    /// Tracks how long committed entries wait for the state machine.
+    /// Tracks how long work waits for the disk, for a quorum and for the state machine.
     #[inline]
-    pub(super) fn track_applied(&mut self, state: &State, applied: Index) {
+    pub(super) fn track_progress(&mut self, state: &State, applied: Index) {
+        self.disk.observe(state.outbox.durable(), state.outbox.sequence(), state.now);
+        self.commit.observe(state.log.commit(), state.log.last(), state.now);
         if self.unapplied.is_none_or(|(index, _)| index <= applied) {
             self.unapplied = (applied < state.log.commit()).then_some((state.log.commit(), state.now));
         }
@@ -132,14 +153,18 @@ impl Readiness {
             Availability::Quarantined
         } else if self.is_removed(state) {
             Availability::NotMember
+        } else if self.disk.has_lasted(state.config.disk_stall_max, state.now) {
+            Availability::DiskStalled
         } else if state.leader().is_none() {
             Availability::NoLeader
         } else if is_loading || (!is_asleep && self.is_catching_up(state, download)) {
             Availability::CatchingUp
-        } else if state.is_member(state.node()) {
-            Availability::Ready
-        } else {
+        } else if !state.is_member(state.node()) {
             Availability::NotMember
+        } else if self.commit.has_lasted(state.config.proposal_timeout, state.now) {
+            Availability::CommitStalled
+        } else {
+            Availability::Ready
         }
     }
 

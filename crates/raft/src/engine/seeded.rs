@@ -16,6 +16,10 @@ pub(crate) struct Overview {
     pub(crate) has_seen_cluster: bool,
     /// The members of the newest configuration.
     pub(crate) members: BTreeSet<NodeId>,
+    /// This node's address in that configuration, if it has one and there is a peer to use it.
+    pub(crate) address: Option<String>,
+    /// On a leader: the peers that answer, but whose durable logs stay behind.
+    pub(crate) lagging: BTreeSet<NodeId>,
     /// On a leader that has heard from its peers.
     pub(crate) report: Option<Report>,
 }
@@ -34,11 +38,19 @@ pub(crate) enum Formation {
 impl Engine {
     pub(crate) fn overview(&self) -> Overview {
         let (state, identity) = (&self.state, self.state.identity());
+        let members = &state.configuration().members;
+        let own = members.get(state.node()).filter(|own| members.len() > 1 && !own.address.is_empty());
         Overview {
             status: self.status(),
             instance: identity.instance.filter(|_| state.log.stable() > 0),
             has_seen_cluster: identity.joining || state.log.stable() > 0,
-            members: state.configuration().members.keys().copied().collect(),
+            members: members.keys().copied().collect(),
+            address: own.map(|own| own.address.clone()),
+            lagging: members
+                .keys()
+                .copied()
+                .filter(|node| self.membership.is_lagging(state, *node))
+                .collect(),
             report: admin::answer_query(state),
         }
     }

@@ -65,4 +65,9 @@ pub enum Availability {
     NotMember,
     /// The node's data is corrupt or has diverged. It answers no call until it is [rebuilt](crate::manual::repair).
     Quarantined,
+    /// None of the node's pending writes has become durable for [`disk_stall_max`](crate::Config::disk_stall_max).
+    DiskStalled,
+    /// The node knows a leader, but none of its pending entries has been committed for `proposal_timeout`. The disks of a
+    /// majority may have stalled. Reads may still succeed.
+    CommitStalled,
 }

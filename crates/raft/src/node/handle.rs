@@ -4,7 +4,6 @@ use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
 
 use super::Node;
-use crate::driver::seed::Seeding;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Status};
 use crate::state_machine::StateMachine;
@@ -33,8 +32,9 @@ impl<S: StateMachine> Handle for Node<S> {
     /// [dispute](Status::is_disputed). It sends no message, so a partition is noticed after an election timeout,
     /// and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     ///
-    /// With an [autopilot](crate::seed::Autopilot), a process that starts without a vote first waits until it has one, or
-    /// is a stable spare beside a full set of voters. It is then safe to stop another node.
+    /// With an [autopilot](crate::seed::Autopilot), a process that starts or returns without a vote first waits until it has
+    /// one, or is a stable spare beside a full set of voters. With a [`Seed`](crate::Seed), a member that has moved waits until
+    /// its new address is recorded.
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.driver.health()?;
         let status = Node::status(self);
@@ -53,13 +53,23 @@ impl<S: StateMachine> Handle for Node<S> {
                  voters in one change, and add them again with empty directories",
             ));
         }
-        if let Some(doubt) = self.doubt().filter(|_| status.availability != Availability::Quarantined) {
+        if let Some(doubt) = self
+            .doubt()
+            .filter(|_| !matches!(status.availability, Availability::Quarantined | Availability::DiskStalled))
+        {
             return Err(Unhealthy::new(doubt.to_string()));
         }
         Err(Unhealthy::new(match status.availability {
-            Availability::Ready if self.0.seeding.as_ref().is_none_or(Seeding::is_settled) => return Ok(()),
-            Availability::Ready => {
-                "the autopilot has yet to give this node a vote, or to find that it needs none"
+            Availability::Ready => match self.0.seeding.as_ref().and_then(|seeding| seeding.pending(&status))
+            {
+                Some(step) => step,
+                None => return Ok(()),
+            },
+            Availability::DiskStalled => {
+                "no write has become durable within `disk_stall_max`; check this node's disk"
+            }
+            Availability::CommitStalled => {
+                "no entry has been committed within `proposal_timeout`; check the voters' disks and connections"
             }
             Availability::Quarantined => {
                 "this node's state is corrupt or has diverged, and is quarantined until a leader rebuilds it; if no \

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use quorate_raft::{Entry, Index, Memory, Recovered, Snapshot, Storage, StorageError, Write};
 
 /// A memory storage that asks for a thread of its own, and can be made to panic.
-pub(super) struct Blocking(pub(super) Memory, pub(super) Arc<AtomicBool>);
+pub(crate) struct Blocking(pub(super) Memory, pub(super) Arc<AtomicBool>);
 
 impl Storage for Blocking {
     fn recover(&mut self) -> Result<Recovered, StorageError> {
@@ -32,23 +32,23 @@ impl Storage for Blocking {
 }
 
 /// A memory storage whose syncs can be stalled.
-pub(super) struct Slow {
+pub(crate) struct Slow {
     disk: Memory,
     seen: Arc<Seen>,
-    pub(super) entry_bytes_max: usize,
+    pub(crate) entry_bytes_max: usize,
 }
 
 /// What a slow storage saw.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(crate) struct Seen {
     shut: Mutex<bool>,
     opened: Condvar,
-    pub(super) largest: AtomicUsize,
+    pub(crate) largest: AtomicUsize,
 }
 
 impl Seen {
     /// Stalls syncs until the guard is dropped.
-    pub(super) fn shut(&self) -> Shut<'_> {
+    pub(crate) fn shut(&self) -> Shut<'_> {
         *self.gate() = true;
         Shut(self)
     }
@@ -59,7 +59,7 @@ impl Seen {
 }
 
 /// Resumes syncs on drop.
-pub(super) struct Shut<'a>(&'a Seen);
+pub(crate) struct Shut<'a>(&'a Seen);
 
 impl Drop for Shut<'_> {
     fn drop(&mut self) {
@@ -69,7 +69,7 @@ impl Drop for Shut<'_> {
 }
 
 impl Slow {
-    pub(super) fn new(disk: Memory) -> (Self, Arc<Seen>) {
+    pub(crate) fn new(disk: Memory) -> (Self, Arc<Seen>) {
         let seen = Arc::new(Seen::default());
         (Self { disk, seen: Arc::clone(&seen), entry_bytes_max: usize::MAX }, seen)
     }

@@ -25,10 +25,10 @@ impl<S: StateMachine> Task<S> {
         // A node that may have voted has forgotten the addresses that it knew then.
         let patience = if first.status.term > 0 { self.seed.stale_max } else { Duration::ZERO };
         let listens_until = Instant::now() + patience.max(self.config.bootstrap_wait).min(PATIENCE_MAX);
-        self.shared.lock().is_settled = first.status.voter || self.seed.autopilot.is_none();
+        self.shared.lock().was_voter = first.status.voter;
         let (mut listed, mut searches, mut searched) = (Listed::default(), 0, Instant::now());
         loop {
-            let status = self.overview().await?.status;
+            let Overview { status, address, .. } = self.overview().await?;
             let is_ready = status.availability == Availability::Ready;
             let has_reported = self.report_to_leader(&status).await;
             if has_reported && is_ready && !self.shared.lock().own.address.is_empty() {
@@ -42,6 +42,7 @@ impl<S: StateMachine> Task<S> {
                 }
             } else {
                 let findings = self.search(&mut listed).await;
+                self.try_recorded_address(address).await;
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
             }
@@ -51,18 +52,28 @@ impl<S: StateMachine> Task<S> {
 
     /// Returns whether a leader has this node's introduction.
     async fn report_to_leader(&self, status: &Status) -> bool {
-        let is_settled = match status.leader {
+        let (is_settled, is_unseeded) = match status.leader {
             None => return false,
-            Some(leader) if leader == status.node => true,
+            Some(leader) if leader == status.node => (true, false),
             Some(leader) => match self.introduce(leader).await {
-                Ok(theirs) => theirs.settles_caller,
+                Ok(theirs) => (theirs.settles_caller, false),
                 // The leader has no seed, and so no autopilot.
-                Err(CallError::Remote(refusal)) if refusal.code() == StatusCode::Unsupported => true,
+                Err(CallError::Remote(refusal)) if refusal.code() == StatusCode::Unsupported => (true, true),
                 Err(_) => return false,
             },
         };
-        self.shared.lock().is_settled |= is_settled && status.availability == Availability::Ready;
+        let mut board = self.shared.lock();
+        board.is_settled |= is_settled && status.availability == Availability::Ready;
+        board.has_unseeded_leader = is_unseeded;
         true
+    }
+
+    /// A member that the seed does not list may still be where it was.
+    async fn try_recorded_address(&self, recorded: Option<String>) {
+        let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
+        if let Answer::Itself = self.meet(&address).await {
+            self.shared.lock().own.address = address;
+        }
     }
 
     async fn search(&self, listed: &mut Listed) -> Findings {

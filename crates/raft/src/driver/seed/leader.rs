@@ -1,6 +1,6 @@
 //! What a leader remembers between its decisions, and how it turns one into a request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -28,7 +28,7 @@ pub(super) struct Leader {
 #[derive(Clone, Copy, Default)]
 struct Timers {
     keeps_up: Option<Instant>,
-    /// It is silent, or a voter whose vote does not count.
+    /// It is silent, or a voter that stays behind or whose vote does not count.
     fails: Option<Instant>,
     is_silent: Option<Instant>,
 }
@@ -38,13 +38,14 @@ impl Leader {
         Self { term, ..Self::default() }
     }
 
-    pub(super) fn observe(&mut self, report: &Report) {
+    pub(super) fn observe(&mut self, report: &Report, lagging: &BTreeSet<NodeId>) {
         let (now, configuration) = (Instant::now(), &report.configuration);
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
             let fails = replica.is_none()
-                || (configuration.voters.contains(*node) && !report.is_healthy_voter(*node));
+                || (configuration.voters.contains(*node)
+                    && (!report.is_healthy_voter(*node) || lagging.contains(node)));
             let timers = self.timers.entry(*node).or_default();
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [

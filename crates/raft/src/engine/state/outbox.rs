@@ -146,6 +146,11 @@ impl Outbox {
         self.hold(self.hard_state, output);
     }
 
+    /// The sequence of the last durable write.
+    pub(crate) fn durable(&self) -> u64 {
+        self.persisted
+    }
+
     /// True while something staged or written is not yet durable.
     pub(crate) fn has_unpersisted(&self) -> bool {
         self.sequence() > self.persisted
