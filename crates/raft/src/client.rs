@@ -116,8 +116,9 @@ impl<S: Service> Client<S> {
 
     /// Creates a client that calls a node of this process directly, and keeps it running.
     pub fn local(node: &Node<S>) -> Self {
+        let group = node.endpoint().map_or(0, |(_, group)| group);
         // No transport limits its subscriptions.
-        let config = ClientConfig { subscriptions_max: 1 << 16, ..ClientConfig::default() };
+        let config = ClientConfig { group, subscriptions_max: 1 << 16, ..ClientConfig::default() };
         let link = Link::new(Route::Local(server::local(node)), config);
         Self { sessions: Sessions::new(link), machine: PhantomData }
     }

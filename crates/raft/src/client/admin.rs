@@ -110,7 +110,8 @@ impl Admin {
         }
     }
 
-    /// Asks each member for its state. It needs no leader, only one server that answers.
+    /// Asks each member for its state. It needs no leader, only one server that answers. A member's own client gets
+    /// answers even from servers that do not allow administration.
     ///
     /// # Errors
     ///
@@ -132,7 +133,9 @@ impl Admin {
                 Ok(Health { problem, is_leader, term, applied }) => {
                     (problem, is_leader, Some(term), Some(applied))
                 }
-                Err(ClientError::AdminDisabled) => return Err(ClientError::AdminDisabled),
+                Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
+                    return Err(ClientError::AdminDisabled);
+                }
                 Err(ClientError::Unavailable(cause)) => (unreached.or(Some(cause)), false, None, None),
                 Err(error) => (Some(error.to_string()), false, None, None),
             };
@@ -234,11 +237,15 @@ impl Admin {
         request: &AdminRequest,
         limit: Duration,
     ) -> Result<Bytes, ClientError> {
+        let is_health = matches!(request, AdminRequest::Health);
         let request = Request::Admin(self.encode(request)?);
         let reply = match &self.0.route {
-            Route::Remote(servers) => self.0.call_node(servers, node, &request, limit).await,
-            Route::Local(responder) if responder.id() == node => Ok(responder.respond(request).await),
-            Route::Local(_) => Err(Code::Refused.because("a local client reaches only its own node")),
+            Route::Remote(servers) => self.0.call_node(servers.transport(), node, &request, limit).await,
+            Route::Local(responder) if responder.id() == node => Ok(responder.respond(node, request).await),
+            Route::Local(responder) => match responder.transport().filter(|_| is_health) {
+                Some(transport) => self.0.call_node(&transport, node, &request, limit).await,
+                None => Err(Code::Refused.because("a local client reaches only its own node")),
+            },
         };
         reply.and_then(|reply| reply.result).map_err(|failure| self.error(failure))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome, Rng};
-use quorate_transport::{AddressError, CallError, Message, Reason, Refusal, StatusCode};
+use quorate_transport::{AddressError, CallError, Message, Reason, Refusal, StatusCode, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -194,7 +194,9 @@ impl Link {
     ) -> Result<Answer, Failure> {
         let servers = match &self.route {
             Route::Local(responder) => {
-                let reply = timeout_at(Instant::now() + limit, responder.respond(request.clone())).await;
+                let reply =
+                    timeout_at(Instant::now() + limit, responder.respond(responder.id(), request.clone()))
+                        .await;
                 let Reply { token, result, .. } =
                     reply.map_err(|_| Code::InDoubt.because("the call timed out"))?;
                 return result.map(|bytes| Answer { bytes, token, server: responder.id() });
@@ -210,7 +212,7 @@ impl Link {
         let (start, answers) = (Instant::now(), self.answers.load(Relaxed));
         let mut silence =
             Silence { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
-        let reply = self.call_node(servers, choice.node(), request, limit).await;
+        let reply = self.call_node(servers.transport(), choice.node(), request, limit).await;
         silence.start = None;
         let result = reply.and_then(|reply| {
             self.follow(choice.node(), reply.leader);
@@ -264,33 +266,31 @@ impl Link {
     /// One attempt on one server.
     pub(super) async fn call_node(
         &self,
-        servers: &Servers,
+        transport: &Arc<dyn Transport>,
         node: NodeId,
         request: &Request,
         limit: Duration,
     ) -> Result<Reply, Failure> {
-        let reply =
-            servers.transport().call(node, self.message(request).within(limit)).await.map_err(|error| {
-                let code = match &error {
-                    CallError::TooLarge { .. } => return Code::TooLarge.because(error),
-                    CallError::NotSent(Reason::Closed) => Code::Closed,
-                    CallError::NotSent(Reason::Full) => Code::Busy,
-                    CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
-                    CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-                        let group = self.config.group;
-                        return Code::Elsewhere.because(format!(
-                            "node {node} serves no clients of group {group}; see `Node::serve`"
-                        ));
-                    }
-                    CallError::DeadlineExceeded { sent: true } => {
-                        return Code::InDoubt
-                            .because(format!("node {node} did not answer within {limit:.1?}"));
-                    }
-                    error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
-                    _ => Code::InDoubt,
-                };
-                code.because(format!("node {node}: {error}"))
-            })?;
+        let reply = transport.call(node, self.message(request).within(limit)).await.map_err(|error| {
+            let code = match &error {
+                CallError::TooLarge { .. } => return Code::TooLarge.because(error),
+                CallError::NotSent(Reason::Closed) => Code::Closed,
+                CallError::NotSent(Reason::Full) => Code::Busy,
+                CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
+                CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
+                    let group = self.config.group;
+                    return Code::Elsewhere.because(format!(
+                        "node {node} serves no clients of group {group}; see `Node::serve`"
+                    ));
+                }
+                CallError::DeadlineExceeded { sent: true } => {
+                    return Code::InDoubt.because(format!("node {node} did not answer within {limit:.1?}"));
+                }
+                error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
+                _ => Code::InDoubt,
+            };
+            code.because(format!("node {node}: {error}"))
+        })?;
         Reply::decode(reply)
             .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))
     }
@@ -320,7 +320,8 @@ impl Link {
 
     /// Returns the leader that the node knows.
     async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<NodeId> {
-        let reply = self.call_node(servers, node, &Request::Route, self.config.timeout).await.ok()?;
+        let reply =
+            self.call_node(servers.transport(), node, &Request::Route, self.config.timeout).await.ok()?;
         let list: MemberList = messages::decode(&reply.result.ok()?).ok()?;
         servers.learn(list.addresses());
         reply.leader
@@ -368,7 +369,7 @@ impl Link {
         let limit = self.config.attempt_timeout;
         let poll = |node| async move {
             let _ = timeout_at(Instant::now() + limit, servers.reach(node)).await;
-            let reply = self.call_node(servers, node, request, limit).await.map_err(drop)?;
+            let reply = self.call_node(servers.transport(), node, request, limit).await.map_err(drop)?;
             match protocol::decode_page(reply.result.map_err(drop)?) {
                 Ok(page @ Page::Events { next, .. }) if next > cursor => Ok((page, reply.token)),
                 _ => Err(()),

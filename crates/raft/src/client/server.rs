@@ -36,10 +36,11 @@ pub struct Server {
 
 /// A node with its type erased.
 pub(super) trait Responder: Send + Sync {
-    fn respond(&self, request: Request) -> BoxFuture<'_, Reply>;
+    fn respond(&self, from: NodeId, request: Request) -> BoxFuture<'_, Reply>;
     /// Handles a request that needs no reply.
     fn notify(&self, request: Request);
     fn id(&self) -> NodeId;
+    fn transport(&self) -> Option<Arc<dyn Transport>>;
     fn is_stopping(&self) -> bool;
 }
 
@@ -194,7 +195,7 @@ async fn answer(
     })?;
     let oversized =
         if matches!(request, Request::Propose { .. }) { Code::ResponseLost } else { Code::TooLarge };
-    let mut reply = served.responder.respond(request).await;
+    let mut reply = served.responder.respond(client, request).await;
     let (len, max) =
         (reply.result.as_ref().map_or(0, |bytes| bytes.len()), served.body_max - REPLY_HEAD_BYTES);
     match &mut reply.result {

@@ -68,3 +68,16 @@ async fn a_downloaded_backup_equals_a_local_one() {
         assert!(matches!(client.admin().backup_to(&path, drop).await, Err(ClientError::File(_))));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_learns_the_health_of_its_peers_with_administration_off() {
+    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let admin = Client::local(cluster.node(1)).admin();
+    let healthy =
+        async || Vec::from_iter(admin.health().await.unwrap().iter().map(|it| it.problem.is_none()));
+    sleep(2 * SECOND).await;
+    assert_eq!(healthy().await, [true; 3]);
+    cluster.crash(3);
+    sleep(3 * SECOND).await;
+    assert_eq!(healthy().await, [true, true, false]);
+}

@@ -34,11 +34,7 @@ impl Administration {
             }
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
-            AdminRequest::Health => {
-                let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
-                let is_leader = status.role == RoleKind::Leader;
-                encode(&Health { problem, is_leader, term: status.term, applied: status.applied })
-            }
+            AdminRequest::Health => health(node),
             AdminRequest::StartBackup => {
                 let (download, last) = self.downloads.start(node).await?;
                 encode(&(download, last.term, last.index))
@@ -46,6 +42,12 @@ impl Administration {
             AdminRequest::BackupChunk { download } => self.downloads.next(download).await,
         }
     }
+}
+
+pub(super) fn health<S: StateMachine>(node: &Node<S>) -> Result<Bytes, Failure> {
+    let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
+    let is_leader = status.role == RoleKind::Leader;
+    encode(&Health { problem, is_leader, term: status.term, applied: status.applied })
 }
 
 impl From<AdminError> for Failure {

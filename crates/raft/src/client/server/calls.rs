@@ -9,11 +9,12 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use quorate_core::{NodeId, Outcome};
 use quorate_driver::Handle;
+use quorate_transport::Transport;
 use tokio::time::timeout;
 
 use super::Responder;
-use super::administration::Administration;
-use crate::client::admin::messages::{self, MemberList};
+use super::administration::{Administration, health};
+use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::link::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
@@ -61,7 +62,12 @@ impl<S: StateMachine> Calls<S> {
     }
 
     /// `position` is set to the index that a query has read.
-    async fn run(&self, request: Request, position: &mut Option<u64>) -> Result<Bytes, Failure> {
+    async fn run(
+        &self,
+        from: NodeId,
+        request: Request,
+        position: &mut Option<u64>,
+    ) -> Result<Bytes, Failure> {
         let node = &self.node;
         let application = || {
             self.application
@@ -70,12 +76,14 @@ impl<S: StateMachine> Calls<S> {
         };
         match request {
             Request::Route => messages::encode(&MemberList::from(node.local_members().await?)),
-            Request::Admin(request) => {
-                let administration =
-                    self.administration.as_ref().ok_or_else(|| Code::AdminDisabled.because(""))?;
+            Request::Admin(request) => match (&self.administration, messages::decode(&request)) {
                 // Boxed, to keep the futures of other calls small.
-                Box::pin(administration.run(node, messages::decode(&request)?)).await
-            }
+                (Some(administration), request) => Box::pin(administration.run(node, request?)).await,
+                (None, Ok(AdminRequest::Health)) if node.local_members().await?.get(from).is_some() => {
+                    health(node)
+                }
+                (None, _) => Err(Code::AdminDisabled.because("")),
+            },
             Request::Open => {
                 application()?;
                 ready(node).await?;
@@ -147,10 +155,10 @@ impl<S: StateMachine> Calls<S> {
 }
 
 impl<S: StateMachine> Responder for Calls<S> {
-    fn respond(&self, request: Request) -> BoxFuture<'_, Reply> {
+    fn respond(&self, from: NodeId, request: Request) -> BoxFuture<'_, Reply> {
         async move {
             let mut position = None;
-            let result = self.run(request, &mut position).await;
+            let result = self.run(from, request, &mut position).await;
             let token = self.node.read_token();
             let token = ReadToken { index: position.unwrap_or(token.index), ..token };
             Reply { leader: self.node.status().leader, token, result }
@@ -168,6 +176,10 @@ impl<S: StateMachine> Responder for Calls<S> {
         self.node.id()
     }
 
+    fn transport(&self) -> Option<Arc<dyn Transport>> {
+        self.node.endpoint().map(|(transport, _)| transport)
+    }
+
     fn is_stopping(&self) -> bool {
         self.node.is_stopping()
     }
@@ -175,7 +187,10 @@ impl<S: StateMachine> Responder for Calls<S> {
 
 /// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout would not.
 pub(super) async fn ready<S: StateMachine>(node: &Node<S>) -> Result<Status, Failure> {
-    let (status, is_ready) = (node.status(), |status: &Status| status.availability == Availability::Ready);
+    // If nothing commits, no other node would do better, and reads and the member list still work.
+    let is_ready =
+        |status: &Status| matches!(status.availability, Availability::Ready | Availability::CommitStalled);
+    let status = node.status();
     if is_ready(&status) {
         return Ok(status);
     }
