@@ -9,11 +9,12 @@ use quorate_raft::recovery::offline::{Replica, restore_file};
 use quorate_raft::recovery::{RecoveryError, force_recover};
 use quorate_raft::storage::EntryId;
 use quorate_raft::{Log, NodeId};
+use quorate_wal::{Directory, Disk};
 use serde_json::json;
 
 use super::backup::Backup;
 use super::describe::{entry, warning_lines, warnings};
-use super::directory::Findings;
+use super::directory::{Findings, restore_marker};
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
 use super::store;
@@ -63,14 +64,16 @@ pub(super) fn restore(
             .to_owned(),
     ];
     // `Log::open` looks for these, so that a node does not start empty by mistake.
-    let (marker, finished) = (log.join("raft-restoring"), log.join("raft-restored"));
+    let (marker, finished) = (restore_marker(&log, group), log.join("raft-restored"));
     let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
-    Ok(plan.carry_out(yes, findings, |log, progress| {
-        fs::write(&marker, "").map_err(|error| Problem::io(&marker, &error))?;
-        restore_file(file, log, node, &|bytes| progress.add(bytes)).map_err(failed)?;
-        let sync =
-            |()| if cfg!(unix) { fs::File::open(marker.with_file_name("."))?.sync_all() } else { Ok(()) };
-        fs::rename(&marker, finished).and_then(sync).map_err(|error| Kind::Unknown.because(error))?;
+    Ok(plan.carry_out(yes, findings, |disk, progress| {
+        fs::write(&marker, "")
+            .and_then(|()| disk.sync_directory())
+            .map_err(|error| Problem::io(&marker, &error))?;
+        restore_file(file, open(&disk)?.group(group), node, &|bytes| progress.add(bytes)).map_err(failed)?;
+        fs::rename(&marker, finished)
+            .and_then(|()| disk.sync_directory())
+            .map_err(|error| Kind::Unknown.because(error))?;
         Ok(last)
     }))
 }
@@ -121,7 +124,8 @@ pub(super) fn recover(
     warnings
         .extend(findings.problems.iter().map(|problem| format!("database not checked: {}", problem.message)));
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
-    Ok(plan.carry_out(yes, Some(findings), |log, _| {
+    Ok(plan.carry_out(yes, Some(findings), |disk, _| {
+        let log = open(&disk)?.group(group);
         if !Replica::read(log.group(group), false)?.has_same_log(&replica) {
             return Err(Kind::InUse.because("the log has changed since it was verified"));
         }
@@ -144,7 +148,7 @@ impl Plan {
         self,
         yes: bool,
         findings: Option<Findings>,
-        write: impl FnOnce(Log, &Progress) -> Result<EntryId, Problem>,
+        write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
     ) -> Report {
         let Self { log, group, node, last, effects, warnings } = self;
         let place = printable(&log.to_string_lossy());
@@ -154,7 +158,9 @@ impl Plan {
         eprint!("{}\nStop all other members first.\n{}", effects.join("\n"), warning_lines(&warnings));
         let written = if yes || is_confirmed() {
             drop(findings);
-            Progress::during("writing", &log, |progress| write(open(&log)?.group(group), progress))
+            Progress::during("writing", &log, |progress| {
+                write(Directory::open(&log).map_err(|error| Problem::io(&log, &error))?, progress)
+            })
         } else {
             Err(Kind::Refused
                 .because("not confirmed, so nothing was changed")
@@ -174,11 +180,11 @@ impl Plan {
 }
 
 /// Unlike `Log::open`, this neither heeds nor removes the files that mark a restore.
-fn open(path: &Path) -> Result<Log, Problem> {
-    let disk = quorate_wal::Directory::open(path).map_err(|error| Problem::io(path, &error))?;
+fn open(disk: &Directory) -> Result<Log, Problem> {
     // A log that heals must record its new cluster.
-    let open = if path.join("raft-identity").exists() { Log::with_disk_healing } else { Log::with_disk };
-    Ok(open(disk, quorate_wal::Config { sealed_bytes_max: u64::MAX, ..Default::default() })?)
+    let open =
+        if disk.path().join("raft-identity").exists() { Log::with_disk_healing } else { Log::with_disk };
+    Ok(open(disk.clone(), quorate_wal::Config { sealed_bytes_max: u64::MAX, ..Default::default() })?)
 }
 
 fn is_confirmed() -> bool {

@@ -97,7 +97,7 @@ fn notes(replica: &Replica) -> impl Iterator<Item = (&'static str, &'static str)
             "rebuilding",
             "it had not caught up as a voter, or was removed, so it may lack any number of acknowledged writes",
         ),
-        (replica.is_fenced, "fenced", "another cluster has replaced its own, and may have newer data"),
+        (replica.is_fenced, "fenced", "it gave way to another cluster, which may have newer data"),
     ];
     notes.into_iter().filter_map(|(applies, note, meaning)| applies.then_some((note, meaning)))
 }

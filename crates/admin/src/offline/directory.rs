@@ -31,6 +31,10 @@ impl Findings {
     /// Reads the log and the store, which belongs to `group` unless the log has only one. The worst problem comes first.
     pub(super) fn of(source: &Source, group: u64, verify: bool) -> Result<Self, Problem> {
         let mut findings = Self::of_log(&source.path, verify)?;
+        if restore_marker(&findings.log, group).exists() {
+            let problem = Kind::Damaged.because("a restore has not finished").at(findings.log.display());
+            findings.problems.push(problem.remedy("repeat it"));
+        }
         if findings.groups.is_empty() && findings.problems.is_empty() {
             let problem = match findings.log.join("raft-identity").exists() {
                 true => Kind::Damaged.because("a node has run here, but its log is gone or was set aside"),
@@ -166,6 +170,11 @@ impl Findings {
     pub(super) fn fault(&self) -> Option<Problem> {
         self.problems.iter().find(|problem| problem.kind != Kind::Unchecked).cloned()
     }
+}
+
+/// The file that exists while a group is being restored.
+pub(super) fn restore_marker(log: &Path, group: u64) -> PathBuf {
+    log.join(format!("raft-restoring-{group}"))
 }
 
 fn snapshot_problem(group: u64, replica: &Replica) -> Option<Problem> {

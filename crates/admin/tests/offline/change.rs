@@ -187,8 +187,12 @@ async fn a_node_does_not_start_on_an_interrupted_restore_which_can_be_repeated()
     let data = Data::empty();
     data.write_kv("old").await;
     Log::open(data.path("new/log")).unwrap();
-    fs::write(data.path("new/log/raft-restoring"), "").unwrap();
-    assert!(Log::open(data.path("new/log")).unwrap_err().to_string().contains("has not finished"));
+    fs::write(data.path("new/log/raft-restoring-0"), "").unwrap();
+    data.expect("verify new", DAMAGED);
+    data.expect("restore old.backup new/log --node 1 --group 1 --yes", DONE);
+    for path in ["new", "new/log", "new/log/log"] {
+        assert!(Log::open(data.path(path)).unwrap_err().to_string().contains("has not finished"));
+    }
     data.expect("restore old.backup new/log --node 1 --yes", DONE);
     assert_eq!(data.start_kv("new").await.get("key").await.unwrap().unwrap().value, VALUE);
 }
