@@ -67,8 +67,12 @@ impl Scan {
     /// [`Error::Restored`] if the cluster was restored meanwhile. After a [transient](Error::is_transient) error, call again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         while let Some(keys) = self.rest.clone() {
-            // The client's token covers the first page, so any server that has caught up with that can serve the others.
-            let consistency = if self.log.is_some() { Consistency::Sequential } else { self.kv.consistency };
+            // The client's token covers the first page, and a server must have caught up with that. A stronger level stays,
+            // because a server that is cut off may not have been compared with its peers.
+            let consistency = match self.kv.consistency {
+                Consistency::Local if self.log.is_some() => Consistency::Sequential,
+                consistency => consistency,
+            };
             let query = Query::Range { keys: keys.clone(), revision: self.revision, limit: self.page_size };
             let (reply, log) = (self.kv.query(consistency, query).await, self.kv.client.read_token());
             let (revision, entries, next) = match reply {
