@@ -131,8 +131,8 @@ pub struct Config {
     pub lease_drift_ppm: Option<u32>,
 
     /// A node is unhealthy when none of its pending writes becomes durable for this long. With
-    /// [`check_quorum`](Config::check_quorum), a leader also steps down. A voter that is behind for this long counts as
-    /// unavailable. It must be at least `election_timeout_max`. Default 3 s.
+    /// [`check_quorum`](Config::check_quorum), a leader also steps down. A voter that is behind and makes no progress for
+    /// this long counts as unavailable. It must be at least `election_timeout_max`. Default 3 s.
     pub disk_stall_max: Duration,
 
     /// How long a proposal waits to be committed and applied. Default 5 s.

@@ -60,6 +60,7 @@ struct Board {
     doubt: Option<Doubt>,
     /// Whether this process has been ready in its final role, and cannot have lost that role while it was out of touch.
     is_settled: bool,
+    unready_since: Option<Instant>,
     /// Whether it has started or settled as a voter. That counts for as long as it has a vote.
     was_voter: bool,
     /// Whether the configuration has an address for this node that is not known to be its own.
@@ -196,10 +197,19 @@ impl<S: StateMachine> Task<S> {
         board.own.wants_to_join = !board.is_leaving && overview.status.availability != Availability::Ready;
         board.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != board.own.address);
         board.was_voter |= board.is_settled && overview.status.voter;
+        let is_ready = overview.status.availability == Availability::Ready;
+        let unready = (!is_ready).then(|| board.unready_since.unwrap_or_else(Instant::now));
+        board.unready_since = unready;
         board.is_settled &= match overview.status.availability {
             Availability::Ready => true,
             Availability::NotMember => false,
-            _ => !overview.status.voter,
+            // A spare stays settled through an election.
+            _ => {
+                !overview.status.voter
+                    && unready.is_some_and(|since| {
+                        since.elapsed() < self.config.election_timeout_max.saturating_mul(5)
+                    })
+            }
         };
         board.own.leader = overview.status.leader.and_then(|leader| {
             let heard = board.heard.get(&leader).map(|(_, theirs)| &theirs.address);

@@ -72,7 +72,7 @@ pub enum Event {
     FaultToleranceChanged {
         /// The number of voters.
         voters: usize,
-        /// The voters that are unreachable, on a replaced disk, or behind for `disk_stall_max`. Empty once all are back.
+        /// The voters that are unreachable, on a replaced disk, or without progress for `disk_stall_max`. Empty once all are back.
         unavailable: Vec<NodeId>,
     },
     /// This node's disk lacks entries that it acknowledged, for instance because an old copy was restored.

@@ -24,8 +24,8 @@ pub(super) struct Membership {
     announced: Index,
     /// On a leader: the voters last reported as unavailable.
     unavailable: Vec<NodeId>,
-    /// On a leader: since when each peer has been behind at every quorum check.
-    behind: BTreeMap<NodeId, Time>,
+    /// On a leader: the position of each peer that answers but lacks entries, and since when it has not moved.
+    behind: BTreeMap<NodeId, ((Index, u64), Time)>,
 }
 
 impl Membership {
@@ -35,13 +35,12 @@ impl Membership {
         self.behind.clear();
     }
 
-    /// Whether a peer's durable log has not caught up for long. One whose disk has stalled still answers heartbeats.
-    pub(super) fn is_lagging(&self, state: &State, node: NodeId) -> bool {
-        let is_behind = |leadership: &Leadership| {
-            leadership.peer(node).is_some_and(|peer| !leadership.is_caught_up(state, peer))
-        };
-        self.behind.get(&node).is_some_and(|since| state.now.since(*since) >= state.config.disk_stall_max)
-            && state.leadership().is_some_and(is_behind)
+    /// Whether a peer has long made no durable progress. One whose disk has stalled still answers heartbeats.
+    pub(super) fn is_stalled(&self, state: &State, node: NodeId) -> bool {
+        let peer = state.leadership().and_then(|leadership| leadership.peer(node));
+        self.behind.get(&node).zip(peer).is_some_and(|((position, since), peer)| {
+            *position == peer.position() && state.now.since(*since) >= state.config.disk_stall_max
+        })
     }
 
     pub(super) fn members(&self, state: &State) -> Members {
@@ -138,16 +137,22 @@ impl Membership {
 
     fn check_fault_tolerance(&mut self, state: &mut State) {
         let report = report(state);
-        let behind =
-            report.replicas.iter().filter(|(_, replica)| replica.lag.is_some() && !replica.caught_up);
-        self.behind = behind.map(|(node, _)| (*node, *self.behind.get(node).unwrap_or(&state.now))).collect();
+        let peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().iter());
+        let observe = |(node, peer): (&NodeId, &Progress)| {
+            let unmoved = self.behind.get(node).filter(|(position, _)| *position == peer.position());
+            (*node, unmoved.copied().unwrap_or((peer.position(), state.now)))
+        };
+        self.behind = peers
+            .filter(|(_, peer)| peer.is_reachable(state) && peer.matched < state.log.last())
+            .map(observe)
+            .collect();
         if !state.managed || report.configuration.is_joint() {
             return;
         }
         let voters = report.configuration.voters.keys().copied();
         let unavailable: Vec<_> = voters
             .clone()
-            .filter(|node| !report.is_healthy_voter(*node) || self.is_lagging(state, *node))
+            .filter(|node| !report.is_healthy_voter(*node) || self.is_stalled(state, *node))
             .collect();
         if self.unavailable != unavailable {
             self.unavailable.clone_from(&unavailable);

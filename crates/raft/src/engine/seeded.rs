@@ -18,8 +18,8 @@ pub(crate) struct Overview {
     pub(crate) members: BTreeSet<NodeId>,
     /// This node's address in that configuration, if it has one and there is a peer to use it.
     pub(crate) address: Option<String>,
-    /// On a leader: the peers that answer, but whose durable logs stay behind.
-    pub(crate) lagging: BTreeSet<NodeId>,
+    /// On a leader: the peers that answer, but make no durable progress.
+    pub(crate) stalled: BTreeSet<NodeId>,
     /// On a leader that has heard from its peers.
     pub(crate) report: Option<Report>,
 }
@@ -46,10 +46,10 @@ impl Engine {
             has_seen_cluster: identity.joining || state.log.stable() > 0,
             members: members.keys().copied().collect(),
             address: own.map(|own| own.address.clone()),
-            lagging: members
+            stalled: members
                 .keys()
                 .copied()
-                .filter(|node| self.membership.is_lagging(state, *node))
+                .filter(|node| self.membership.is_stalled(state, *node))
                 .collect(),
             report: admin::answer_query(state),
         }

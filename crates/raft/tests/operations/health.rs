@@ -164,3 +164,14 @@ async fn a_member_on_all_interfaces_is_unhealthy_while_the_seed_has_only_its_old
     soon(node.wait(|status| status.availability == Availability::Ready)).await.unwrap();
     assert!(node.health().unwrap_err().to_string().contains("its own address"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_that_returns_beside_a_dead_voter_is_healthy_only_once_it_votes() {
+    let (mut cluster, _) = Cluster::formed(&[]).await;
+    cluster.network.isolate(4.into());
+    cluster.crash(3);
+    sleep(20 * SECOND).await;
+    cluster.network.mend_all();
+    cluster.all_healthy().await;
+    assert!(cluster.nodes[&4].status().voter);
+}

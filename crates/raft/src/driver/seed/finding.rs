@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_core::wire::Error as WireError;
 use quorate_core::{Fingerprint, NodeId};
 use quorate_transport::{AddressError, CallError, Lane, Message, Refusal, StatusCode};
@@ -41,8 +41,7 @@ impl<S: StateMachine> Task<S> {
                     searched = Instant::now();
                 }
             } else {
-                let findings = self.search(&mut listed).await;
-                self.try_recorded_address(address).await;
+                let (findings, ()) = join(self.search(&mut listed), self.try_recorded_address(address)).await;
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
             }
@@ -72,7 +71,8 @@ impl<S: StateMachine> Task<S> {
     async fn try_recorded_address(&self, recorded: Option<String>) {
         let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
         if let Answer::Itself = self.meet(&address).await {
-            self.shared.lock().own.address = address;
+            let board = &mut *self.shared.lock();
+            (board.own.address, board.has_moved) = (address, false);
         }
     }
 

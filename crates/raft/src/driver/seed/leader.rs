@@ -28,7 +28,7 @@ pub(super) struct Leader {
 #[derive(Clone, Copy, Default)]
 struct Timers {
     keeps_up: Option<Instant>,
-    /// It is silent, or a voter that stays behind or whose vote does not count.
+    /// It is silent, or a voter that has stalled or whose vote does not count.
     fails: Option<Instant>,
     is_silent: Option<Instant>,
 }
@@ -38,14 +38,14 @@ impl Leader {
         Self { term, ..Self::default() }
     }
 
-    pub(super) fn observe(&mut self, report: &Report, lagging: &BTreeSet<NodeId>) {
+    pub(super) fn observe(&mut self, report: &Report, stalled: &BTreeSet<NodeId>) {
         let (now, configuration) = (Instant::now(), &report.configuration);
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
             let fails = replica.is_none()
                 || (configuration.voters.contains(*node)
-                    && (!report.is_healthy_voter(*node) || lagging.contains(node)));
+                    && (!report.is_healthy_voter(*node) || stalled.contains(node)));
             let timers = self.timers.entry(*node).or_default();
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [
@@ -96,6 +96,8 @@ impl Leader {
         }
         self.held.retain(|(action, since)| match action {
             Action::Keep(_) => steps.iter().any(|step| step.0 == *action),
+            // The member is unhealthy until then.
+            Action::SetAddress(..) => since.elapsed() < settings.stable_after.min(2 * seed.interval),
             _ => since.elapsed() < settings.stable_after,
         });
         steps.into_iter().find(|(action, _)| self.held.iter().all(|(held, _)| held != action))

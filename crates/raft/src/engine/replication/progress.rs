@@ -98,6 +98,11 @@ impl Progress {
             && self.callers_until <= state.now
     }
 
+    /// How far it has acknowledged the log and a snapshot.
+    pub(crate) fn position(&self) -> (Index, u64) {
+        (self.matched, if let Mode::Snapshot(transfer) = &self.mode { transfer.offset } else { 0 })
+    }
+
     pub(crate) fn receives_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot(_))
     }
