@@ -335,7 +335,9 @@ impl Engine {
                 self.snapshots.download_progress(),
                 self.is_asleep(),
             ) {
-                Availability::Ready if self.verification.is_starting() => Availability::CatchingUp,
+                Availability::Ready | Availability::CommitStalled if self.verification.is_starting() => {
+                    Availability::CatchingUp
+                }
                 availability => availability,
             },
         }

@@ -165,8 +165,11 @@ pub(crate) enum Comparison {
     Request(Index),
     /// From a leader: no quorum contradicts that digest. With zero, the leader compares nothing.
     Passed(Index),
-    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer.
+    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
+    /// the leader has only received the request.
     Running(Index),
+    /// From a leader: its round at this index has ended without the receiver. A quorum has this application version and digest.
+    Agreed(Index, (u32, u64)),
 }
 
 /// Introduces a node to a peer that it has no working contact with.

@@ -68,6 +68,7 @@ impl Engine {
             Control::Report { boot, sequence, report } => {
                 self.readiness.report_received(state, from, &sender.header, &report);
                 if boot == state.boot {
+                    self.verification.leader_reported();
                     self.admin.report_received(
                         state,
                         &mut self.membership,

@@ -25,6 +25,7 @@ impl Engine {
                 && self.applying.is_restored()
                 && !self.readiness.is_catching_up(&self.state, self.snapshots.download_progress());
             self.verification.continue_start(&mut self.state, is_current.then(|| self.applying.applied()));
+            self.quarantine_if_contradicted();
         }
         if self.proposals.poll(self.state.now) {
             self.flush_proposals();
@@ -37,10 +38,7 @@ impl Engine {
             if self.state.attachment.has_digest && self.verification.advance(&mut self.state, &self.sleep) {
                 self.repairs.get_or_insert_default();
                 self.wake(false);
-                if let Some(index) = self.verification.take_own_contradiction() {
-                    self.contradicted(index);
-                    self.state.dirty = true;
-                }
+                self.quarantine_if_contradicted();
             }
             replication::flush_appends(&mut self.state);
         }
@@ -65,6 +63,13 @@ impl Engine {
         if state.attachment.releases_entries {
             let peers = state.leadership().into_iter().flat_map(|leadership| leadership.peers().values());
             state.log.release(peers.fold(applying.dispatched(), |through, peer| through.min(peer.matched)));
+        }
+    }
+
+    fn quarantine_if_contradicted(&mut self) {
+        if let Some(index) = self.verification.take_own_contradiction() {
+            self.contradicted(index);
+            self.state.dirty = true;
         }
     }
 

@@ -4,6 +4,7 @@
 //! exactly that entry, and the leader compares them. A round that a message or a node misses is only repeated.
 
 pub(super) mod dispute;
+mod requests;
 mod round;
 mod startup;
 
@@ -18,7 +19,7 @@ use super::applying::Applying;
 use super::replication::Progress;
 use super::sleep::Sleep;
 use super::state::State;
-use super::{EngineOutput, Event, ReadLevel};
+use super::{EngineOutput, Event};
 use crate::entry::{Index, Term};
 use crate::envelope::{Comparison, Control, Repair};
 
@@ -53,89 +54,6 @@ impl Verification {
     /// Has a peer checked again even if the log is unchanged, because it may have rebuilt its state.
     pub(super) fn peer_restarted(&mut self, node: NodeId) {
         self.verified.remove(&node);
-    }
-
-    pub(super) fn start(&mut self, state: &State) {
-        if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
-            self.startup = Startup::CatchingUp;
-        }
-    }
-
-    /// Whether this node has yet to be compared since its start.
-    #[inline]
-    pub(super) fn is_starting(&self) -> bool {
-        !matches!(self.startup, Startup::Done)
-    }
-
-    /// Whether a read must wait for that comparison. A sequential read needs no leader, so it does not wait long for one.
-    pub(super) fn holds_read(&self, state: &State, level: ReadLevel) -> bool {
-        self.is_starting()
-            && (!matches!(level, ReadLevel::Sequential(_))
-                || state.leader().is_some()
-                || state.now.since(state.started) < startup::patience(state))
-    }
-
-    #[cold]
-    pub(super) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
-        if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
-            self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
-        }
-    }
-
-    pub(super) fn comparison_received(&mut self, state: &mut State, from: NodeId, message: Comparison) {
-        match message {
-            Comparison::Request(index) if state.is_leader() => self.verdict_requested(state, from, index),
-            _ if state.leader() != Some(from) => {}
-            Comparison::Passed(index) if index == 0 || self.gave_digest_at(index) => {
-                (self.startup, state.dirty) = (Startup::Done, true);
-            }
-            Comparison::Running(index) => {
-                self.startup.leader_is_comparing(state.now);
-                match self.requested.filter(|(at, _)| *at == index) {
-                    None => self.digest_requested(state, index),
-                    Some((_, Some(digest))) if from != state.node() => {
-                        state.send_control(from, Control::Digest(index, digest))
-                    }
-                    Some(_) => {}
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it joins a round
-    /// that is running, and one that has ended answers a repeated request.
-    fn verdict_requested(&mut self, state: &mut State, node: NodeId, index: Index) {
-        if !is_enforced(state) || !state.is_member(node) {
-            return self.send(state, node, Comparison::Passed(0));
-        }
-        let running = self.round.as_ref().filter(|round| round.agreed(state).is_some());
-        let decided = running
-            .or(self.ended.as_ref())
-            .filter(|round| (round.term, round.index) == (state.term(), index));
-        match decided.map(|round| round.verdict(state, node)) {
-            Some(Verdict::Serve) => return self.send(state, node, Comparison::Passed(index)),
-            Some(Verdict::Contradicted) if running.is_none() && node != state.node() => {
-                return state.send_control(node, Control::Repair(Repair::Contradicted(index)));
-            }
-            Some(Verdict::Wait) => return,
-            _ => self.waiting.insert(node, state.now),
-        };
-        let Some(round) = self.round.as_mut().filter(|round| round.term == state.term()) else {
-            return self.verified.clear();
-        };
-        // Such a digest is from the node's previous process.
-        round.digests.retain(|from, digest| *from != node || digest.is_none() || index == round.index);
-        let (mut asked, running) = (state.peers(), Comparison::Running(round.index));
-        asked.retain(|peer| *peer != node && !round.digests.contains_key(peer));
-        asked.into_iter().chain([node]).for_each(|to| self.send(state, to, running));
-    }
-
-    fn send(&mut self, state: &mut State, to: NodeId, message: Comparison) {
-        match to == state.node() {
-            true => self.comparison_received(state, to, message),
-            false => state.send_control(to, Control::Comparison(message)),
-        }
     }
 
     /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be settled.
@@ -201,14 +119,8 @@ impl Verification {
             .peers()
             .iter()
             .all(|(node, peer)| round.digests.contains_key(node) || is_excused(peer));
-        let is_awaited = |(node, asked): (&NodeId, &Time)| {
-            !round.digests.contains_key(node) && state.now.since(*asked) < startup::patience(state)
-        };
-        let patience = match is_urgent {
-            true if self.waiting.iter().any(is_awaited) => state.config.change_timeout,
-            true => interval.min(state.config.proposal_timeout),
-            false => interval,
-        };
+        let usual = if is_urgent { interval.min(state.config.proposal_timeout) } else { interval };
+        let patience = usual.max(self.time_to_decide(state, round, usual));
         if !is_complete && state.now.since(round.began) < took.saturating_mul(2).saturating_add(patience) {
             return false;
         }
@@ -235,6 +147,21 @@ impl Verification {
         !outliers.is_empty()
     }
 
+    /// How long a round without a quorum waits for a slow digest that could give it one.
+    fn time_to_decide(&self, state: &State, round: &Round, usual: Duration) -> Duration {
+        let is_awaited = |(node, asked): (&NodeId, &Time)| {
+            !round.digests.contains_key(node) && state.now.since(*asked) < startup::patience(state)
+        };
+        let time = match self.waiting.iter().any(is_awaited) {
+            true => state.config.change_timeout,
+            false if dispute::is_open(state) => {
+                usual.saturating_mul(1 << self.incomplete.min(INCOMPLETE_MAX))
+            }
+            false => return Duration::ZERO,
+        };
+        if round.agreed(state).is_none() { time } else { Duration::ZERO }
+    }
+
     /// Tells the nodes that a quorum contradicts. Returns whether a quorum agrees.
     fn judge(&mut self, state: &mut State, round: &Round, is_complete: bool) -> bool {
         let (agreed, own) = (round.agreed(state), round.digests.get(&state.node()).copied().flatten());
@@ -251,6 +178,8 @@ impl Verification {
         for node in std::mem::take(&mut self.waiting).into_keys() {
             if round.verdict(state, node) == Verdict::Serve {
                 self.send(state, node, Comparison::Passed(round.index));
+            } else if let Some(agreed) = agreed.filter(|_| !round.digests.contains_key(&node)) {
+                self.send(state, node, Comparison::Agreed(round.index, agreed));
             }
         }
         state
@@ -292,6 +221,9 @@ impl Verification {
     }
 
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
+        if let Startup::Computing(..) = self.startup {
+            return self.answer(state, index, None);
+        }
         self.requested = Some((index, None));
         self.startup.round_began();
         if state.attachment.has_digest && !state.is_quarantined() {
@@ -320,6 +252,10 @@ impl Verification {
         if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
             *answer = Some(digest);
         }
+        self.answer(state, index, digest);
+    }
+
+    fn answer(&mut self, state: &mut State, index: Index, digest: Option<Digest>) {
         match state.leader() {
             Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
             Some(leader) => state.send_control(leader, Control::Digest(index, digest)),

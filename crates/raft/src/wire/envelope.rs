@@ -155,9 +155,14 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 Comparison::Request(index) => (29, index),
                 Comparison::Passed(index) => (30, index),
                 Comparison::Running(index) => (31, index),
+                Comparison::Agreed(index, _) => (32, index),
             };
             out.put_u8(kind);
             out.put_u64_le(index);
+            if let Comparison::Agreed(_, (application, digest)) = *message {
+                out.put_u32_le(application);
+                out.put_u64_le(digest);
+            }
         }
         Control::Repair(repair) => {
             let (kind, word) = match *repair {
@@ -260,6 +265,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         29 => Control::Comparison(Comparison::Request(reader.u64()?)),
         30 => Control::Comparison(Comparison::Passed(reader.u64()?)),
         31 => Control::Comparison(Comparison::Running(reader.u64()?)),
+        32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -274,6 +280,16 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn an_agreed_digest_has_a_frozen_layout(index: u64, application: u32, digest: u64, cut in 0..21usize) {
+            let (control, mut out) = (Control::Comparison(Comparison::Agreed(index, (application, digest))), BytesMut::new());
+            put_control(&mut out, &control);
+            let bytes = out.freeze();
+            prop_assert_eq!(&bytes, &[&[32][..], &index.to_le_bytes(), &application.to_le_bytes(), &digest.to_le_bytes()].concat());
+            prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut))).is_err());
+            prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(control));
+        }
+
         #[test]
         fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));

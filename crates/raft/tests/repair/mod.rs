@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
 mod cases;
+mod comparison;
 mod divergence;
 mod list;
 mod seeds;

@@ -1,64 +1,92 @@
 //! With quarantine, a node that starts with data holds its calls until the leader has compared its state.
 //!
-//! The state may have diverged while no digest covered it. The wait ends without a verdict if the leader is silent, as one of
-//! release 0.1.2 is, or if several rounds decide nothing. The heartbeats drive it, so it needs no timer.
+//! The state may have diverged while no digest covered it. The wait ends without a verdict if the leader ignores the requests,
+//! as one of release 0.1.2 does, or if several rounds decide nothing. The heartbeats drive it, so it needs no timer.
 
 use std::time::Duration;
 
 use quorate_core::Time;
 
 use super::is_enforced;
+use super::round::Digest;
+use crate::engine::ReadLevel;
 use crate::engine::state::State;
 use crate::entry::Index;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Startup {
+    /// The node has known no leader since this time.
+    Leaderless(Time),
     CatchingUp,
     /// The log has caught up to this index.
     Applying(Index),
-    Asking {
-        /// The first request, or the leader's last sign of working on it.
-        heard: Time,
-        next: Time,
-        rounds: u8,
-    },
+    Asking(Requests),
+    /// A quorum has this digest at this index. The node's own was too late for the round, so it compares them itself.
+    Computing(Index, Digest),
     #[default]
     Done,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Requests {
+    /// The first request, or the leader's last sign of working on it.
+    heard: Time,
+    /// The leader's answers to other messages since then. They tell an ignored request from a lost one.
+    reports: u8,
+    next: Time,
+    rounds: u8,
 }
 
 impl Startup {
     /// Returns whether to ask the leader now. `applied` is `None` while the log catches up.
     pub(super) fn poll(&mut self, state: &State, applied: Option<Index>) -> bool {
-        if state.leader().is_none() {
-            *self = Self::CatchingUp;
-        } else if matches!(self, Self::CatchingUp) && applied.is_some() {
-            *self = Self::Applying(state.log.commit());
-        }
         let (now, current) = (state.now, state.configuration());
-        let (heard, rounds) = match *self {
-            Self::Applying(index) if applied >= Some(index) => (now, 0),
-            Self::Asking { heard, next, rounds } if next <= now => (heard, rounds),
+        *self = match (*self, state.leader(), applied) {
+            (Self::Computing(..), ..) | (Self::Leaderless(_), None, _) => *self,
+            (_, None, _) => Self::Leaderless(now),
+            (Self::Leaderless(_), _, None) => Self::CatchingUp,
+            (Self::Leaderless(_) | Self::CatchingUp, _, Some(_)) => Self::Applying(state.log.commit()),
+            _ => *self,
+        };
+        let requests = match *self {
+            Self::Applying(index) if applied >= Some(index) => {
+                Requests { heard: now, reports: 0, next: now, rounds: 0 }
+            }
+            Self::Asking(requests) if requests.next <= now => requests,
             _ => return false,
         };
         let other = |node| current.voters.get(node).copied().flatten().filter(|_| node != state.node());
-        let asks = (current.is_joint() || current.has_quorum(other))
-            && is_enforced(state)
-            && now.since(heard) < patience(state)
-            && rounds <= ROUNDS_MAX;
+        let can_be_outvoted = is_enforced(state) && (current.is_joint() || current.has_quorum(other));
+        let is_ignored = now.since(requests.heard) >= patience(state) && requests.reports >= REPORTS_MIN;
+        let asks = can_be_outvoted && !is_ignored && requests.rounds <= ROUNDS_MAX;
         let next = now + state.config.heartbeat_interval;
-        *self = if asks { Self::Asking { heard, next, rounds } } else { Self::Done };
+        *self = if asks { Self::Asking(Requests { next, ..requests }) } else { Self::Done };
         asks
     }
 
+    /// A sequential read needs no leader, so it does not wait long for one.
+    pub(super) fn holds_read(&self, state: &State, level: ReadLevel) -> bool {
+        match (self, level) {
+            (Self::Leaderless(since), ReadLevel::Sequential(_)) => state.now.since(*since) < patience(state),
+            _ => !matches!(self, Self::Done),
+        }
+    }
+
     pub(super) fn leader_is_comparing(&mut self, now: Time) {
-        if let Self::Asking { heard, .. } = self {
-            *heard = now;
+        if let Self::Asking(requests) = self {
+            (requests.heard, requests.reports) = (now, 0);
+        }
+    }
+
+    pub(super) fn leader_reported(&mut self) {
+        if let Self::Asking(requests) = self {
+            requests.reports = requests.reports.saturating_add(1);
         }
     }
 
     pub(super) fn round_began(&mut self) {
-        if let Self::Asking { rounds, .. } = self {
-            *rounds = rounds.saturating_add(1);
+        if let Self::Asking(requests) = self {
+            requests.rounds = requests.rounds.saturating_add(1);
         }
     }
 }
@@ -68,4 +96,5 @@ pub(super) fn patience(state: &State) -> Duration {
     state.config.read_timeout.min(state.config.proposal_timeout) / 2
 }
 
+const REPORTS_MIN: u8 = 4;
 const ROUNDS_MAX: u8 = 12;

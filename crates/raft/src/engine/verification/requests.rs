@@ -1,0 +1,113 @@
+//! The exchange between a node that holds its calls after a [start](super::startup) and its leader.
+
+use quorate_core::NodeId;
+
+use super::round::Verdict;
+use super::startup::Startup;
+use super::{Verification, is_enforced};
+use crate::engine::ReadLevel;
+use crate::engine::state::State;
+use crate::entry::Index;
+use crate::envelope::{Comparison, Control, Repair};
+
+impl Verification {
+    pub(crate) fn start(&mut self, state: &State) {
+        if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
+            self.startup = Startup::Leaderless(state.now);
+        }
+    }
+
+    /// Whether this node has yet to be compared since its start.
+    #[inline]
+    pub(crate) fn is_starting(&self) -> bool {
+        !matches!(self.startup, Startup::Done)
+    }
+
+    pub(crate) fn holds_read(&self, state: &State, level: ReadLevel) -> bool {
+        self.startup.holds_read(state, level)
+    }
+
+    pub(crate) fn leader_reported(&mut self) {
+        self.startup.leader_reported();
+    }
+
+    #[cold]
+    pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
+        if let (Startup::Computing(index, agreed), Some((_, Some(own)))) = (self.startup, self.requested) {
+            let is_contradicted = own.is_some_and(|own| own.0 == agreed.0 && own != agreed);
+            self.answered = own.map(|_| (index, is_contradicted));
+            self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
+        } else if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
+            self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
+            if !state.is_leader() {
+                state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
+            }
+        }
+    }
+
+    pub(crate) fn comparison_received(&mut self, state: &mut State, from: NodeId, message: Comparison) {
+        match message {
+            Comparison::Request(index) if state.is_leader() => self.verdict_requested(state, from, index),
+            _ if state.leader() != Some(from) => {}
+            Comparison::Passed(index) if index == 0 || self.gave_digest_at(index) => {
+                (self.startup, state.dirty) = (Startup::Done, true);
+            }
+            Comparison::Agreed(index, digest)
+                if self.is_starting() && self.requested.is_some_and(|(at, _)| at == index) =>
+            {
+                self.startup = Startup::Computing(index, digest);
+            }
+            Comparison::Running(0) => self.startup.leader_is_comparing(state.now),
+            Comparison::Running(index) => {
+                self.startup.leader_is_comparing(state.now);
+                match self.requested.filter(|(at, _)| *at == index) {
+                    None => self.digest_requested(state, index),
+                    Some((_, Some(digest))) if from != state.node() => {
+                        state.send_control(from, Control::Digest(index, digest))
+                    }
+                    Some(_) => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it joins a round
+    /// that is running, and one that has ended answers a repeated request.
+    fn verdict_requested(&mut self, state: &mut State, node: NodeId, index: Index) {
+        if !is_enforced(state) || !state.is_member(node) {
+            return self.send(state, node, Comparison::Passed(0));
+        }
+        if state.is_quarantined() {
+            return;
+        }
+        let running = self.round.as_ref().filter(|round| round.agreed(state).is_some());
+        let decided = running
+            .or(self.ended.as_ref())
+            .filter(|round| (round.term, round.index) == (state.term(), index));
+        match decided.map(|round| round.verdict(state, node)) {
+            Some(Verdict::Serve) => return self.send(state, node, Comparison::Passed(index)),
+            Some(Verdict::Contradicted) if running.is_none() && node != state.node() => {
+                return state.send_control(node, Control::Repair(Repair::Contradicted(index)));
+            }
+            Some(Verdict::Wait) => return self.send(state, node, Comparison::Running(0)),
+            _ => self.waiting.insert(node, state.now),
+        };
+        let Some(round) = self.round.as_mut().filter(|round| round.term == state.term()) else {
+            self.verified.clear();
+            return self.send(state, node, Comparison::Running(0));
+        };
+        // Such a digest is from the node's previous process.
+        round.digests.retain(|from, digest| *from != node || digest.is_none() || index == round.index);
+        let (mut asked, running) = (state.peers(), Comparison::Running(round.index));
+        asked.retain(|peer| *peer != node && !round.digests.contains_key(peer));
+        asked.into_iter().chain([node]).for_each(|to| self.send(state, to, running));
+    }
+
+    pub(super) fn send(&mut self, state: &mut State, to: NodeId, message: Comparison) {
+        match to == state.node() {
+            true => self.comparison_received(state, to, message),
+            false => state.send_control(to, Control::Comparison(message)),
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The comparison after a restart, with lost messages and slow digests.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::{Buf, Bytes};
+use quorate_raft::error::ReadError;
+use quorate_raft::status::Availability;
+use quorate_raft::{Config, Draws, Memory, Node, RestoreError, StateMachine, TransportGroups};
+use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use tokio::time::{advance, sleep};
+
+use super::SECOND;
+
+/// Counts commands. The digest of a state that has any waits for the lock.
+struct Counter(u64, Option<Arc<Mutex<()>>>);
+
+impl StateMachine for Counter {
+    type Command = Bytes;
+    type Response = ();
+
+    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
+        batch.iter().map(|_| self.0 += 1).collect()
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.0.to_be_bytes().to_vec().into()
+    }
+
+    fn restore(&mut self, mut snapshot: Bytes) -> Result<(), RestoreError> {
+        self.0 = snapshot.get_u64();
+        Ok(())
+    }
+
+    fn state_digest(&self) -> Option<u64> {
+        drop(self.1.as_ref().filter(|_| self.0 % WRONG > 0).map(|gate| gate.lock()));
+        Some(self.0)
+    }
+}
+
+const WRONG: u64 = 1000;
+
+/// Five voters under leader 1, which have counted one command.
+struct Group {
+    network: MemoryNetwork,
+    members: BTreeMap<u64, (Node<Counter>, Arc<Faulty>, Memory)>,
+    seed: u64,
+}
+
+impl Group {
+    async fn formed(seed: u64) -> Self {
+        let mut group =
+            Self { network: MemoryNetwork::new(1.into()), members: BTreeMap::new(), seed: seed << 8 };
+        for id in 1..=5 {
+            group.restart(id, Counter(0, None)).await;
+        }
+        sleep(3 * SECOND).await;
+        group.members[&1].0.transfer_leadership(1).await.unwrap();
+        group.members[&1].0.propose("").await.unwrap();
+        sleep(SECOND).await;
+        group
+    }
+
+    async fn restart(&mut self, id: u64, counter: Counter) -> Node<Counter> {
+        self.seed += 1;
+        self.network.crash(id.into());
+        let disk = self.members.remove(&id).map_or(Memory::new(u128::from(id)), |(.., disk)| disk.crash());
+        let mut config = Config::new(id).bootstrap(1..=5);
+        (config.quarantine, config.apply_on_thread, config.snapshot_on_thread) =
+            (true, counter.1.is_some(), false);
+        let transport = Arc::new(Faulty::new(Arc::new(self.network.join(id.into())), self.seed));
+        let links = Arc::new(TransportGroups::new(transport.clone()).unwrap().links(0));
+        let draws = Draws { boot: self.seed.into(), seed: self.seed };
+        let node = Node::start_with(config, disk.clone(), counter, links, draws).await.unwrap();
+        self.members.insert(id, (node.clone(), transport, disk));
+        node
+    }
+}
+
+async fn first_answer(node: &Node<Counter>) -> Result<u64, ReadError> {
+    for _ in 0..200 {
+        match node.read(|counter| counter.0).await {
+            Err(_) => sleep(SECOND / 10).await,
+            answer => return answer,
+        }
+    }
+    node.read(|counter| counter.0).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_messages_do_not_end_the_wait() {
+    for seed in 0..8 {
+        let (mut group, mut faults) = (Group::formed(seed).await, Faults::default());
+        let node = group.restart(3, Counter(WRONG, None)).await;
+        faults.loss = 200_000;
+        group.members.values().for_each(|(_, transport, _)| transport.set(faults));
+        if seed % 2 == 1 {
+            group.network.cut_one_way(3.into(), 1.into());
+            sleep(4 * SECOND).await;
+            assert_ne!(node.status().availability, Availability::Ready);
+            group.network.mend_all();
+        }
+        assert_eq!(first_answer(&node).await, Ok(1), "seed {seed}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(clippy::await_holding_lock, reason = "the lock stalls the state machine's thread")]
+async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
+    for start in [0, WRONG] {
+        let (mut group, gate) = (Group::formed(0).await, Arc::new(Mutex::new(())));
+        let stall = gate.lock().unwrap();
+        let slow = group.restart(5, Counter(start, Some(gate.clone()))).await;
+        slow.wait(|status| status.leader.is_some() && status.commit == status.last.index).await.unwrap();
+        let other = group.restart(4, Counter(WRONG, None)).await;
+        // A blocked thread keeps a paused clock from advancing by itself.
+        for _ in 0..3000 {
+            advance(SECOND / 200).await;
+        }
+        let statuses = [&other, &slow].map(|node| node.status().availability);
+        assert_eq!(statuses, [Availability::Ready, Availability::CatchingUp]);
+        drop(stall);
+        assert_eq!((first_answer(&slow).await, first_answer(&other).await), (Ok(1), Ok(1)));
+    }
+}
