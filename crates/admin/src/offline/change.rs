@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::backup::Backup;
 use super::describe::{entry, warning_lines, warnings};
-use super::directory::{Findings, restore_marker};
+use super::directory::{Findings, RESTORING};
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
 use super::store;
@@ -64,7 +64,7 @@ pub(super) fn restore(
             .to_owned(),
     ];
     // `Log::open` looks for these, so that a node does not start empty by mistake.
-    let (marker, finished) = (restore_marker(&log, group), log.join("raft-restored"));
+    let (marker, finished) = (log.join(format!("{RESTORING}{group}")), log.join("raft-restored"));
     let plan = Plan { log, group, node, last, effects, warnings: Vec::new() };
     Ok(plan.carry_out(yes, findings, |disk, progress| {
         fs::write(&marker, "")

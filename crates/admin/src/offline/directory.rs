@@ -31,9 +31,9 @@ impl Findings {
     /// Reads the log and the store, which belongs to `group` unless the log has only one. The worst problem comes first.
     pub(super) fn of(source: &Source, group: u64, verify: bool) -> Result<Self, Problem> {
         let mut findings = Self::of_log(&source.path, verify)?;
-        if restore_marker(&findings.log, group).exists() {
+        if list(&findings.log)?.iter().any(|name| name.starts_with(RESTORING)) {
             let problem = Kind::Damaged.because("a restore has not finished").at(findings.log.display());
-            findings.problems.push(problem.remedy("repeat it"));
+            findings.problems.push(problem.remedy("repeat it, in a new directory if this one is refused"));
         }
         if findings.groups.is_empty() && findings.problems.is_empty() {
             let problem = match findings.log.join("raft-identity").exists() {
@@ -172,11 +172,6 @@ impl Findings {
     }
 }
 
-/// The file that exists while a group is being restored.
-pub(super) fn restore_marker(log: &Path, group: u64) -> PathBuf {
-    log.join(format!("raft-restoring-{group}"))
-}
-
 fn snapshot_problem(group: u64, replica: &Replica) -> Option<Problem> {
     Some(Kind::Damaged.because(replica.snapshot_damage.as_ref()?).at(format_args!("group {group}")))
 }
@@ -194,3 +189,5 @@ fn is_segment(name: &str) -> bool {
 
 /// The size of the file that holds a log's ID.
 const STORE_BYTES: u64 = 48;
+/// With a group's number, the name of a file that exists while that group is being restored.
+pub(super) const RESTORING: &str = "raft-restoring-";

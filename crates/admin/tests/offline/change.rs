@@ -190,6 +190,7 @@ async fn a_node_does_not_start_on_an_interrupted_restore_which_can_be_repeated()
     fs::write(data.path("new/log/raft-restoring-0"), "").unwrap();
     data.expect("verify new", DAMAGED);
     data.expect("restore old.backup new/log --node 1 --group 1 --yes", DONE);
+    data.expect("verify new --group 1", DAMAGED);
     for path in ["new", "new/log", "new/log/log"] {
         assert!(Log::open(data.path(path)).unwrap_err().to_string().contains("has not finished"));
     }

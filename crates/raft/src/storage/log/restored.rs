@@ -33,7 +33,8 @@ fn check_finished(directory: &Path) -> Result<(), StorageError> {
         |path: &PathBuf| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(RESTORING));
     let Some(marker) = list(directory).find(is_marker) else { return Ok(()) };
     Err(StorageError::Unavailable(format!(
-        "a restore into {directory:?} has not finished; repeat it, or remove {marker:?} to start without its data"
+        "a restore into {directory:?} has not finished; run `quorate-admin restore` again, or remove {marker:?} \
+         to start with whatever the log holds"
     )))
 }
 
@@ -43,7 +44,8 @@ fn has_log(directory: &Path) -> bool {
 
 /// Opening the log reports the errors that matter.
 fn list(directory: &Path) -> impl Iterator<Item = PathBuf> {
-    fs::read_dir(directory.join(".")).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path())
+    let directory = if directory.as_os_str().is_empty() { Path::new(".") } else { directory };
+    fs::read_dir(directory).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path())
 }
 
 const RESTORING: &[u8] = b"raft-restoring-";
