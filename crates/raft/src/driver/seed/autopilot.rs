@@ -23,7 +23,7 @@ pub(super) struct Member {
 pub(super) enum Condition {
     /// Silent for `remove_after`.
     Dead,
-    /// Silent, or a voter that has stalled or is on another disk, for `stable_after`.
+    /// Silent, or a voter that is too slow or is on another disk, for `stable_after`.
     Unavailable,
     /// The same for a shorter time.
     Failing,

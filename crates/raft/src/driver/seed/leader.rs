@@ -1,6 +1,6 @@
 //! What a leader remembers between its decisions, and how it turns one into a request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::NodeId;
@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::Board;
 use super::autopilot::{Condition, Member, Planner};
-use crate::engine::AdminRequest;
-use crate::entry::Term;
+use crate::engine::{AdminRequest, Overview};
+use crate::entry::{Index, Term};
 use crate::membership::{Change, Report};
 use crate::seed::{Action, Autopilot, Reason, Seed};
 
@@ -28,9 +28,34 @@ pub(super) struct Leader {
 #[derive(Clone, Copy, Default)]
 struct Timers {
     keeps_up: Option<Instant>,
-    /// It is silent, or a voter that has stalled or whose vote does not count.
+    /// It is silent, or a voter that is too slow or whose vote does not count.
     fails: Option<Instant>,
     is_silent: Option<Instant>,
+    backlog: Option<Backlog>,
+}
+
+/// The progress of a member that has not caught up.
+#[derive(Clone, Copy)]
+struct Backlog {
+    /// The start of the current window, and the commit index and the member's lag then.
+    since: Instant,
+    commit: Index,
+    lag: u64,
+    /// It has stalled, or has ended a window further behind and without the entries from before it.
+    is_too_slow: bool,
+}
+
+impl Backlog {
+    fn next(previous: Option<Self>, commit: Index, lag: u64, window: Duration) -> Self {
+        let new = Self { since: Instant::now(), commit, lag, is_too_slow: false };
+        match previous {
+            Some(old) if old.is_too_slow || old.since.elapsed() < window => old,
+            Some(old) => {
+                Self { is_too_slow: lag > old.lag && commit.saturating_sub(lag) < old.commit, ..new }
+            }
+            None => new,
+        }
+    }
 }
 
 impl Leader {
@@ -38,15 +63,20 @@ impl Leader {
         Self { term, ..Self::default() }
     }
 
-    pub(super) fn observe(&mut self, report: &Report, stalled: &BTreeSet<NodeId>) {
+    pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
         let (now, configuration) = (Instant::now(), &report.configuration);
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
+            let (timers, is_stalled) =
+                (self.timers.entry(*node).or_default(), overview.stalled.contains(node));
+            let lag = replica.filter(|replica| !replica.caught_up).and_then(|replica| replica.lag);
+            timers.backlog =
+                lag.map(|lag| Backlog::next(timers.backlog, overview.status.commit, lag, window));
+            timers.backlog.iter_mut().for_each(|backlog| backlog.is_too_slow |= is_stalled);
+            let is_too_slow = timers.backlog.is_some_and(|backlog| backlog.is_too_slow);
             let fails = replica.is_none()
-                || (configuration.voters.contains(*node)
-                    && (!report.is_healthy_voter(*node) || stalled.contains(node)));
-            let timers = self.timers.entry(*node).or_default();
+                || (configuration.voters.contains(*node) && (!report.is_healthy_voter(*node) || is_too_slow));
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [
                 (&mut timers.keeps_up, keeps_up),
@@ -116,7 +146,7 @@ impl Leader {
         report: &Report,
         board: &Board,
     ) -> Member {
-        let Timers { keeps_up, fails, is_silent } = self.timers.get(&id).copied().unwrap_or_default();
+        let Timers { keeps_up, fails, is_silent, .. } = self.timers.get(&id).copied().unwrap_or_default();
         let lasts =
             |since: Option<Instant>, time: Duration| since.is_some_and(|since| since.elapsed() >= time);
         let condition = match fails {
@@ -152,4 +182,20 @@ pub(super) fn request(action: &Action, version: u64) -> Option<AdminRequest> {
         Action::TransferLeadership(node) => return Some(AdminRequest::TransferLeadership(*node)),
         Action::Keep(_) => return None,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_member_that_falls_further_behind_is_too_slow() {
+        let window = Duration::from_secs(10);
+        // It is far away; it is catching up; it gets half of the entries.
+        for (before, after, is_too_slow) in [(5, 9, false), (900, 500, false), (200, 250, true)] {
+            let first = Backlog::next(None, 1000, before, window);
+            tokio::time::sleep(window).await;
+            assert_eq!(Backlog::next(Some(first), 1100, after, window).is_too_slow, is_too_slow);
+        }
+    }
 }

@@ -76,7 +76,7 @@ impl<S: StateMachine> Task<S> {
         if leader.term != status.term {
             *leader = Leader::new(status.term);
         }
-        leader.observe(report, &overview.stalled);
+        leader.observe(report, overview, self.seed.autopilot.unwrap_or_default().stable_after);
         let step = leader.decide(status.node, &self.seed, report, &mut self.shared.lock());
         let Some((action, reason)) = step.filter(|_| !report.configuration.is_joint()) else { return false };
         let mut result = None;
