@@ -102,7 +102,8 @@ impl Verification {
             if state.config.quarantine && self.next_round + RECHECK_AFTER <= state.now {
                 self.verified.clear();
             }
-            if is_due && !state.is_quarantined() && !sleep.is_asleep() && self.has_unverified_peer(state) {
+            let can_answer = !state.is_quarantined() && !matches!(self.startup, Startup::Computing(..));
+            if is_due && can_answer && !sleep.is_asleep() && self.has_unverified_peer(state) {
                 (self.last, self.ended) = (index, None);
                 let (term, began, digests) = (state.term(), state.now, BTreeMap::new());
                 self.round = Some(Box::new(Round { term, index, began, took: None, digests }));
@@ -221,8 +222,9 @@ impl Verification {
     }
 
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
+        // Another digest would queue behind the slow one, and an empty answer would end a round that needs this node.
         if let Startup::Computing(..) = self.startup {
-            return self.answer(state, index, None);
+            return;
         }
         self.requested = Some((index, None));
         self.startup.round_began();
@@ -252,10 +254,6 @@ impl Verification {
         if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
             *answer = Some(digest);
         }
-        self.answer(state, index, digest);
-    }
-
-    fn answer(&mut self, state: &mut State, index: Index, digest: Option<Digest>) {
         match state.leader() {
             Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),
             Some(leader) => state.send_control(leader, Control::Digest(index, digest)),

@@ -77,6 +77,13 @@ impl Group {
     }
 }
 
+/// A blocked thread keeps a paused clock from advancing by itself.
+async fn pass(seconds: u32) {
+    for _ in 0..seconds * 200 {
+        advance(SECOND / 200).await;
+    }
+}
+
 async fn first_answer(node: &Node<Counter>) -> Result<u64, ReadError> {
     for _ in 0..200 {
         match node.read(|counter| counter.0).await {
@@ -113,13 +120,19 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
         let slow = group.restart(5, Counter(start, Some(gate.clone()))).await;
         slow.wait(|status| status.leader.is_some() && status.commit == status.last.index).await.unwrap();
         let other = group.restart(4, Counter(WRONG, None)).await;
-        // A blocked thread keeps a paused clock from advancing by itself.
-        for _ in 0..3000 {
-            advance(SECOND / 200).await;
-        }
+        pass(15).await;
         let statuses = [&other, &slow].map(|node| node.status().availability);
         assert_eq!(statuses, [Availability::Ready, Availability::CatchingUp]);
+        // Now only the slow voter can complete a quorum against a wrong one.
+        let mut last = other.clone();
+        if start == 0 {
+            group.network.isolate(2.into());
+            last = group.restart(3, Counter(WRONG, None)).await;
+            pass(8).await;
+            assert_eq!(last.status().availability, Availability::CatchingUp);
+        }
         drop(stall);
+        assert_eq!(first_answer(&last).await, Ok(1));
         assert_eq!((first_answer(&slow).await, first_answer(&other).await), (Ok(1), Ok(1)));
     }
 }

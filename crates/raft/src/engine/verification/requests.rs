@@ -78,10 +78,8 @@ impl Verification {
         if !is_enforced(state) || !state.is_member(node) {
             return self.send(state, node, Comparison::Passed(0));
         }
-        if state.is_quarantined() {
-            return;
-        }
-        let running = self.round.as_ref().filter(|round| round.agreed(state).is_some());
+        let running =
+            self.round.as_ref().filter(|round| round.agreed(state).is_some() || !round.awaits_voter(state));
         let decided = running
             .or(self.ended.as_ref())
             .filter(|round| (round.term, round.index) == (state.term(), index));

@@ -55,6 +55,13 @@ impl Round {
         }
     }
 
+    pub(super) fn awaits_voter(&self, state: &State) -> bool {
+        let is_down = |node| {
+            state.leadership().and_then(|it| it.peer(node)).is_some_and(|peer| !peer.is_reachable(state))
+        };
+        state.configuration().voters.keys().any(|voter| !self.digests.contains_key(voter) && !is_down(*voter))
+    }
+
     /// The digest that a quorum of voters has.
     pub(super) fn agreed(&self, state: &State) -> Option<Digest> {
         let store = |node| {
