@@ -37,6 +37,7 @@ pub(super) struct Verification {
     ended: Option<Box<Round>>,
     /// The index of the last request to this node, and the answer once there is one.
     requested: Option<(Index, Option<Option<Digest>>)>,
+    requested_in: Term,
     /// The index of the last round.
     last: Index,
     /// The earliest time for the next round by the config, and by the cost of a digest.
@@ -226,8 +227,11 @@ impl Verification {
         if let Startup::Computing(..) = self.startup {
             return;
         }
-        self.requested = Some((index, None));
-        self.startup.round_began();
+        // A delayed message must not replace a later round.
+        if self.requested.is_some_and(|(latest, _)| index < latest && self.requested_in == state.term()) {
+            return;
+        }
+        (self.requested, self.requested_in) = (Some((index, None)), state.term());
         if state.attachment.has_digest && !state.is_quarantined() {
             self.target = Some(index);
         } else {
@@ -240,6 +244,7 @@ impl Verification {
         let dispatched = applying.dispatched();
         let Some(target) = self.target.take_if(|target| *target <= dispatched) else { return };
         if target == dispatched && applying.is_restored() {
+            self.startup.digest_begun();
             state.outbox.push(EngineOutput::Digest);
         } else {
             self.digest_computed(state, target, None);
@@ -276,7 +281,9 @@ impl Verification {
             round.took = Some(state.now.since(round.began));
         }
         if is_member {
-            round.digests.insert(from, digest);
+            // A duplicate of the request can come too late for a digest.
+            let known = round.digests.entry(from).or_default();
+            *known = digest.or(*known);
         }
     }
 }

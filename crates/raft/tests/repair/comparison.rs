@@ -99,7 +99,8 @@ async fn lost_messages_do_not_end_the_wait() {
     for seed in 0..8 {
         let (mut group, mut faults) = (Group::formed(seed).await, Faults::default());
         let node = group.restart(3, Counter(WRONG, None)).await;
-        faults.loss = 200_000;
+        (faults.loss, faults.duplication) = (200_000, 200_000);
+        (faults.reordering, faults.reorder_by) = (300_000, SECOND / 10);
         group.members.values().for_each(|(_, transport, _)| transport.set(faults));
         if seed % 2 == 1 {
             group.network.cut_one_way(3.into(), 1.into());

@@ -34,6 +34,7 @@ pub(super) struct Requests {
     /// The leader's answers to other messages since then. They tell an ignored request from a lost one.
     reports: u8,
     next: Time,
+    /// The rounds for which it has computed a digest. One that it has missed costs it nothing.
     rounds: u8,
 }
 
@@ -84,7 +85,7 @@ impl Startup {
         }
     }
 
-    pub(super) fn round_began(&mut self) {
+    pub(super) fn digest_begun(&mut self) {
         if let Self::Asking(requests) = self {
             requests.rounds = requests.rounds.saturating_add(1);
         }
