@@ -128,6 +128,8 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
         let mut last = other.clone();
         if start == 0 {
             group.network.isolate(2.into());
+            // The open round still has its digest.
+            pass(5).await;
             last = group.restart(3, Counter(WRONG, None)).await;
             pass(8).await;
             assert_eq!(last.status().availability, Availability::CatchingUp);
