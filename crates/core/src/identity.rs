@@ -62,7 +62,8 @@ identity! {
 identity! {
     /// The operator-assigned ID of a cluster. The network handshake rejects peers with a different ID.
     ///
-    /// Give each deployment, such as staging and production, its own ID.
+    /// Give each deployment, such as staging and production, its own ID. Prefer `ClusterId::from_name`, which also ties
+    /// stored data to its cluster.
     ///
     /// ```
     /// use quorate_core::ClusterId;

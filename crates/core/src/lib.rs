@@ -9,6 +9,7 @@
 extern crate alloc;
 
 mod backoff;
+mod cluster_name;
 #[cfg(feature = "alloc")]
 #[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
 pub mod config;
