@@ -162,6 +162,10 @@ struct ObservedHandler {
 }
 
 impl Handler for ObservedHandler {
+    fn accepts_clients(&self) -> bool {
+        self.handler.accepts_clients()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         self.shared.received(from.node, Some(from.boot), self.shared.now());
         self.handler.on_message(from, message);

@@ -3,7 +3,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::{Body, Lane, NodeIdentity, ProtocolId, Status, StatusCode};
+use crate::{Access, Body, Lane, NodeIdentity, ProtocolId, Status, StatusCode};
 
 /// Receives the messages and calls of one protocol.
 ///
@@ -55,6 +55,12 @@ pub trait Handler: Send + Sync + 'static {
             format!("protocol {} accepts only one-way messages; use `try_send`", call.protocol),
         ))
     }
+
+    /// Whether senders below [`Access::Member`] reach this handler, which must then check [`Incoming::access`]. By default,
+    /// their messages are dropped and their calls are rejected. A wrapper must forward it.
+    fn accepts_clients(&self) -> bool {
+        false
+    }
 }
 
 /// A received message or request.
@@ -71,12 +77,14 @@ pub struct Incoming {
     pub deadline: Option<Duration>,
     /// The body. It may keep a larger read buffer alive, so copy small values that you keep for long.
     pub body: Bytes,
+    /// What the sender may do.
+    pub access: Access,
 }
 
 impl Incoming {
-    /// Creates a received message on channel 0 and the normal lane, without a deadline.
+    /// Creates a message from a member, on channel 0 and the normal lane, without a deadline.
     pub const fn new(protocol: ProtocolId, body: Bytes) -> Self {
-        Self { protocol, channel: 0, lane: Lane::Normal, deadline: None, body }
+        Self { protocol, channel: 0, lane: Lane::Normal, deadline: None, body, access: Access::Member }
     }
 }
 
@@ -84,6 +92,6 @@ impl From<crate::Message> for Incoming {
     /// Joins the body's chunks and leaves the deadline unchanged.
     fn from(message: crate::Message) -> Self {
         let crate::Message { protocol, channel, lane, deadline, body } = message;
-        Self { protocol, channel, lane, deadline, body: body.into_bytes() }
+        Self { protocol, channel, lane, deadline, body: body.into_bytes(), access: Access::Member }
     }
 }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+mod access;
 mod address;
 mod body;
 #[cfg(feature = "channel")]
@@ -69,6 +70,7 @@ pub mod telemetry {
     pub use crate::traced::Traced;
 }
 
+pub use access::Access;
 pub use body::Body;
 #[doc(inline)]
 pub use error::{CallError, SendError, Status, StatusCode};

@@ -170,6 +170,10 @@ struct MeteredHandler {
 
 #[async_trait]
 impl Handler for MeteredHandler {
+    fn accepts_clients(&self) -> bool {
+        self.handler.accepts_clients()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let meter = self.meters.of(from.node);
         meter.received[message.lane.index()].increment(1);

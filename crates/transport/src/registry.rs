@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::Poll;
 
-use crate::{Body, Handler, Incoming, NodeIdentity, ProtocolId, RegisterError, Status, StatusCode};
+use crate::{Access, Body, Handler, Incoming, NodeIdentity, ProtocolId, RegisterError, Status, StatusCode};
 
 /// A guard that unregisters a handler when dropped.
 ///
@@ -89,6 +89,12 @@ struct Entry {
     calls: AtomicUsize,
 }
 
+impl Entry {
+    fn admits(&self, access: Access) -> bool {
+        access == Access::Member || self.handler.accepts_clients()
+    }
+}
+
 impl Registry {
     /// Creates a table that allows `calls_max` concurrent calls per protocol. Further calls get
     /// [`StatusCode::Overloaded`].
@@ -124,9 +130,11 @@ impl Registry {
         }))
     }
 
-    /// Dispatches a one-way message, or drops it if the protocol has no handler.
+    /// Dispatches a one-way message, or drops it if the protocol has no handler that accepts its sender.
     pub fn deliver(&self, from: NodeIdentity, message: Incoming) {
-        let Some(entry) = self.entry(message.protocol) else { return };
+        let Some(entry) = self.entry(message.protocol).filter(|entry| entry.admits(message.access)) else {
+            return;
+        };
         // The handler is responsible for its own state after a panic. The panic hook has already reported it.
         let _ = catch_unwind(AssertUnwindSafe(|| entry.handler.on_message(from, message)));
     }
@@ -136,7 +144,8 @@ impl Registry {
     /// # Errors
     ///
     /// The handler's status, or [`StatusCode::Unsupported`] without a handler, [`StatusCode::Overloaded`] at the limit,
-    /// [`StatusCode::Failed`] after a panic, or [`StatusCode::Rejected`] after [`close`](Self::close).
+    /// [`StatusCode::Failed`] after a panic, or [`StatusCode::Rejected`] after [`close`](Self::close) and for a client
+    /// that the handler does not accept.
     pub fn answer(
         &self,
         from: NodeIdentity,
@@ -151,6 +160,11 @@ impl Registry {
             None => {
                 let text = format!("protocol {protocol} has no handler; register one on the peer");
                 Err(Status::new(StatusCode::Unsupported, text))
+            }
+            Some(entry) if !entry.admits(call.access) => {
+                let text =
+                    format!("protocol {protocol} is for members, but the caller has a client's credential");
+                Err(Status::new(StatusCode::Rejected, text))
             }
             Some(entry) => Permit::take(entry, self.calls_max).ok_or_else(|| {
                 Status::new(

@@ -150,6 +150,10 @@ struct TracedHandler {
 
 #[async_trait]
 impl Handler for TracedHandler {
+    fn accepts_clients(&self) -> bool {
+        self.handler.accepts_clients()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let span = tracing::trace_span!(
             target: "quorate_transport", "message", node = %self.node, peer = %from.node, boot = %from.boot,

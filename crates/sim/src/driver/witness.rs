@@ -300,6 +300,10 @@ struct WatchedHandler {
 
 #[async_trait]
 impl Handler for WatchedHandler {
+    fn accepts_clients(&self) -> bool {
+        self.inner.accepts_clients()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         self.wires.arrived(from.node, self.here, Kind::OneWay, &message);
         self.inner.on_message(from, message);

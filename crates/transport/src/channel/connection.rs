@@ -9,7 +9,7 @@ use tokio::task::AbortHandle;
 use super::Config;
 use super::frame::{Content, End, Fragment, Frame, HEADER_BYTES_MAX, Head, Kind};
 use super::outbox::{Outbox, Packet, expiry};
-use crate::{Body, CallError, Incoming, Lane, Message, Reason, SendError, Status, StatusCode};
+use crate::{Access, Body, CallError, Incoming, Lane, Message, Reason, SendError, Status, StatusCode};
 
 pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
 
@@ -206,7 +206,7 @@ impl Connection {
 
     fn dispatch(&mut self, head: Head, lane: Lane, body: Bytes) -> Result<Option<Arrival>, Reason> {
         let Head { kind, call, protocol, channel, deadline } = head;
-        let incoming = |body| Incoming { protocol, channel, lane, deadline, body };
+        let incoming = |body| Incoming { protocol, channel, lane, deadline, body, access: Access::Member };
         match kind {
             Kind::Message => return Ok(Some(Arrival::Message(incoming(body)))),
             // Each lane may still carry the cancellations of a full table of calls.

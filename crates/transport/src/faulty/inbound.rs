@@ -29,6 +29,10 @@ impl Inbound {
 
 #[async_trait]
 impl Handler for Inbound {
+    fn accepts_clients(&self) -> bool {
+        self.handler.accepts_clients()
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         if !self.is_cut(from.node, Cut::is_inbound) {
             self.handler.on_message(from, message);
