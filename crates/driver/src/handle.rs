@@ -4,6 +4,7 @@
 //! work a [`Publisher`], and keep its [`Observer`] in the handle.
 
 mod publisher;
+mod replicated;
 mod streams;
 #[cfg(feature = "task")]
 mod task;
@@ -13,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use publisher::{Observer, Publisher};
+pub use replicated::{Replicated, UnsafeToStop};
 pub use streams::{Events, Lagged, Watch};
 #[cfg(feature = "task")]
 pub use task::{ShutdownSignal, Task};

@@ -68,10 +68,32 @@ impl Network {
         on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
         on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
     ) -> Result<Self, RegisterError> {
+        Self::register(transport, protocol, false, on_message, on_call)
+    }
+
+    /// Like [`serve`](Self::serve), also for senders with a client's credential. Both callbacks must check
+    /// [`Incoming::access`].
+    pub fn serve_clients<E: Display, F: Future<Output = Result<Body, Status>> + Send>(
+        transport: Arc<dyn Transport>,
+        protocol: ProtocolId,
+        on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
+        on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
+    ) -> Result<Self, RegisterError> {
+        Self::register(transport, protocol, true, on_message, on_call)
+    }
+
+    fn register<E: Display, F: Future<Output = Result<Body, Status>> + Send>(
+        transport: Arc<dyn Transport>,
+        protocol: ProtocolId,
+        accepts_clients: bool,
+        on_message: impl Fn(NodeIdentity, Incoming) -> Result<(), E> + Send + Sync + 'static,
+        on_call: impl Fn(NodeIdentity, Incoming) -> Result<F, E> + Send + Sync + 'static,
+    ) -> Result<Self, RegisterError> {
         let undecodable = Arc::<Counter>::default();
         let is_closed = Arc::new(watch::Sender::new(false));
         let receiver = Receiver {
             protocol,
+            accepts_clients,
             on_message,
             on_call,
             undecodable: Arc::clone(&undecodable),
@@ -148,6 +170,7 @@ impl fmt::Debug for Network {
 
 struct Receiver<M, C> {
     protocol: ProtocolId,
+    accepts_clients: bool,
     on_message: M,
     on_call: C,
     undecodable: Arc<Counter>,
@@ -182,6 +205,10 @@ where
     E: Display,
     F: Future<Output = Result<Body, Status>> + Send,
 {
+    fn accepts_clients(&self) -> bool {
+        self.accepts_clients
+    }
+
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         if let Err(error) = (self.on_message)(from, message) {
             self.report(from.node, &error);
