@@ -7,6 +7,7 @@ mod seeds;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -30,6 +31,7 @@ use crate::guests::{Guests, Invitation};
 use crate::handshake::{Class, Hello, Serials, within};
 use crate::inbound::Services;
 use crate::link::Link;
+use crate::parked::Parked;
 use crate::peer::{Location, Peer};
 use crate::status::Reporter;
 use crate::{Connector, EndpointConfig, Stream};
@@ -105,6 +107,10 @@ pub(crate) struct Shared {
     /// When this incarnation started, in nanoseconds since the Unix epoch.
     started: u64,
     has_listener: bool,
+    adopted: Option<ClusterId>,
+    seed: u64,
+    /// Changed under `changing`. A node is never in both tables.
+    parked: Parked,
     /// Copy-on-write under `changing`. A read lock would be a cache line that all senders write to.
     peers: ArcSwap<Peers>,
     changing: Mutex<Guests>,
@@ -116,8 +122,16 @@ pub(crate) struct Shared {
 impl Shared {
     /// Builds this node's hello for peer `to`.
     pub(crate) fn hello(&self, to: NodeId, class: Class) -> Hello {
-        let Self { started, has_listener, .. } = *self;
-        Hello { started, has_listener, ..Hello::new(self.local, to, class, self.config.body_max) }
+        let Self { started, has_listener, adopted, .. } = *self;
+        Hello { started, has_listener, adopted, ..Hello::new(self.local, to, class, self.config.body_max) }
+    }
+
+    /// The ID under which a process with a client's credential is known here. It could claim a member's, and so take over
+    /// that member's connection.
+    pub(crate) fn client_id(&self, claimed: &NodeIdentity) -> NodeId {
+        let mut hasher = DefaultHasher::new();
+        (self.seed, claimed).hash(&mut hasher);
+        NodeId::new(hasher.finish() | 1 << 63)
     }
 
     pub(crate) fn peer(&self, node: NodeId) -> Option<Arc<Peer>> {
@@ -178,8 +192,8 @@ impl Endpoint {
         Builder::anonymous(cluster)?.start_client(crate::Names::new(crate::Tcp, crate::SystemResolver))
     }
 
-    /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A certificate names
-    /// one node ID, so it needs [`Builder::start_client`].
+    /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A client's
+    /// certificate works too. A node's names one ID, so it needs [`Builder::start_client`].
     ///
     /// # Errors
     ///
@@ -258,7 +272,8 @@ impl Endpoint {
 
     /// Runs a task that [`abort`] ends, and whose end [`shutdown`](Self::shutdown) waits for.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        let alive = Alive::new(self.alive.clone());
+        // Boxed, because the handle keeps a finished task's own memory until the next spawn.
+        let (work, alive) = (Box::pin(work), Alive::new(self.alive.clone()));
         let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
         tasks.retain(|task| !task.is_finished());
         let task = self.runtime.spawn(async move {
@@ -361,10 +376,7 @@ impl Transport for Endpoint {
     }
 
     fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.shared
-            .peer(peer)
-            .and_then(|peer| peer.address())
-            .is_some_and(|at| self.check_address(&at).is_ok())
+        self.shared.address_of(peer).is_some_and(|at| self.check_address(&at).is_ok())
     }
 
     fn remove_peer_address(&self, peer: NodeId) {

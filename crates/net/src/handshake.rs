@@ -6,7 +6,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_core::{BootId, ClusterId, NodeId};
-use quorate_transport::{Body, Lane, Mistrust, NodeIdentity, Refusal};
+use quorate_transport::{Access, Body, Lane, Mistrust, NodeIdentity, Refusal};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -136,6 +136,8 @@ pub(crate) struct Hello {
     pub(crate) has_listener: bool,
     /// Set by the side that will send the requests.
     pub(crate) serial: Serial,
+    /// The named ID to which the sender's cluster is changing. It follows the fixed fields.
+    pub(crate) adopted: Option<ClusterId>,
 }
 
 impl Hello {
@@ -159,6 +161,7 @@ impl Hello {
             is_reverse: false,
             has_listener: false,
             serial: Serial::default(),
+            adopted: None,
         }
     }
 
@@ -183,8 +186,12 @@ impl Hello {
         bytes
     }
 
+    fn encode_with_extensions(&self) -> Vec<u8> {
+        self.encode().into_iter().chain(self.adopted.iter().flat_map(|id| id.get().to_le_bytes())).collect()
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Violation> {
-        let bytes = bytes.first_chunk::<{ Self::LEN }>().ok_or(Violation::Hello)?;
+        let (bytes, rest) = bytes.split_first_chunk::<{ Self::LEN }>().ok_or(Violation::Hello)?;
         if &bytes[0..8] != MAGIC {
             return Err(Violation::Hello);
         }
@@ -215,6 +222,10 @@ impl Hello {
             is_reverse,
             has_listener: bytes[52] & 4 != 0,
             serial: Serial::from_wire([bytes[53], bytes[54], bytes[55]]),
+            adopted: rest
+                .first_chunk()
+                .map(|id| ClusterId::new(u64::from_le_bytes(*id)))
+                .filter(|id| id.is_named()),
         })
     }
 
@@ -229,6 +240,10 @@ impl Hello {
         self.expected == self.identity.node
     }
 
+    fn name(&self) -> Option<ClusterId> {
+        self.adopted.or(Some(self.identity.cluster)).filter(|id| id.is_named())
+    }
+
     /// The checks that both sides run. `theirs` is the remote side's hello.
     fn verdict(dialler: &Self, acceptor: &Self, theirs: &Self) -> Result<(), Refusal> {
         let (low, high) =
@@ -236,8 +251,12 @@ impl Hello {
         if low > high {
             return Err(Refusal::Version { min: theirs.versions.0, max: theirs.versions.1 });
         }
-        if dialler.identity.cluster != acceptor.identity.cluster {
-            return Err(Refusal::WrongCluster { theirs: theirs.identity.cluster });
+        let is_same_cluster = match (dialler.name(), acceptor.name()) {
+            (Some(a), Some(b)) => a == b,
+            _ => dialler.identity.cluster == acceptor.identity.cluster,
+        };
+        if !is_same_cluster {
+            return Err(Refusal::WrongCluster { theirs: theirs.name().unwrap_or(theirs.identity.cluster) });
         }
         if dialler.identity.node == acceptor.identity.node {
             return Err(Refusal::Itself);
@@ -322,17 +341,22 @@ pub(crate) async fn accept(
     stream: &mut Stream,
     reader: &mut FrameReader,
     answer: impl Fn(&Hello) -> Hello,
-    mut object: impl FnMut(&Hello) -> Rejection,
+    mut object: impl FnMut(&mut Hello, Access) -> Rejection,
 ) -> Result<Hello, HandshakeError> {
     loop {
-        let theirs = receive(stream, reader).await?;
+        let mut theirs = receive(stream, reader).await?;
         let mut ours = answer(&theirs);
+        // Release 0.1.2 reads only the first ID.
+        if ours.adopted == Some(theirs.identity.cluster) {
+            ours.identity.cluster = theirs.identity.cluster;
+        }
         let verdict = Hello::verdict(&theirs, &ours, &theirs);
         // Sent to the dialler, which cannot detect these faults itself.
         if !stream.vouches_for(&theirs.identity) {
             ours.objection = Rejection::Distrust;
         } else if verdict.is_ok() && !theirs.is_inquiry() {
-            ours.objection = object(&theirs);
+            let access = stream.access_of(&theirs.identity);
+            ours.objection = object(&mut theirs, access);
         }
         send(stream, &ours).await?;
         verdict?;
@@ -355,7 +379,7 @@ fn establish(stream: &mut Stream, reader: &mut FrameReader, theirs: &Hello) {
 async fn send(stream: &mut Stream, hello: &Hello) -> io::Result<()> {
     let hello = Hello { integrity: stream.integrity, ..*hello };
     let mut writer = FrameWriter::default();
-    writer.push(Header::new(Kind::Hello), &Body::from(hello.encode().to_vec()));
+    writer.push(Header::new(Kind::Hello), &Body::from(hello.encode_with_extensions()));
     std::future::poll_fn(|cx| writer.poll_write(cx, &mut stream.writer)).await?;
     stream.writer.flush().await
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, BytesMut};
-use quorate_transport::{Body, Incoming, NodeIdentity, Registry, Status, StatusCode};
+use quorate_transport::{Access, Body, Incoming, NodeIdentity, Registry, Status, StatusCode};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -47,6 +47,7 @@ pub(crate) struct Inbound {
     assembler: Assembler,
     outbox: Outbox,
     peer: NodeIdentity,
+    access: Access,
     class: Class,
     services: Services,
     /// The peer's usage of the call limits.
@@ -124,6 +125,7 @@ impl Inbound {
         stream: Stream,
         mut reader: FrameReader,
         theirs: &Hello,
+        access: Access,
         services: Services,
         config: &EndpointConfig,
     ) -> Self {
@@ -136,6 +138,7 @@ impl Inbound {
             assembler: Assembler::new(config.body_max),
             outbox,
             peer: theirs.identity,
+            access,
             class: theirs.class,
             share: services.limits.share(theirs.identity.node),
             services,

@@ -25,6 +25,7 @@ mod listen;
 pub mod manual;
 mod names;
 mod outbound;
+mod parked;
 mod peer;
 #[cfg(feature = "quic")]
 #[cfg_attr(docsrs, doc(cfg(feature = "quic")))]

@@ -50,6 +50,8 @@ struct State {
     connected: bool,
     /// Whether the link connects only when there is something to send.
     is_suspended: bool,
+    /// Whether it was closed for being unused, which a sender that still has it must not take for a shutdown.
+    is_parked: bool,
     /// Another incarnation of the peer that was seen during the connection.
     heard: Option<BootId>,
     /// Reasons to redial soon: since the last attempt, the address has changed or the peer was seen.
@@ -133,6 +135,7 @@ impl Link {
             peer_max: usize::MAX,
             connected: false,
             is_suspended: false,
+            is_parked: false,
             heard: None,
             readdressed: false,
             met: false,
@@ -319,6 +322,7 @@ impl State {
             Phase::Open if self.leaving => return Err(Refused::Disconnected),
             Phase::Open => {}
             Phase::Waiting => return Err(Refused::Disconnected),
+            _ if self.is_parked => return Err(Refused::Disconnected),
             Phase::Closing | Phase::Closed => return Err(Refused::Closed),
         }
         let max = max.min(self.peer_max);

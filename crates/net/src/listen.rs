@@ -135,7 +135,7 @@ impl Listener {
     /// only when they have ended, because an aborted task can still deliver until its next `.await`. A renewal lets its
     /// predecessor finish.
     fn admit(&mut self, arrived: Arrived) {
-        let Arrived { stream, reader, theirs, place, visit, arrival, order } = arrived;
+        let Arrived { stream, reader, theirs, access, place, visit, arrival, order } = arrived;
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
         // Handshake tasks finish in any order, and an abandoned attempt's hello can arrive after the next one's.
         if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.is_newer_than(&theirs, order)) {
@@ -173,7 +173,7 @@ impl Listener {
             config.connection_age_max + 4 * config.connection_age_grace
         });
         let inbound =
-            Inbound::new(stream, reader, &theirs, self.shared.services.clone(), &self.shared.config)
+            Inbound::new(stream, reader, &theirs, access, self.shared.services.clone(), &self.shared.config)
                 .with_visit(visit);
         // The peer is alive, so end any reconnect backoff, before a handler can answer it.
         if let Some(peer) = self.shared.peer(node) {

@@ -95,7 +95,7 @@ impl<C: Connector> Names<C> {
     /// Wraps `inner`, which receives only numeric addresses.
     pub fn new(inner: C, resolver: impl Resolve) -> Self {
         // The seed only balances load, so a fixed fallback is harmless.
-        let seed = getrandom::u64().unwrap_or(1);
+        let seed = quorate_driver::simulation::random().map_or_else(getrandom::u64, Ok).unwrap_or(1);
         Self::with_seed(inner, resolver, seed)
     }
 

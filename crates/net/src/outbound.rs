@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_core::{Backoff, BootId, Jitter, NodeId};
 use quorate_transport::{NodeIdentity, PeerEvent, Reason, Refusal};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::Instrument;
 
 pub(crate) use self::connection::status_of;
@@ -46,8 +46,7 @@ impl Route {
             if !link.dialling() {
                 break;
             }
-            link.wait(None, if self.class == Class::Bulk { WakeReason::Demand } else { WakeReason::Wanted })
-                .await;
+            self.until_wanted().await;
             // An address change during that wait must not end the attempt.
             if !link.dialling() {
                 break;
@@ -74,6 +73,16 @@ impl Route {
                 Err(error) => (self.note_failure(error, &mut refused, &mut backoff), WakeReason::Redial),
             };
             self.pause(pause, unless, &mut backoff, &mut heeded).await;
+        }
+    }
+
+    /// Waits for a reason to connect, or parks a suspended peer that has none.
+    async fn until_wanted(&self) {
+        if self.class == Class::Bulk {
+            return self.link().wait(None, WakeReason::Demand).await;
+        }
+        while timeout(PARK_AFTER, self.link().wait(None, WakeReason::Wanted)).await.is_err() {
+            self.shared.park(self.node);
         }
     }
 
@@ -298,3 +307,4 @@ const BACKOFF_RESET_INTERVAL: Duration = Duration::from_secs(1);
 const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Consecutive short-lived connections after which each counts as a failed attempt.
 const SHORT_LIVED_MAX: u32 = 3;
+const PARK_AFTER: Duration = Duration::from_secs(1);

@@ -261,12 +261,12 @@ impl QuicConnector {
             async move { Ok(connecting?.await?) }
         });
         let connection = connection.await?;
-        let (certificate, resolved) = (leaf(&connection), connection.remote_address());
+        let (chain, resolved) = (peer_chain(&connection), connection.remote_address());
         // One is allowed, so that it opens at once; the peer sees it with the first byte.
         let (writer, reader) = connection.open_bi().await?;
         let writer = Writer::new(writer, connection, self.socket.window.into());
         let stream = Stream::from_halves(reader, writer).sealed().resolved_to(Some(resolved));
-        self.socket.tls.bind_dialled(stream, certificate, node)
+        self.socket.tls.bind_dialled(stream, chain, node)
     }
 }
 
@@ -363,17 +363,14 @@ impl fmt::Debug for QuicAcceptor {
 /// Runs the server side of the handshake.
 async fn welcome(incoming: Incoming, server: Arc<ServerConfig>, tls: Tls, window: u32) -> io::Result<Stream> {
     let connection = incoming.accept_with(server)?.await?;
-    let certificate = leaf(&connection);
+    let chain = peer_chain(&connection);
     let (writer, reader) = connection.accept_bi().await?;
     let stream = Stream::from_halves(reader, Writer::new(writer, connection, window.into())).sealed();
-    Ok(match certificate {
-        Some(certificate) => tls.bind(stream, certificate),
-        None => stream,
-    })
+    tls.bind(stream, chain)
 }
 
-fn leaf(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
-    connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
+fn peer_chain(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    connection.peer_identity().and_then(|chain| chain.downcast().ok()).map_or_else(Vec::new, |chain| *chain)
 }
 
 /// Counts an unfinished handshake.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_transport::NodeIdentity;
+use quorate_transport::{Access, NodeIdentity};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 
@@ -191,6 +191,7 @@ pub struct Stream {
     /// What this end offers, and after the handshake what both have agreed on.
     pub(crate) integrity: Integrity,
     vouches: Option<Arc<IdentityCheck>>,
+    access: Option<Box<AccessCheck>>,
     established: Option<Box<dyn FnOnce() + Send>>,
     /// Peer activity below any wrapping layers.
     signs: Option<Activity>,
@@ -200,6 +201,7 @@ pub struct Stream {
 
 /// Checks a claimed identity against the peer's credential.
 type IdentityCheck = dyn Fn(&NodeIdentity) -> bool + Send + Sync;
+type AccessCheck = dyn Fn(&NodeIdentity) -> Access + Send + Sync;
 
 impl Stream {
     /// Wraps an I/O object. Reads and writes share a lock.
@@ -218,6 +220,7 @@ impl Stream {
             writer: Box::new(writer),
             integrity: Integrity::Checksum,
             vouches: None,
+            access: None,
             established: None,
             signs: None,
             resolved: None,
@@ -237,6 +240,17 @@ impl Stream {
         let before = self.vouches.take();
         self.vouches = Some(Arc::new(move |identity: &NodeIdentity| {
             before.as_ref().is_none_or(|before| before(identity)) && vouches(identity)
+        }));
+        self
+    }
+
+    /// Limits what the peer of an accepted stream may do under the identity that it claims. Of several limits, the lowest counts.
+    ///
+    /// A peer below [`Access::Member`] is a [client](crate::manual::operations#give-clients-their-own-credentials).
+    pub fn restricted(mut self, access: impl Fn(&NodeIdentity) -> Access + Send + Sync + 'static) -> Self {
+        let before = self.access.take();
+        self.access = Some(Box::new(move |identity| {
+            before.as_ref().map_or(Access::Member, |before| before(identity)).min(access(identity))
         }));
         self
     }
@@ -277,6 +291,7 @@ impl Stream {
         T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let (vouches, established, resolved) = (self.vouches.take(), self.established.take(), self.resolved);
+        let access = self.access.take();
         if self.signs.is_none() {
             let signs = Activity::new();
             self = Self::from_halves(
@@ -287,7 +302,7 @@ impl Stream {
         }
         let signs = self.signs.take();
         let wrapped = Self::new(layer(self).await?);
-        Ok(Self { vouches, established, signs, resolved, ..wrapped })
+        Ok(Self { vouches, access, established, signs, resolved, ..wrapped })
     }
 
     /// Returns whether the stream is [integrity-protected](Self::sealed).
@@ -308,6 +323,10 @@ impl Stream {
     /// Whether the peer's credential, if it presented one, matches `identity`.
     pub(crate) fn vouches_for(&self, identity: &NodeIdentity) -> bool {
         self.vouches.as_ref().is_none_or(|vouches| vouches(identity))
+    }
+
+    pub(crate) fn access_of(&self, identity: &NodeIdentity) -> Access {
+        self.access.as_ref().map_or(Access::Member, |access| access(identity))
     }
 
     /// When bytes were last received below the wrapping layers, which may still be buffering them.

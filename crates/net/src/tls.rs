@@ -1,6 +1,7 @@
 //! Mutual TLS over any byte stream, with a shared secret or with certificates that are bound to node IDs.
 
 mod ahead;
+mod credentials;
 mod error;
 mod material;
 mod names;
@@ -10,19 +11,21 @@ mod verify;
 mod wrap;
 
 use std::fmt;
-use std::io;
+
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_transport::{Mistrust, Refusal};
+#[doc(no_inline)]
+pub use quorate_transport::Access;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use rustls::{CipherSuite, ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
+use self::credentials::{Connections, Trusted};
 #[cfg(feature = "quic")]
 pub(crate) use self::error::refusal_of_alert;
 pub use self::error::{TlsError, TlsPart};
@@ -33,7 +36,6 @@ pub use self::names::{ClusterNames, NodeNames};
 pub use self::secret::Secret;
 use self::verify::{Chains, Verifier, no_name};
 pub use self::wrap::{TlsAcceptor, TlsConnector};
-use crate::Stream;
 
 /// Mutual TLS (mTLS) with certificates bound to node IDs, or [with a shared secret](Self::with_secret).
 ///
@@ -57,7 +59,7 @@ use crate::Stream;
 ///
 /// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
 /// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
-/// [`Refusal::Untrusted`]. A certificate with an extended key usage needs
+/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs
 /// `clientAuth` to dial and `serverAuth` to accept.
 ///
 /// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each
@@ -71,6 +73,8 @@ struct Inner {
     missing_usage: Option<&'static str>,
     /// `None` with a shared secret, whose holder may claim any node ID.
     names: Option<Box<dyn NodeNames>>,
+    client_names: Vec<(Access, Identity)>,
+    connections: Connections,
     config: TlsConfig,
     current: watch::Sender<Current>,
 }
@@ -80,6 +84,7 @@ struct Inner {
 pub(crate) struct Current {
     pub(crate) client: Arc<ClientConfig>,
     pub(crate) server: Arc<ServerConfig>,
+    trusted: Trusted,
     #[cfg(feature = "quic")]
     pub(crate) key: Arc<PrivateKeyDer<'static>>,
     /// The number of reloads so far.
@@ -90,16 +95,18 @@ impl Current {
     fn new(
         mut client: ClientConfig,
         mut server: ServerConfig,
+        trusted: Trusted,
         #[cfg_attr(not(feature = "quic"), expect(unused_variables))] key: Arc<PrivateKeyDer<'static>>,
     ) -> Self {
         client.resumption = Resumption::disabled();
-        client.alpn_protocols = vec![ALPN.to_vec()];
+        client.alpn_protocols.insert(0, ALPN.to_vec());
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         server.alpn_protocols = vec![ALPN.to_vec()];
         Self {
             client: Arc::new(client),
             server: Arc::new(server),
+            trusted,
             #[cfg(feature = "quic")]
             key,
             generation: 0,
@@ -168,13 +175,21 @@ impl Tls {
             Err(TlsError::KeyUsage { missing }) => Some(missing),
             _ => None,
         };
-        Ok(Self(Arc::new(Inner { names: Some(Box::new(names)), config, current, missing_usage })))
+        let (client_names, connections) = (Identity::of_clients(&names)?, Connections::default());
+        Ok(Self(Arc::new(Inner {
+            names: Some(Box::new(names)),
+            client_names,
+            connections,
+            config,
+            current,
+            missing_usage,
+        })))
     }
 
     /// Creates a TLS context that admits the holders of a secret, without certificates. A holder can claim any node ID.
     ///
     /// Connections are encrypted with keys of their own, so a leaked secret does not reveal recorded traffic. Both sides
-    /// report a mismatch as [`Mistrust::WrongSecret`].
+    /// report a mismatch as [`Mistrust::WrongSecret`](quorate_transport::Mistrust::WrongSecret).
     ///
     /// ```no_run
     /// use quorate_net::tls::{Secret, Tls};
@@ -190,7 +205,15 @@ impl Tls {
     pub fn with_secret(secret: &Secret) -> Result<Self, TlsError> {
         let config = TlsConfig::default();
         let current = watch::Sender::new(secret.build(Arc::new(provider(config.provider)))?);
-        Ok(Self(Arc::new(Inner { names: None, config, current, missing_usage: None })))
+        let (client_names, connections) = Default::default();
+        Ok(Self(Arc::new(Inner {
+            names: None,
+            client_names,
+            connections,
+            config,
+            current,
+            missing_usage: None,
+        })))
     }
 
     /// Replaces the secrets without a restart, as [`reload`](Self::reload) replaces certificates.
@@ -207,7 +230,8 @@ impl Tls {
 
     /// Rotates certificates without a restart.
     ///
-    /// New handshakes use `material`, and pending reconnects retry early. Existing connections continue until
+    /// New handshakes use `material`, and pending reconnects retry early. A client whose credential is no longer accepted is
+    /// disconnected. Other connections continue until [`close_revoked`](Self::close_revoked) or
     /// [`connection_age_max`](crate::EndpointConfig::connection_age_max).
     ///
     /// # Errors
@@ -228,6 +252,13 @@ impl Tls {
         Ok(())
     }
 
+    /// Closes the connections whose peer's secret or certificate is no longer accepted, and returns their number. Call it after a
+    /// reload that revokes a member's credential. Their calls in flight end with an unknown outcome.
+    #[doc(alias = "revoke")]
+    pub fn close_revoked(&self) -> usize {
+        self.close_revoked_up_to(Access::Member)
+    }
+
     /// Wraps a connector in TLS.
     pub fn connector<C>(&self, inner: C) -> TlsConnector<C> {
         TlsConnector::new(self.clone(), inner)
@@ -242,6 +273,7 @@ impl Tls {
         self.0
             .current
             .send_modify(|current| *current = Current { generation: current.generation + 1, ..built });
+        self.close_revoked_up_to(Access::Administer);
     }
 
     pub(crate) fn current(&self) -> Current {
@@ -263,30 +295,6 @@ impl Tls {
             Some(Identity::Spiffe(_)) | None => no_name(),
         })
     }
-
-    /// Binds a stream to the nodes that a verified certificate names.
-    pub(crate) fn bind(&self, stream: Stream, certificate: CertificateDer<'static>) -> Stream {
-        let tls = self.clone();
-        stream.proven(move |identity| tls.names_node(&certificate, identity.node))
-    }
-
-    /// Like [`bind`](Self::bind) for a dialled stream, which must lead to `node` if one is given.
-    pub(crate) fn bind_dialled(
-        &self,
-        stream: Stream,
-        certificate: Option<CertificateDer<'static>>,
-        node: Option<NodeId>,
-    ) -> io::Result<Stream> {
-        let named =
-            certificate.filter(|certificate| node.is_none_or(|node| self.names_node(certificate, node)));
-        let certificate = named.ok_or_else(|| io::Error::other(Refusal::Untrusted(Mistrust::WrongName)))?;
-        Ok(self.bind(stream, certificate))
-    }
-
-    fn names_node(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
-        let is_named = |names| Identity::of(names, node).is_ok_and(|identity| identity.is_in(certificate));
-        self.0.names.as_deref().is_none_or(is_named)
-    }
 }
 
 impl fmt::Debug for Tls {
@@ -302,7 +310,7 @@ impl fmt::Debug for Tls {
 fn build(material: &TlsMaterial, config: TlsConfig) -> Result<Current, TlsError> {
     let provider = Arc::new(provider(config.provider));
     let chains = Arc::new(Chains::new(material, provider.clone())?);
-    let verifier = Arc::new(Verifier { chains, client_proof: config.client_proof });
+    let verifier = Arc::new(Verifier { chains: chains.clone(), client_proof: config.client_proof });
 
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
@@ -313,7 +321,7 @@ fn build(material: &TlsMaterial, config: TlsConfig) -> Result<Current, TlsError>
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(material.chain.clone(), material.key.clone_key())?;
-    Ok(Current::new(client, server, material.key.clone()))
+    Ok(Current::new(client, server, Trusted::Chains(chains), material.key.clone()))
 }
 
 /// The provider is passed explicitly: with two compiled in, rustls panics when choosing a default.

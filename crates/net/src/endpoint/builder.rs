@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use quorate_core::{BootId, ClusterId, NodeId, Rng};
+use quorate_driver::simulation;
 use quorate_transport::{NodeIdentity, Registry};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -16,6 +17,7 @@ use crate::bulk::BulkRegistry;
 use crate::handshake::Serials;
 use crate::inbound::{CallLimits, Services};
 use crate::listen::Listener;
+use crate::parked::Parked;
 use crate::status::Reporter;
 use crate::{Accepted, Acceptor, Connector, EndpointConfig, Names, StartError, SystemResolver, Tcp, address};
 
@@ -24,6 +26,7 @@ use crate::{Accepted, Acceptor, Connector, EndpointConfig, Names, StartError, Sy
 #[must_use = "nothing happens until it is bound or started"]
 pub struct Builder {
     cluster: ClusterId,
+    adopted: Option<ClusterId>,
     node: NodeId,
     boot: Option<BootId>,
     config: EndpointConfig,
@@ -36,6 +39,7 @@ impl Builder {
         Self {
             cluster,
             node,
+            adopted: None,
             boot: None,
             config: EndpointConfig::default(),
             peers: BTreeMap::new(),
@@ -45,8 +49,7 @@ impl Builder {
 
     /// The ID is above those that people and `Log::node_id` choose.
     pub(super) fn anonymous(cluster: ClusterId) -> Result<Self, StartError> {
-        let random = getrandom::u64().map_err(|error| StartError::Random(error.into()))?;
-        Ok(Self::new(cluster, NodeId::new(random | 1 << 63)))
+        Ok(Self::new(cluster, NodeId::new(random()? | 1 << 63)))
     }
 
     /// Sets the process incarnation ID, for reproducible tests. The default is random.
@@ -55,6 +58,13 @@ impl Builder {
     /// previous process.
     pub fn boot(mut self, boot: BootId) -> Self {
         self.boot = Some(boot);
+        self
+    }
+
+    /// Also connects to the nodes and clients that have this [named ID](ClusterId::from_name), and to none with another.
+    /// It is the first of two steps that [give a running cluster a name](crate::manual::operations#name-the-cluster).
+    pub fn adopting(mut self, name: ClusterId) -> Self {
+        self.adopted = Some(name);
         self
     }
 
@@ -154,8 +164,14 @@ impl Builder {
     /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio
     /// runtime, or system randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
-        let Self { cluster, node, boot, config, peers, advertised } = self;
+        let Self { cluster, adopted, node, boot, config, peers, advertised } = self;
         config.check()?;
+        if adopted.is_some_and(|name| !name.is_named() || (cluster.is_named() && cluster != name)) {
+            return Err(StartError::Config {
+                field: "adopting",
+                range: "a named ID, for a cluster that has no name yet",
+            });
+        }
         if peers.contains_key(&node) {
             return Err(StartError::OwnPeer(node));
         }
@@ -174,9 +190,9 @@ impl Builder {
             }
         };
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let drawn = || getrandom::u64().map_err(|error| StartError::Random(error.into()));
-        let seed = config.seed.map_or_else(drawn, Ok)?;
-        let boot = boot.map_or_else(|| drawn().map(BootId::new), Ok)?;
+
+        let seed = config.seed.map_or_else(random, Ok)?;
+        let boot = boot.map_or_else(|| random().map(BootId::new), Ok)?;
         let boots_max = config.connections_max;
         let (invitations, invited) = mpsc::channel(INVITATIONS_MAX);
         let shared = Arc::new(Shared {
@@ -192,6 +208,9 @@ impl Builder {
             connector: Arc::new(connector),
             boots: Boots::new(boots_max),
             started: now(),
+            adopted,
+            seed,
+            parked: Parked::default(),
             serials: Serials::default(),
             has_listener: !address.is_empty(),
             peers: ArcSwap::default(),
@@ -230,6 +249,10 @@ fn checked_advertised(given: &str, listening: &str, connector: &impl Connector) 
     Ok(advertised)
 }
 
+fn random() -> Result<u64, StartError> {
+    simulation::random().map_or_else(getrandom::u64, Ok).map_err(|error| StartError::Random(error.into()))
+}
+
 struct NoListener;
 
 #[async_trait]
@@ -252,6 +275,7 @@ const INVITATIONS_MAX: usize = 1024;
     reason = "processes on different machines have no other clock in common"
 )]
 fn now() -> u64 {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let wall = simulation::wall_clock().unwrap_or_else(std::time::SystemTime::now);
+    let since = wall.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -3,7 +3,7 @@ use std::sync::{Arc, MutexGuard};
 use quorate_core::{Backoff, Jitter, NodeId};
 use quorate_transport::{AddressError, Reason};
 
-use super::Endpoint;
+use super::{Endpoint, Shared};
 use crate::guests::Guests;
 use crate::handshake::Class;
 use crate::outbound::Route;
@@ -45,6 +45,7 @@ impl Endpoint {
     pub fn remove_peer(&self, node: NodeId) {
         let guests = self.shared.lock_peers();
         guests.hide(node);
+        self.shared.parked.take(node);
         self.shared.remove_peer(guests, node, Reason::UnknownPeer);
     }
 
@@ -55,7 +56,7 @@ impl Endpoint {
     /// Adds a peer or replaces its location.
     pub(super) fn locate(&self, node: NodeId, location: Location) -> Result<(), AddressError> {
         let locked = self.lock_open().ok_or(AddressError::Closed)?;
-        let Some(peer) = self.shared.peer(node) else {
+        let Some(peer) = self.known_peer(&locked, node) else {
             if node != self.shared.local.node {
                 self.add_peer(&locked, node, location);
             }
@@ -78,23 +79,24 @@ impl Endpoint {
     pub(super) fn guest(&self, node: NodeId) -> Option<Arc<Peer>> {
         let guests = self.lock_open()?;
         let added = || guests.contains(node).then(|| self.add_peer(&guests, node, Location::default()));
-        self.shared.peer(node).or_else(added)
+        self.known_peer(&guests, node).or_else(added)
+    }
+
+    /// Looks a peer up, and gives a parked one its links back.
+    pub(super) fn known_peer(&self, locked: &MutexGuard<'_, Guests>, node: NodeId) -> Option<Arc<Peer>> {
+        self.shared.peer(node).or_else(|| {
+            let peer = self.add_peer(locked, node, self.shared.parked.take(node)?);
+            peer.set_suspended(true);
+            Some(peer)
+        })
     }
 
     /// A pinned peer is the application's, and a peer without an address goes when it disconnects.
     pub(super) fn suspend(&self, node: NodeId) {
-        let locked = self.shared.lock_peers();
+        let _locked = self.shared.lock_peers();
         let is_learned = |location: &Location| location.address.is_some() && !location.is_pinned;
         let Some(peer) = self.shared.peer(node).filter(|peer| is_learned(&peer.location())) else { return };
         peer.set_suspended(true);
-        let peers = self.shared.peers.load_full();
-        if peers.len() > SUSPENDED_MAX {
-            let idle =
-                Vec::from_iter(peers.iter().filter_map(|(node, peer)| Some((peer.idle_since()?, *node))));
-            if let Some((_, oldest)) = idle.iter().min().filter(|_| idle.len() > SUSPENDED_MAX) {
-                self.shared.remove_peer(locked, *oldest, Reason::UnknownPeer);
-            }
-        }
     }
 
     /// Locks the table unless the endpoint is closing. A shutdown that begins later finds what is added.
@@ -122,5 +124,23 @@ impl Endpoint {
     }
 }
 
-/// How many suspended peers keep their address.
-const SUSPENDED_MAX: usize = 4096;
+impl Shared {
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        let _locked = self.lock_peers();
+        self.peer(node).map_or_else(|| self.parked.address(node), |peer| peer.address())
+    }
+
+    /// Reduces a suspended peer to its address, unless it is in use.
+    pub(crate) fn park(&self, node: NodeId) {
+        let locked = self.lock_peers();
+        let Some(peer) = self.peer(node).filter(|peer| peer.links().all(|link| link.is_idle())) else {
+            return;
+        };
+        let Some(used) = peer.idle_since() else { return };
+        self.parked.insert(node, &peer.location(), used);
+        self.change_peers(&locked, |peers| peers.remove(&node));
+        peer.reach.remove(Reason::Disconnected);
+        drop(locked);
+        peer.links().for_each(|link| link.park());
+    }
+}

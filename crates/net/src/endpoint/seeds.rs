@@ -32,7 +32,7 @@ impl Endpoint {
             None => AddressError::unreachable(address, error),
         })?;
         let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
-        let is_new = self.shared.peer(node).is_none();
+        let is_new = self.shared.peer(node).is_none() && self.shared.address_of(node).is_none();
         let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
         let ended = attempts.wait_for(|now| *now == up || !matches!(now, Attempt::Pending | Attempt::Up(_)));
         let limit = 2 * self.shared.config.handshake_timeout;
@@ -55,7 +55,7 @@ impl Endpoint {
         let (node, boot) = (theirs.identity.node, theirs.identity.boot);
         let found = Some(stream.resolved.map_or_else(|| address.to_owned(), |resolved| resolved.to_string()));
         let locked = self.lock_open().ok_or(AddressError::Closed)?;
-        let Some(peer) = self.shared.peer(node) else {
+        let Some(peer) = self.known_peer(&locked, node) else {
             let location =
                 Location { address: Some(address.to_owned()), is_pinned: false, found, opened: Some(stream) };
             return Ok(self.add_peer(&locked, node, location));

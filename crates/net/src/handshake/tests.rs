@@ -14,7 +14,7 @@ async fn negotiated(
     let (mut near_reader, mut far_reader, ours) = (FrameReader::new(0), FrameReader::new(0), hello(1, 2));
     tokio::try_join!(
         dial(&mut near, &mut near_reader, &ours, |_| Ok(())),
-        accept(&mut far, &mut far_reader, |_| hello(2, 1), |_| Rejection::None),
+        accept(&mut far, &mut far_reader, |_| hello(2, 1), |_, _| Rejection::None),
     )
     .expect("the two fit");
     [(near.integrity, near_reader), (far.integrity, far_reader)]
@@ -49,4 +49,16 @@ async fn a_wrapper_does_not_inherit_integrity_protection() {
     let sealed = Stream::new(tokio::io::duplex(1).0).sealed();
     let wrapped = sealed.wrapped(|inner| async { Ok(inner) }).await.expect("the layer does nothing");
     assert_eq!(wrapped.integrity, Integrity::Checksum);
+}
+
+proptest::proptest! {
+    #[test]
+    fn an_adopted_name_follows_the_fixed_fields(name in "[a-z]{1,9}", cut in 0..8usize) {
+        let identity = NodeIdentity::new(ClusterId::new(1), NodeId::new(2), BootId::new(3));
+        let (plain, id) = (Hello::new(identity, NodeId::new(4), Class::Main, 1 << 20), ClusterId::from_name(name).unwrap());
+        let adopting = Hello { adopted: Some(id), ..plain };
+        let bytes = adopting.encode_with_extensions();
+        assert_eq!(bytes, [&plain.encode()[..], &id.get().to_le_bytes()].concat());
+        assert_eq!((Hello::decode(&bytes), Hello::decode(&bytes[..Hello::LEN + cut])), (Ok(adopting), Ok(plain)));
+    }
 }

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_transport::{Body, Incoming, Lane, ProtocolId, Status, StatusCode};
+use quorate_transport::{Access, Body, Incoming, Lane, ProtocolId, Status, StatusCode};
 use tokio::time::Instant;
 
 use super::limits::Place;
@@ -35,7 +35,7 @@ impl Inbound {
             match header.kind {
                 Kind::OneWay | Kind::Request => {
                     let mut incoming = Incoming::new(ProtocolId::new(header.protocol), body);
-                    incoming.channel = header.channel;
+                    (incoming.channel, incoming.access) = (header.channel, self.access);
                     incoming.lane = self.class.lane(header.lane)?;
                     if header.deadline_ms > 0 {
                         incoming.deadline = Some(Duration::from_millis(u64::from(header.deadline_ms)));
@@ -207,7 +207,7 @@ impl Inbound {
             Err(Status::new(StatusCode::Rejected, format!("head of {} bytes exceeds 16 KiB", head.len())))
         } else {
             let limits = (self.config.bulk_window, self.config.bulk_idle_max);
-            self.check_orphans().and_then(|()| {
+            self.access.require(Access::Member).and(self.check_orphans()).and_then(|()| {
                 let told = (&self.events, self.running.clone());
                 Receiving::begin(self.peer, header, head, &self.services.bulk, limits, told)
             })

@@ -42,7 +42,7 @@ fn inbound(class: Class, config: &EndpointConfig) -> Inbound {
     services.bulk.register(ProtocolId::USER, Arc::new(Stuck)).expect("it is the only handler").forever();
     let theirs = Hello::new(identity, NodeId::new(2), class, 1 << 20);
     let (stream, _peer) = tokio::io::duplex(64);
-    Inbound::new(Stream::new(stream), FrameReader::new(0), &theirs, services, config)
+    Inbound::new(Stream::new(stream), FrameReader::new(0), &theirs, Access::Member, services, config)
 }
 
 #[tokio::test(start_paused = true)]

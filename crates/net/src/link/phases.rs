@@ -145,6 +145,21 @@ impl Link {
         }
     }
 
+    /// Whether it has no connection and nothing to send.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.lock();
+        !state.connected && !WakeReason::Demand.holds(&state)
+    }
+
+    /// Closes an idle link. What was queued just now fails as after a failed attempt.
+    pub(crate) fn park(&self) {
+        let mut state = self.lock();
+        (state.phase, state.is_parked) = (Phase::Closed, true);
+        state.wake();
+        let left = state.purge(Reason::Disconnected);
+        drop((state, left));
+    }
+
     /// Refuses new messages from now on.
     pub(crate) fn close(&self) {
         let mut state = self.lock();

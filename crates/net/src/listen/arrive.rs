@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_transport::Refusal;
+use quorate_transport::{Access, Refusal};
 use tokio::time::timeout;
 
 use super::places::{Caller, Place, Places};
@@ -21,6 +21,7 @@ pub(super) struct Arrived {
     pub(super) stream: Stream,
     pub(super) reader: FrameReader,
     pub(super) theirs: Hello,
+    pub(super) access: Access,
     pub(super) place: Place,
     pub(super) visit: Option<Visit>,
     /// The connection's sequence number.
@@ -75,7 +76,7 @@ impl Arriving {
     }
 
     fn caller(&self, theirs: &Hello) -> Caller {
-        match self.shared.peer(theirs.identity.node).and_then(|peer| peer.address()) {
+        match self.shared.address_of(theirs.identity.node) {
             Some(_) => Caller::Peer,
             None if theirs.has_listener => Caller::Server,
             None => Caller::Client,
@@ -87,12 +88,16 @@ impl Arriving {
         let Self { shared, places, arrival } = self;
         let mut reader = FrameReader::new(0);
         let (mut place, mut visit, mut link) = (None, None, None);
-        let mut order = *arrival;
+        let (mut order, mut access) = (*arrival, Access::Member);
         // A TLS client without a certificate must not receive what is meant for the node that it claims to be.
         let is_anonymous = stream.is_sealed() && !stream.is_proven();
         // All is reserved before the reply, so that an accepted peer is not then disconnected or unknown.
-        let object = |theirs: &Hello| {
-            let node = theirs.identity.node;
+        let object = |theirs: &mut Hello, granted| {
+            access = granted;
+            if access < Access::Member {
+                theirs.identity.node = shared.client_id(&theirs.identity);
+            }
+            let (node, is_anonymous) = (theirs.identity.node, is_anonymous || access < Access::Member);
             // A stream that began with an inquiry may have waited while the peer used other connections.
             order = shared.boots.arrival();
             if shared.boots.is_old(&theirs.met(*arrival)) {
@@ -127,7 +132,16 @@ impl Arriving {
             let _ = link.send(Dialled { stream, reader, theirs, standing });
             return Ok(None);
         }
-        Ok(place.map(|place| Arrived { stream, reader, theirs, place, visit, arrival: *arrival, order }))
+        Ok(place.map(|place| Arrived {
+            stream,
+            reader,
+            theirs,
+            access,
+            place,
+            visit,
+            arrival: *arrival,
+            order,
+        }))
     }
 
     async fn open_reverse(self, node: NodeId, invitation: Invitation) -> Result<Arrived, HandshakeError> {
@@ -145,7 +159,16 @@ impl Arriving {
         let shaking = handshake::dial(&mut stream, &mut reader, &ours, |_| Ok(()));
         let (theirs, ()) = within(shared.config.handshake_timeout, "the handshake", shaking).await?;
         let theirs = Hello { class, continues, ..theirs };
-        Ok(Arrived { stream, reader, theirs, place, visit: None, arrival, order: arrival })
+        Ok(Arrived {
+            stream,
+            reader,
+            theirs,
+            access: Access::Member,
+            place,
+            visit: None,
+            arrival,
+            order: arrival,
+        })
     }
 }
 

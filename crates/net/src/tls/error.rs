@@ -88,6 +88,13 @@ pub enum TlsError {
     /// A reload would change between certificates and a shared secret.
     #[error("not reloaded: changing between certificates and a shared secret needs a new `Tls`")]
     OtherKind,
+    /// A name from [`NodeNames::client_names`](super::NodeNames::client_names) is malformed.
+    #[error("the client name {name:?} is not a DNS name, an IP address or a SPIFFE ID")]
+    #[non_exhaustive]
+    ClientName {
+        /// The name.
+        name: String,
+    },
 }
 
 impl TlsError {

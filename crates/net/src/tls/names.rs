@@ -1,4 +1,5 @@
 use quorate_core::{ClusterId, NodeId};
+use quorate_transport::Access;
 use rustls::pki_types::{CertificateDer, ServerName};
 
 use super::TlsError;
@@ -34,6 +35,13 @@ use super::TlsError;
 pub trait NodeNames: Send + Sync + 'static {
     /// Returns the certificate name of `node`.
     fn name(&self, node: NodeId) -> String;
+
+    /// Returns the names that make a certificate a [client's](crate::manual::operations#give-clients-their-own-credentials)
+    /// with this access. The default is none.
+    fn client_names(&self, access: Access) -> Vec<String> {
+        let _ = access;
+        Vec::new()
+    }
 }
 
 impl<F: Fn(NodeId) -> String + Send + Sync + 'static> NodeNames for F {
@@ -45,7 +53,8 @@ impl<F: Fn(NodeId) -> String + Send + Sync + 'static> NodeNames for F {
 /// The standard certificate naming scheme, `node-<node ID>.<cluster ID>.quorate`.
 ///
 /// The node ID is decimal and the cluster ID has 16 hexadecimal digits. A certificate is therefore valid in only one
-/// cluster, even if clusters share a CA.
+/// cluster, even if clusters share a CA. A client's name is `<access>.client.<cluster ID>.quorate`, where the access is `read`,
+/// `write` or `administer`.
 ///
 /// ```
 /// use quorate_net::tls::{ClusterNames, NodeNames};
@@ -64,6 +73,10 @@ impl NodeNames for ClusterNames {
     fn name(&self, node: NodeId) -> String {
         format!("node-{node}.{}.quorate", self.0)
     }
+
+    fn client_names(&self, access: Access) -> Vec<String> {
+        vec![format!("{access}.client.{}.quorate", self.0)]
+    }
 }
 
 /// A parsed node name.
@@ -75,11 +88,24 @@ pub(super) enum Identity {
 impl Identity {
     pub(super) fn of(names: &dyn NodeNames, node: NodeId) -> Result<Self, TlsError> {
         let name = names.name(node);
-        let trimmed = crate::address::trim(&name).to_owned();
-        if is_spiffe_id(&trimmed) {
-            return Ok(Self::Spiffe(trimmed));
+        Self::parse(&name).ok_or(TlsError::Name { node, name })
+    }
+
+    /// The names of clients, the highest access first.
+    pub(super) fn of_clients(names: &dyn NodeNames) -> Result<Vec<(Access, Self)>, TlsError> {
+        let named = |access| names.client_names(access).into_iter().map(move |name| (access, name));
+        let all = [Access::Administer, Access::Write, Access::Read].into_iter().flat_map(named);
+        all.map(|(access, name)| Ok((access, Self::parse(&name).ok_or(TlsError::ClientName { name })?)))
+            .collect()
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let name = crate::address::trim(name).to_owned();
+        if is_spiffe_id(&name) {
+            Some(Self::Spiffe(name))
+        } else {
+            ServerName::try_from(name).ok().map(Self::Host)
         }
-        ServerName::try_from(trimmed).map(Self::Host).map_err(|_| TlsError::Name { node, name })
     }
 
     pub(super) fn is_in(&self, certificate: &CertificateDer<'_>) -> bool {

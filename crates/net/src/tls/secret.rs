@@ -1,16 +1,20 @@
 //! TLS between the holders of one secret. Each derives the same Ed25519 key from it, and presents that as a raw public
 //! key (RFC 7250).
+//!
+//! A client with a secret of its own cannot recognize the members' key. So a dialler names its key in an extra ALPN entry, and
+//! the acceptor answers a client with that same key.
 
 use std::fmt;
 use std::sync::Arc;
 
-use ring::hkdf;
+use quorate_transport::Access;
+use ring::{digest, hkdf};
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
-use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
@@ -18,7 +22,7 @@ use rustls::{
     ServerConfig, SignatureScheme,
 };
 
-use super::{Current, TlsError};
+use super::{Current, TlsError, Trusted};
 use crate::address::trim;
 
 /// The secrets that admit a node to a cluster, for [`Tls::with_secret`](super::Tls::with_secret).
@@ -40,6 +44,7 @@ use crate::address::trim;
 pub struct Secret {
     /// The private key of each secret. There is at least one.
     seeds: Vec<[u8; 32]>,
+    clients: Vec<(Access, [u8; 32])>,
 }
 
 impl Secret {
@@ -65,36 +70,60 @@ impl Secret {
         } else if secrets.len() > SECRETS_MAX {
             "it lists more than 8"
         } else {
-            return Ok(Self { seeds: secrets.into_iter().map(derive).collect() });
+            return Ok(Self { seeds: secrets.into_iter().map(derive).collect(), clients: Vec::new() });
         };
         Err(TlsError::Secret { reason })
     }
 
+    /// Also admits the holders of these secrets, as [clients](crate::manual::operations#give-clients-their-own-credentials)
+    /// with this access. The text is read as by [`new`](Self::new). The call can be repeated, for the same access too.
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new), and for [`Access::Member`] or a secret that is already listed.
+    pub fn with_clients(mut self, access: Access, text: impl AsRef<str>) -> Result<Self, TlsError> {
+        if access == Access::Member {
+            return Err(TlsError::Secret { reason: "a member's secret belongs in `Secret::new`" });
+        }
+        for seed in Self::new(text)?.seeds {
+            if self.all().any(|(_, listed)| listed == seed) {
+                return Err(TlsError::Secret { reason: "a client's secret must differ from all others" });
+            }
+            self.clients.push((access, seed));
+        }
+        Ok(self)
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Access, [u8; 32])> {
+        self.seeds.iter().map(|seed| (Access::Member, *seed)).chain(self.clients.iter().copied())
+    }
+
     pub(super) fn build(&self, provider: Arc<CryptoProvider>) -> Result<Current, TlsError> {
-        let load = |seed: &[u8; 32]| {
-            let key = provider.key_provider.load_private_key(pkcs8(seed))?;
-            let public = key.public_key().ok_or(Error::General("the key has no public key".to_owned()))?;
-            Ok::<_, Error>(CertifiedKey::new(vec![public.to_vec().into()], key))
+        let load = |(access, seed)| {
+            let key = provider.key_provider.load_private_key(pkcs8(&seed))?;
+            let public =
+                key.public_key().ok_or(Error::General("the key has no public key".to_owned()))?.to_vec();
+            let hint = [b"quorate-key/", &digest::digest(&digest::SHA256, &public).as_ref()[..8]].concat();
+            Ok::<_, Error>(Key { access, hint, pair: Arc::new(CertifiedKey::new(vec![public.into()], key)) })
         };
-        let mut keys = self.seeds.iter().map(load).collect::<Result<Vec<_>, _>>()?;
-        let accepted = keys.iter().flat_map(|key| key.cert.clone()).collect();
-        let verifier =
-            Arc::new(Verifier { accepted, algorithms: provider.signature_verification_algorithms });
-        let own = Arc::new(keys.swap_remove(0));
+        let keys = Arc::new(Keys(self.all().map(load).collect::<Result<_, _>>()?));
+        let (own, algorithms) = (&keys.0[0], provider.signature_verification_algorithms);
+        let verifier = |least| Arc::new(Verifier { keys: keys.clone(), least, algorithms });
         // QUIC's stateless resets need a key that no other node has.
         let mut unique = [0; 32];
         provider.secure_random.fill(&mut unique).map_err(Error::from)?;
 
-        let client = ClientConfig::builder_with_provider(provider.clone())
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(verifier.clone())
-            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
+            .with_custom_certificate_verifier(verifier(Access::Member))
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.pair.clone())));
+        client.alpn_protocols.push(own.hint.clone());
         let server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
-        Ok(Current::new(client, server, Arc::new(pkcs8(&unique))))
+            .with_client_cert_verifier(verifier(Access::Read))
+            .with_cert_resolver(keys.clone());
+        Ok(Current::new(client, server, Trusted::Keys(keys), Arc::new(pkcs8(&unique))))
     }
 }
 
@@ -104,17 +133,47 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// The key of each secret. The first is this node's own.
+#[derive(Debug)]
+pub(super) struct Keys(Vec<Key>);
+
+#[derive(Debug)]
+struct Key {
+    access: Access,
+    hint: Vec<u8>,
+    pair: Arc<CertifiedKey>,
+}
+
+impl Keys {
+    pub(super) fn access_of(&self, public: &CertificateDer<'_>) -> Option<Access> {
+        self.0.iter().find(|key| key.pair.cert.contains(public)).map(|key| key.access)
+    }
+}
+
+impl ResolvesServerCert for Keys {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let hint = hello.alpn().and_then(Iterator::last);
+        let named = self.0.iter().find(|key| key.access < Access::Member && hint == Some(&key.hint));
+        named.or(self.0.first()).map(|key| key.pair.clone())
+    }
+
+    fn only_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
 /// Accepts a peer that signs the handshake with one of these keys.
 #[derive(Debug)]
 struct Verifier {
-    accepted: Vec<CertificateDer<'static>>,
+    keys: Arc<Keys>,
+    least: Access,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
     /// rustls sends the alert `access_denied` for this error, which tells the peer the cause.
     fn check(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
-        match self.accepted.contains(key) {
+        match self.keys.access_of(key) >= Some(self.least) {
             true => Ok(()),
             false => Err(CertificateError::ApplicationVerificationFailure.into()),
         }

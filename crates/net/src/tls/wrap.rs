@@ -41,18 +41,18 @@ impl<C: Connector> TlsConnector<C> {
             Some(node) => self.inner.connect(node, address).await?,
             None => self.inner.connect_seed(address).await?,
         };
-        let mut certificate = None;
-        let shown = &mut certificate;
+        let mut chain = Vec::new();
+        let shown = &mut chain;
         let secured = plain.wrapped(|plain| async move {
             let connector = tokio_rustls::TlsConnector::from(current.client);
             let mut secured = connector.connect(name, ReadAhead::new(plain)).await?;
             secured.get_mut().1.set_buffer_limit(Some(UNSENT_MAX));
             speaks_quorate(secured.get_ref().1)?;
-            *shown = leaf(secured.get_ref().1);
+            *shown = peer_chain(secured.get_ref().1);
             Ok(secured)
         });
         let secured = secured.await?.sealed();
-        self.tls.bind_dialled(secured, certificate, node)
+        self.tls.bind_dialled(secured, chain, node)
     }
 }
 
@@ -115,8 +115,8 @@ impl<A: Acceptor> Acceptor for TlsAcceptor<A> {
 /// Runs the server side of the handshake.
 async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls.current().server);
-    let mut certificate: Option<CertificateDer<'static>> = None;
-    let shown = &mut certificate;
+    let mut chain = Vec::new();
+    let shown = &mut chain;
     let secured = plain.wrapped(|plain| async move {
         match acceptor.accept(ReadAhead::new(plain)).into_fallible().await {
             Ok(mut secured) => {
@@ -125,7 +125,7 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
                     Stream::new(secured).finish(CLOSE_WAIT_MAX).await;
                     return Err(error);
                 }
-                *shown = leaf(secured.get_ref().1);
+                *shown = peer_chain(secured.get_ref().1);
                 Ok(secured)
             }
             Err((error, plain)) => {
@@ -136,14 +136,11 @@ async fn secure(tls: Tls, plain: Stream) -> io::Result<Stream> {
         }
     });
     let secured = secured.await?.sealed();
-    Ok(match certificate {
-        Some(certificate) => tls.bind(secured, certificate),
-        None => secured,
-    })
+    tls.bind(secured, chain)
 }
 
-fn leaf(secured: &CommonState) -> Option<CertificateDer<'static>> {
-    secured.peer_certificates()?.first().cloned()
+fn peer_chain(secured: &CommonState) -> Vec<CertificateDer<'static>> {
+    secured.peer_certificates().unwrap_or_default().to_vec()
 }
 
 /// Requires ALPN. rustls rejects a mismatch but accepts a peer that offers no protocol.
