@@ -2,7 +2,8 @@
 
 #[doc(no_inline)]
 pub use quorate_raft::handle::{
-    Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Stop, Unhealthy, Watch,
+    Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Replicated, Stop, Unhealthy,
+    UnsafeToStop, Watch,
 };
 
 pub use crate::lease::{LeaseEvent, LeaseStatus};

@@ -2,7 +2,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_driver::handle::{self, Events, Stop, Unhealthy};
+use quorate_driver::handle::{self, Events, Replicated, Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::client::{Client, Server, ServerConfig};
 use quorate_raft::error::StartError;
 use quorate_raft::status::{Event, RoleKind, Status};
@@ -135,6 +135,12 @@ impl Handle for Member {
 
     async fn stopped(&self) -> Stop {
         Handle::stopped(&self.node).await
+    }
+}
+
+impl Replicated for Member {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.node.reserve_stop(time).await
     }
 }
 

@@ -223,6 +223,10 @@ impl StateMachine for Store {
     type Command = StoreCommand;
     type Response = StoreReply;
 
+    fn is_administrative(StoreCommand(command): &StoreCommand) -> bool {
+        matches!(command, Command::SetLimits(_))
+    }
+
     fn apply(&mut self, batch: Vec<StoreCommand>) -> Vec<StoreReply> {
         let context = vec![ApplyContext::default(); batch.len()];
         self.apply_with(batch, &context)

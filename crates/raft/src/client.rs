@@ -6,6 +6,7 @@
 mod admin;
 mod config;
 mod error;
+mod exchange;
 mod link;
 mod protocol;
 mod server;
@@ -87,6 +88,7 @@ pub enum Consistency {
 /// A client of a Raft group whose members [serve](Node::serve). Clones share the connection and the sessions.
 ///
 /// It follows the leader and changes of the members, and retries each call within its [timeout](ClientConfig::timeout).
+/// It stays with the cluster that it first reaches, or with one that is restored or recovered from that.
 #[doc(alias("remote client", "exactly once"))]
 pub struct Client<S> {
     sessions: Arc<Sessions>,

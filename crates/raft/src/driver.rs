@@ -107,6 +107,7 @@ pub(crate) fn start<S: StateMachine>(
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
     core.run_in_node(healer.is_some());
+    links.transport_links().map_or(Ok(()), |links| core.bind_cluster(links.transport().local().cluster))?;
     if let Some(damage) = damage {
         core.handle(Time::ZERO, damage.into());
     }
@@ -206,6 +207,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
                 cx.handle(EngineInput::Admin { id, request });
             }
             Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
+            #[cfg(feature = "typed")]
+            Request::Lineage(reply) => drop(reply.send(cx.core().lineage())),
             Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
@@ -297,6 +300,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::Seed(SeedRequest::Own(task)) => task.abort(),
+            #[cfg(feature = "typed")]
+            Request::Lineage(_) => {}
             Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
         }
     }

@@ -29,6 +29,7 @@ mod snapshots;
 mod stamped;
 mod state;
 pub(crate) mod status;
+mod stop_checks;
 pub(crate) mod tasks;
 mod transitions;
 mod verification;
@@ -68,6 +69,7 @@ use self::sleep::Sleep;
 use self::snapshots::Snapshotting;
 use self::state::{Attachment, State};
 use self::status::Availability;
+use self::stop_checks::StopChecks;
 use self::tasks::{Completion, Task};
 use self::verification::Verification;
 use crate::config::Config;
@@ -138,6 +140,7 @@ pub struct Engine {
     proposals: Proposals,
     reads: Reads,
     admin: Admin,
+    stop_checks: StopChecks,
     handshake: Handshake,
     readiness: Readiness,
     verification: Verification,
@@ -171,6 +174,9 @@ impl Engine {
                 true => Misconfiguration::RecoveryAbandoned.into(),
                 false => Misconfiguration::Fenced.into(),
             });
+        }
+        if is_empty && state.identity().restored {
+            return Err(Misconfiguration::RestoreInterrupted.into());
         }
         state.managed = true;
         if is_owner && Identity::read(state.hard()).is_none() {
@@ -210,6 +216,7 @@ impl Engine {
             proposals: Proposals::default(),
             reads: Reads::default(),
             admin: Admin::default(),
+            stop_checks: StopChecks::default(),
             handshake: Handshake::new(&state, has_log),
             readiness: Readiness::default(),
             verification: Verification::default(),
@@ -245,6 +252,7 @@ impl Engine {
             is_bincode: S::Command::IS_BINCODE,
             releases_entries: false,
             heals: false,
+            name: None,
         };
         if applier.machine().uses_time() {
             state.clocks.enable();
@@ -330,6 +338,7 @@ impl Engine {
             has_bincode_data: self.snapshots.has_bincode_data(state),
             has_damaged_log: self.has_damaged_log(),
             is_disputed: self.is_disputed(),
+            fault_tolerance: self.membership.fault_tolerance,
             availability: match self.readiness.availability(
                 state,
                 self.snapshots.download_progress(),
@@ -372,6 +381,17 @@ impl Engine {
     pub(crate) fn run_in_node(&mut self, heals: bool) {
         self.state.attachment.heals = heals;
         (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
+    }
+
+    /// Compares the transport's cluster ID with the stored name, and has a new name recorded.
+    #[cfg(feature = "driver")]
+    pub(crate) fn bind_cluster(
+        &mut self,
+        configured: quorate_core::ClusterId,
+    ) -> Result<(), Misconfiguration> {
+        self.state.attachment.name = configured.is_named().then_some(configured);
+        let other = self.state.identity().name.filter(|stored| *stored != configured);
+        other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
     }
 
     #[cfg(feature = "driver")]
@@ -482,6 +502,7 @@ impl Engine {
             if self.state.is_leader() { self.check_quorum() } else { self.election_timeout() }
         }
         if self.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
+            self.membership.measure_tolerance(&self.state, |node| self.sleep.is_up(node));
             let pulse = self.sleep_if_idle();
             self.replication.heartbeat_due(&mut self.state, pulse);
         }
@@ -489,6 +510,7 @@ impl Engine {
         self.proposals.check_deadline(state, |state| {
             self.verification.is_starting() || self.readiness.is_catching_up(state, download)
         });
+        self.stop_checks.check_deadline(state);
         self.reads
             .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
         if !self.sleep.is_asleep() {
@@ -523,7 +545,14 @@ impl Core for Engine {
             EngineInput::Unsent(envelope) => self.proposals.unsent(state, &envelope),
             EngineInput::Read { id, level } => self.reads.read(state, &self.applying, id, level),
             EngineInput::Admin { id, request: AdminRequest::Snapshot } => self.snapshots.request(state, id),
+            EngineInput::Admin { id, request: AdminRequest::ReserveStop(time) } => {
+                let is_removed = self.readiness.is_removed(state);
+                self.stop_checks.request(state, id, time, is_removed)
+            }
             EngineInput::Admin { id, request } => {
+                if let AdminRequest::StepDown = request {
+                    self.stop_checks.reserve(state.now + state.config.election_timeout_max);
+                }
                 self.admin.request(state, &mut self.membership, id, request)
             }
             EngineInput::DuplicateNode(node) => self.membership.duplicates.observed(state, node),
@@ -555,7 +584,7 @@ impl Core for Engine {
         let timers =
             [self.election.deadline(state), self.replication.deadline(state), self.handshake.deadline(state)];
         let calls = [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()];
-        earliest([earliest(timers), earliest(calls), self.repair_deadline()])
+        earliest([earliest(timers), earliest(calls), self.repair_deadline(), self.stop_checks.deadline()])
             .filter(|_| !state.is_stopped() && !self.is_asleep())
     }
 

@@ -94,7 +94,7 @@ pub(crate) struct ControlMessage {
     pub(crate) control: Control,
 }
 
-/// All but `Hello`, `Query`, `Report` and `Repair` are valid only in the term in which they were sent.
+/// All but `Hello`, `Query`, `Report`, `Repair` and `StopCheck` are valid only in the term in which they were sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Hello(Hello),
@@ -137,6 +137,29 @@ pub(crate) enum Control {
     Diverged(Index, NodeId),
     Repair(Repair),
     Comparison(Comparison),
+    /// A step of the check with this number. Release 0.1.2 ignores it.
+    StopCheck(u64, StopCheck),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StopCheck {
+    /// The sender asks whether the voters could do without it.
+    Request,
+    /// To all voters: the sender is ready, and has just synced its disk. It has the version of its configuration.
+    Ready { origin: NodeId, leader: NodeId, version: Index },
+    /// To the origin: the sender has received this node's `Ready`.
+    Heard(NodeId),
+    /// To the origin: the sender cannot be counted on.
+    Unready(Obstacle),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    Unhealthy = 0,
+    Changing = 1,
+    /// Its own reservation is undecided.
+    Reserving = 2,
+    Stopping = 3,
 }
 
 /// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as undecodable.
@@ -168,7 +191,7 @@ pub(crate) enum Comparison {
     /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
     /// the leader has only received the request.
     Running(Index),
-    /// From a leader: its round at this index has ended without the receiver. A quorum has this application version and digest.
+    /// From a leader: a quorum has this digest at this index. The application version is that of one of them.
     Agreed(Index, (u32, u64)),
 }
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU64;
 
-use quorate_core::{NodeId, StoreId};
+use quorate_core::{ClusterId, NodeId, StoreId};
 
 use crate::error::Misconfiguration;
 use crate::storage::{HardState, Recovered, Standing};
@@ -37,7 +37,7 @@ impl Instance {
     const UPGRADED: u64 = 2;
 }
 
-/// Who owns a store. It is kept under two reserved keys of [`HardState::stores`], so every `Storage`
+/// Who owns a store. It is kept under reserved keys of [`HardState::stores`], so every `Storage`
 /// writes it atomically with the term and before the entries that depend on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Identity {
@@ -53,6 +53,10 @@ pub(crate) struct Identity {
     pub(crate) quarantined: bool,
     /// How long after a start this store may still be bound by a lease that it granted, in milliseconds.
     pub(crate) lease_ms: u32,
+    /// A restore has begun. Unless there is a log, it was interrupted.
+    pub(crate) restored: bool,
+    /// The named cluster ID under which the node has known a leader.
+    pub(crate) name: Option<ClusterId>,
 }
 
 impl Identity {
@@ -67,6 +71,8 @@ impl Identity {
             fenced: cluster & 2 != 0,
             quarantined: cluster & 4 != 0,
             lease_ms: (cluster >> 32) as u32,
+            restored: cluster & 8 != 0,
+            name: hard.stores.get(&NAME_KEY).map(|value| ClusterId::new(value.get() as u64)),
         })
     }
 
@@ -75,15 +81,18 @@ impl Identity {
         let flags = u64::from(self.joining)
             | u64::from(self.fenced) << 1
             | u64::from(self.quarantined) << 2
+            | u64::from(self.restored) << 3
             | u64::from(self.lease_ms) << 32;
         hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
         hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));
+        hard.stores.extend(self.name.map(|name| (NAME_KEY, pack(0, name.get()))));
     }
 
     /// The hard state of an empty store that takes this one's place. It has no vote, and never bootstraps.
     pub(crate) fn replacement(self, salt: u64) -> HardState {
-        let (Self { node, instance, .. }, mut hard) = (self, HardState::default());
-        Self { node, salt, instance, joining: true, quarantined: true, ..Self::default() }.write(&mut hard);
+        let (Self { node, instance, name, .. }, mut hard) = (self, HardState::default());
+        Self { node, salt, instance, name, joining: true, quarantined: true, ..Self::default() }
+            .write(&mut hard);
         hard
     }
 
@@ -114,3 +123,4 @@ impl Identity {
 
 const OWNER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrOWNER"));
 const CLUSTER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrCLUST"));
+const NAME_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrCNAME"));

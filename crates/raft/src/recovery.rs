@@ -11,7 +11,7 @@ mod stream;
 
 use std::path::PathBuf;
 
-use quorate_core::{NodeId, Outcome, StoreId};
+use quorate_core::{ClusterId, InvalidConfig, NodeId, Outcome, StoreId};
 
 pub use self::backup::Backup;
 #[cfg(feature = "typed")]
@@ -44,11 +44,45 @@ use crate::storage::{HardState, Storage, StorageError, Write};
 ///
 /// [`RecoveryError`] if the storage is empty or in use, belongs to another node, or fails.
 #[doc(alias("force new cluster", "quorum loss", "unsafe recovery"))]
-pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Result<EntryId, RecoveryError> {
+pub fn force_recover(storage: impl Storage, node: impl Into<NodeId>) -> Result<EntryId, RecoveryError> {
+    restart_alone(storage, node.into(), None)
+}
+
+/// Makes a copy of a node's storage the only voter of a new cluster with another [name](ClusterId::from_name). The original
+/// cluster can keep running. Otherwise it is like [`force_recover`].
+///
+/// # Errors
+///
+/// As for `force_recover`, and [`RecoveryError::Name`].
+#[doc(alias("fork", "copy to staging"))]
+pub fn clone_as(
+    storage: impl Storage,
+    node: impl Into<NodeId>,
+    name: ClusterId,
+) -> Result<EntryId, RecoveryError> {
+    restart_alone(storage, node.into(), Some(name))
+}
+
+fn restart_alone(
+    mut storage: impl Storage,
+    node: NodeId,
+    new_name: Option<ClusterId>,
+) -> Result<EntryId, RecoveryError> {
     let _claim = storage.claim()?;
-    let (node, recovered) = (node.into(), storage.recover()?);
+    let recovered = storage.recover()?;
     Identity::check_owner(&recovered, node)?;
+    let Identity { name, instance: joined, .. } = Identity::read(&recovered.hard_state).unwrap_or_default();
     let old = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
+    if let Some(new) = new_name {
+        // An interrupted call may have written the identity alone.
+        let is_new = name != new_name || joined != old.instance;
+        InvalidConfig::require(
+            new.is_named() && is_new,
+            "name",
+            new,
+            "a named ID that the storage does not have yet",
+        )?;
+    }
     let term = recovered.terms.last().map_or(recovered.before_first.term, |run| run.term);
     let logged = EntryId::new(term, recovered.last);
     // A crash may have come between installing a snapshot and dropping the log that it replaces.
@@ -60,10 +94,16 @@ pub fn force_recover(mut storage: impl Storage, node: impl Into<NodeId>) -> Resu
     let id = EntryId::new(recovered.hard_state.term + 1, last.index + 1);
 
     // A node that is still catching up belongs to a newer instance than its last configuration names.
-    let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
+
     let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
-    let address = old.members.get(node).map(|member| member.address.clone()).unwrap_or_default();
-    let (hard, membership) = new_cluster(node, address, recovered.store, id, lineage, old.revision)?;
+    let address = old
+        .members
+        .get(node)
+        .filter(|_| new_name.is_none())
+        .map(|member| member.address.clone())
+        .unwrap_or_default();
+    let owner = Identity { node, name: new_name.or(name), ..Identity::default() };
+    let (hard, membership) = new_cluster(owner, address, recovered.store, id, lineage, old.revision)?;
     let entries = vec![Entry { id, payload: EntryPayload::Membership(membership) }];
     storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
     storage.sync()?;
@@ -77,7 +117,7 @@ fn configuration(membership: &Membership) -> Result<Configuration, StorageError>
 
 /// The state of a new instance whose first configuration takes effect at entry `at`.
 fn new_cluster(
-    node: NodeId,
+    owner @ Identity { node, .. }: Identity,
     address: String,
     disk: StoreId,
     at: EntryId,
@@ -86,7 +126,7 @@ fn new_cluster(
 ) -> Result<(HardState, Membership), RecoveryError> {
     let random = || crate::node::random().map_err(|error| RecoveryError::Random(error.to_string()));
     let instance = Some(Instance::fresh(random()?));
-    let identity = Identity { node, salt: random()?, instance, joining: true, ..Identity::default() };
+    let identity = Identity { salt: random()?, instance, joining: true, ..owner };
     let mut hard = HardState { term: at.term, ..HardState::default() };
     identity.write(&mut hard);
     predecessors.dedup();
@@ -140,6 +180,9 @@ pub enum RecoveryError {
     /// The operating system's random number generator failed.
     #[error("not done: the system's random number generator failed: {0}")]
     Random(String),
+    /// The ID for [`clone_as`] is not that of a name, or the storage has it already.
+    #[error("not cloned: {0}")]
+    Name(#[from] InvalidConfig),
 }
 
 impl RecoveryError {

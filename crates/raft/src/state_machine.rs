@@ -130,6 +130,15 @@ pub trait StateMachine: Send + Sync + 'static {
         0
     }
 
+    /// Whether a client's credential must allow administration to propose `command`. By default, writing is enough.
+    fn is_administrative(command: &Self::Command) -> bool
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        false
+    }
+
     /// The lowest [`application_version`](StateMachine::application_version) that can apply `command`. A proposal is
     /// refused until the cluster has that version. The default is 0.
     fn required_version(command: &Self::Command) -> u32

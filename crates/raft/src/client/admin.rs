@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_core::{Checkable, NodeId};
+use quorate_driver::handle::UnsafeToStop;
 use serde::de::DeserializeOwned;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -18,6 +19,7 @@ use tokio::time::timeout;
 use self::messages::{AdminRequest, Health, MemberList};
 use super::link::{Effect, Link, Route};
 use super::protocol::{Code, Failure, Request};
+use super::server::Caller;
 use super::{ClientConfig, ClientError, Servers};
 use crate::entry::{EntryId, Index, Term};
 use crate::error::AdminError;
@@ -45,6 +47,8 @@ pub struct MemberHealth {
     pub term: Option<Term>,
     /// The last index that it has applied, if it answered.
     pub applied: Option<Index>,
+    /// If it leads: how many more voters can fail.
+    pub fault_tolerance: Option<usize>,
 }
 
 impl Admin {
@@ -100,14 +104,34 @@ impl Admin {
     ///
     /// [`ClientError::Refused`] if it is no member. Repeating the call is safe.
     pub async fn snapshot(&self, node: impl Into<NodeId>) -> Result<EntryId, ClientError> {
-        let node = node.into();
-        let members = self.known_members().await?;
-        let member = members.get(node).ok_or_else(|| self.error(AdminError::UnknownMember(node).into()))?;
-        let unreached = self.reach(member).await;
-        match (self.call_node(node, &AdminRequest::Snapshot, LONG_CALL_MAX).await, unreached) {
-            (Err(ClientError::Unavailable(_)), Some(cause)) => Err(ClientError::Unavailable(cause)),
-            (taken, _) => taken.map(|(term, index)| EntryId::new(term, index)),
-        }
+        let (term, index) = self.call_member(node.into(), &AdminRequest::Snapshot, LONG_CALL_MAX).await?;
+        Ok(EntryId::new(term, index))
+    }
+
+    /// Asks a member whether it is [safe to stop](crate::handle::Replicated::safe_to_stop).
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::UnsafeToStop`] if it says no, and [`ClientError::Unavailable`] if it does not answer.
+    pub async fn safe_to_stop(&self, node: impl Into<NodeId>) -> Result<(), ClientError> {
+        self.reserve_stop(node, Duration::ZERO).await
+    }
+
+    /// Has a member [reserve its stop](crate::handle::Replicated::reserve_stop).
+    ///
+    /// # Errors
+    ///
+    /// As for [`safe_to_stop`](Self::safe_to_stop).
+    pub async fn reserve_stop(&self, node: impl Into<NodeId>, time: Duration) -> Result<(), ClientError> {
+        let request = AdminRequest::ReserveStop { millis: time.as_millis().try_into().unwrap_or(u64::MAX) };
+        let reason: Option<String> = match self
+            .call_member(node.into(), &request, self.0.config.timeout)
+            .await
+        {
+            Err(ClientError::Codec(_)) => Some("the node's release cannot answer this question".to_owned()),
+            answer => answer?,
+        };
+        reason.map_or(Ok(()), |reason| Err(ClientError::UnsafeToStop(UnsafeToStop::new(reason))))
     }
 
     /// Asks each member for its state. It needs no leader, only one server that answers. A member's own client gets
@@ -126,20 +150,20 @@ impl Admin {
         }
         let ask = |member: Member| async {
             let unreached = self.reach(&member).await;
-            let (problem, is_leader, term, applied) = match self
+            let (problem, is_leader, term, applied, fault_tolerance) = match self
                 .call_node(member.id, &AdminRequest::Health, 2 * self.0.config.attempt_timeout)
                 .await
             {
-                Ok(Health { problem, is_leader, term, applied }) => {
-                    (problem, is_leader, Some(term), Some(applied))
+                Ok(Health { problem, is_leader, term, applied, fault_tolerance }) => {
+                    (problem, is_leader, Some(term), Some(applied), fault_tolerance)
                 }
                 Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
                     return Err(ClientError::AdminDisabled);
                 }
-                Err(ClientError::Unavailable(cause)) => (unreached.or(Some(cause)), false, None, None),
-                Err(error) => (Some(error.to_string()), false, None, None),
+                Err(ClientError::Unavailable(cause)) => (unreached.or(Some(cause)), false, None, None, None),
+                Err(error) => (Some(error.to_string()), false, None, None, None),
             };
-            Ok(MemberHealth { member, problem, is_leader, term, applied })
+            Ok(MemberHealth { member, problem, is_leader, term, applied, fault_tolerance })
         };
         join_all(members.nodes.into_iter().map(ask)).await.into_iter().collect()
     }
@@ -222,6 +246,21 @@ impl Admin {
         messages::decode(&answer.bytes).map_err(|failure| self.error(failure))
     }
 
+    async fn call_member<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        request: &AdminRequest,
+        limit: Duration,
+    ) -> Result<T, ClientError> {
+        let members = self.known_members().await?;
+        let member = members.get(node).ok_or_else(|| self.error(AdminError::UnknownMember(node).into()))?;
+        let unreached = self.reach(member).await;
+        match (self.call_node(node, request, limit).await, unreached) {
+            (Err(ClientError::Unavailable(_)), Some(cause)) => Err(ClientError::Unavailable(cause)),
+            (answer, _) => answer,
+        }
+    }
+
     async fn call_node<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -237,12 +276,14 @@ impl Admin {
         request: &AdminRequest,
         limit: Duration,
     ) -> Result<Bytes, ClientError> {
-        let is_health = matches!(request, AdminRequest::Health);
+        let is_question = request.is_question();
         let request = Request::Admin(self.encode(request)?);
         let reply = match &self.0.route {
             Route::Remote(servers) => self.0.call_node(servers.transport(), node, &request, limit).await,
-            Route::Local(responder) if responder.id() == node => Ok(responder.respond(node, request).await),
-            Route::Local(responder) => match responder.transport().filter(|_| is_health) {
+            Route::Local(responder) if responder.id() == node => {
+                Ok(responder.respond(Caller::local(node), request).await)
+            }
+            Route::Local(responder) => match responder.transport().filter(|_| is_question) {
                 Some(transport) => self.0.call_node(&transport, node, &request, limit).await,
                 None => Err(Code::Refused.because("a local client reaches only its own node")),
             },

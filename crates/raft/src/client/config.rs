@@ -70,7 +70,8 @@ impl Checkable for ClientConfig {
 )]
 #[non_exhaustive]
 pub struct ServerConfig {
-    /// Whether any client may change the members, move the leader, and take snapshots and backups. Default off.
+    /// Whether clients may change the members, move the leader, and take snapshots and backups. One with a client's credential
+    /// also needs `Access::Administer`. Default off.
     pub admin: bool,
     /// The most calls in progress, 1 to 65,536. The client retries a further one after a pause. Default 256.
     pub calls_max: usize,

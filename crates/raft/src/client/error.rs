@@ -1,4 +1,5 @@
 use quorate_core::{InvalidConfig, Outcome};
+use quorate_driver::handle::UnsafeToStop;
 
 /// A failed call of a [`Client`](super::Client). The client has already retried what may be retried.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -40,6 +41,12 @@ pub enum ClientError {
     /// Not done: a backup file exists or cannot be written.
     #[error("no backup was made: {0}; use a new file in a directory with free space")]
     File(String),
+    /// Not done: the client's credential does not allow the request.
+    #[error("not done: {0}")]
+    Denied(String),
+    /// The answer of [`Admin::safe_to_stop`](super::Admin::safe_to_stop) is no.
+    #[error(transparent)]
+    UnsafeToStop(UnsafeToStop),
 }
 
 impl ClientError {

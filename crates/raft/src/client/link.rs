@@ -5,14 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Outcome, Rng};
-use quorate_transport::{AddressError, CallError, Message, Reason, Refusal, StatusCode, Transport};
+use quorate_core::{NodeId, Rng};
+use quorate_transport::{AddressError, Refusal, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admin::messages::{self, MemberList};
-use super::protocol::{self, CLIENT_PROTOCOL, Code, FEED_PROTOCOL, Failure, Reply, Request};
-use super::server::Responder;
+use super::exchange::Exchange;
+use super::protocol::{self, Code, Failure, Reply, Request};
+use super::server::{Caller, Responder};
 use super::servers::{Choice, Servers};
 use super::{ClientConfig, ClientError};
 use crate::feed::Keys;
@@ -22,6 +23,7 @@ use crate::read_token::ReadToken;
 pub(crate) struct Link {
     pub(super) route: Route,
     pub(super) config: ClientConfig,
+    pub(super) exchange: Exchange,
     calls: Semaphore,
     waits: Semaphore,
     /// For the subscriptions that exceed `waits`.
@@ -71,7 +73,7 @@ impl Attempts {
             Code::ResponseLost => ClientError::ResponseLost(text),
             Code::Indeterminate => ClientError::Indeterminate(text),
             _ if self.is_in_doubt => ClientError::Indeterminate(text),
-            Code::Elsewhere | Code::Busy | Code::InDoubt | Code::SessionExpired => {
+            Code::Elsewhere | Code::OtherCluster | Code::Busy | Code::InDoubt | Code::SessionExpired => {
                 ClientError::Unavailable(text)
             }
             Code::Refused => ClientError::Refused(text),
@@ -81,6 +83,7 @@ impl Attempts {
             Code::ForeignToken => ClientError::ForeignToken,
             Code::AdminDisabled => ClientError::AdminDisabled,
             Code::Closed => ClientError::Closed,
+            Code::Denied => ClientError::Denied(text),
         }
     }
 }
@@ -102,6 +105,7 @@ impl Link {
             retries: node.rotate_left(32).into(),
             route,
             config,
+            exchange: Exchange::new(config.group),
             calls: Semaphore::new(config.calls_max),
             waits: Semaphore::new(config.subscriptions_max),
             polls: Semaphore::new(POLLS_MAX),
@@ -169,7 +173,8 @@ impl Link {
             };
             attempts.is_in_doubt |= failure.code == Code::InDoubt && effect != Effect::None;
             let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::Once(_)));
-            let is_transient = matches!(failure.code, Code::Elsewhere | Code::Busy | Code::InDoubt);
+            let is_transient =
+                matches!(failure.code, Code::Elsewhere | Code::OtherCluster | Code::Busy | Code::InDoubt);
             if !(is_transient && may_repeat) {
                 return Err(failure);
             }
@@ -194,9 +199,11 @@ impl Link {
     ) -> Result<Answer, Failure> {
         let servers = match &self.route {
             Route::Local(responder) => {
-                let reply =
-                    timeout_at(Instant::now() + limit, responder.respond(responder.id(), request.clone()))
-                        .await;
+                let reply = timeout_at(
+                    Instant::now() + limit,
+                    responder.respond(Caller::local(responder.id()), request.clone()),
+                )
+                .await;
                 let Reply { token, result, .. } =
                     reply.map_err(|_| Code::InDoubt.because("the call timed out"))?;
                 return result.map(|bytes| Answer { bytes, token, server: responder.id() });
@@ -219,6 +226,9 @@ impl Link {
             attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
             reply.result.map(|bytes| Answer { bytes, token: reply.token, server: choice.node() })
         });
+        if let Err(Failure { code: Code::OtherCluster, text }) = &result {
+            attempts.reason.get_or_insert_with(|| text.clone());
+        }
         match &result {
             Ok(_) if is_poll => {}
             Ok(_) => {
@@ -226,7 +236,7 @@ impl Link {
                 self.is_failing.store(false, Relaxed);
             }
             Err(_) if start.elapsed() >= limit && self.answers.load(Relaxed) != answers => {}
-            Err(Failure { code: Code::Elsewhere | Code::InDoubt, text }) => {
+            Err(Failure { code: Code::Elsewhere | Code::OtherCluster | Code::InDoubt, text }) => {
                 if !self.is_failing.swap(true, Relaxed) {
                     tracing::warn!(
                         group = self.config.group,
@@ -258,11 +268,6 @@ impl Link {
         }
     }
 
-    pub(super) fn message(&self, request: &Request) -> Message {
-        let protocol = if matches!(request, Request::Poll { .. }) { FEED_PROTOCOL } else { CLIENT_PROTOCOL };
-        Message::new(protocol, request.encode()).on_channel(self.config.group)
-    }
-
     /// One attempt on one server.
     pub(super) async fn call_node(
         &self,
@@ -271,28 +276,11 @@ impl Link {
         request: &Request,
         limit: Duration,
     ) -> Result<Reply, Failure> {
-        let reply = transport.call(node, self.message(request).within(limit)).await.map_err(|error| {
-            let code = match &error {
-                CallError::TooLarge { .. } => return Code::TooLarge.because(error),
-                CallError::NotSent(Reason::Closed) => Code::Closed,
-                CallError::NotSent(Reason::Full) => Code::Busy,
-                CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
-                CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-                    let group = self.config.group;
-                    return Code::Elsewhere.because(format!(
-                        "node {node} serves no clients of group {group}; see `Node::serve`"
-                    ));
-                }
-                CallError::DeadlineExceeded { sent: true } => {
-                    return Code::InDoubt.because(format!("node {node} did not answer within {limit:.1?}"));
-                }
-                error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
-                _ => Code::InDoubt,
-            };
-            code.because(format!("node {node}: {error}"))
-        })?;
-        Reply::decode(reply)
-            .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))
+        self.exchange.call(&**transport, node, request, limit).await.inspect_err(|failure| {
+            if let (Code::OtherCluster, Route::Remote(servers)) = (failure.code, &self.route) {
+                servers.forget(node);
+            }
+        })
     }
 
     /// Learns the members from time to time, and moves to the leader once that has answered. Both run in the background.

@@ -1,10 +1,10 @@
-//! Version 1 of the calls between clients and servers. The design page has the layout.
+//! The calls between clients and servers. The design page has the layout.
 
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_transport::{Body, ProtocolId};
+use quorate_transport::{Access, Body, ProtocolId};
 
 use super::Consistency;
 use crate::feed::Keys;
@@ -46,6 +46,19 @@ pub(super) enum Request {
     Admin(Bytes),
 }
 
+/// What version 2 adds to a request: the cluster that the client first reached, and its latest known successor.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub(super) struct Expected {
+    pub(super) first: Option<Instance>,
+    pub(super) latest: Option<Instance>,
+}
+
+impl Expected {
+    pub(super) fn accepts(self, instance: Option<Instance>) -> bool {
+        self.first.is_none() || [self.first, self.latest].contains(&instance)
+    }
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Reply {
     pub(super) leader: Option<NodeId>,
@@ -59,7 +72,8 @@ pub(super) struct Failure {
     pub(super) text: String,
 }
 
-/// Each is a `ClientError` of the same name, except for the first four.
+/// Each is a `ClientError` of the same name, except for the first four and the last. Only a request of version 2 gets
+/// the last two.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     /// Not done. Retry on another server.
@@ -78,10 +92,13 @@ pub(super) enum Code {
     ForeignToken,
     AdminDisabled,
     Closed,
+    Denied,
+    /// Not done. The server is not of the expected cluster.
+    OtherCluster,
 }
 
 impl Code {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 15] = [
         Self::Elsewhere,
         Self::Busy,
         Self::InDoubt,
@@ -95,6 +112,8 @@ impl Code {
         Self::ForeignToken,
         Self::AdminDisabled,
         Self::Closed,
+        Self::Denied,
+        Self::OtherCluster,
     ];
 
     /// Drops the text's statement of the outcome, which the client's error makes for all attempts together.
@@ -107,9 +126,21 @@ impl Code {
 }
 
 impl Request {
-    pub(super) fn encode(&self) -> Body {
-        let mut out = BytesMut::with_capacity(40);
-        out.put_u8(VERSION);
+    /// The least that the caller needs. A command or an administrative request may need more.
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::Route | Self::Query { .. } | Self::Poll { .. } | Self::Admin(_) => Access::Read,
+            Self::Open | Self::Close(_) | Self::Propose { .. } => Access::Write,
+        }
+    }
+
+    /// Without `expected`, it is in version 1.
+    pub(super) fn encode(&self, expected: Option<Expected>) -> Body {
+        let mut out = BytesMut::with_capacity(56);
+        out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
+        for instance in expected.iter().flat_map(|it| [it.first, it.latest]) {
+            out.put_u64_le(Instance::encode(instance));
+        }
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
@@ -149,9 +180,17 @@ impl Request {
         Body::with_slices(out, payload)
     }
 
-    pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
+    pub(super) fn decode(bytes: Bytes) -> Result<(Self, Option<Expected>), WireError> {
         use Consistency::{Lease, Linearizable, Local, Sequential};
-        let mut reader = versioned(bytes)?;
+        let mut reader = Reader::new(bytes);
+        let expected = match reader.u8()? {
+            VERSION => None,
+            WITH_EXPECTED => Some(Expected {
+                first: Instance::decode(reader.u64()?),
+                latest: Instance::decode(reader.u64()?),
+            }),
+            version => return Err(WireError::Version(version)),
+        };
         let request = match reader.u8()? {
             0 => Self::Route,
             1 => Self::Open,
@@ -175,7 +214,7 @@ impl Request {
             6 => Self::Admin(reader.rest()),
             _ => return Err(WireError::Field("kind")),
         };
-        reader.finish().map(|()| request)
+        reader.finish().map(|()| (request, expected))
     }
 }
 
@@ -212,7 +251,7 @@ pub(crate) fn describe(bytes: Bytes, is_answer: bool) -> Result<String, WireErro
             Reply { result: Err(Failure { code, text }), .. } => format!("{code:?}: {text}"),
         });
     }
-    Ok(match Request::decode(bytes)? {
+    Ok(match Request::decode(bytes)?.0 {
         Request::Route => "ListMembers".to_owned(),
         Request::Open => "OpenSession".to_owned(),
         Request::Close(_) => "CloseSession".to_owned(),
@@ -284,6 +323,7 @@ fn cursor(reader: &mut Reader) -> Result<Cursor, WireError> {
 }
 
 const VERSION: u8 = 1;
+const WITH_EXPECTED: u8 = 2;
 const TEXT_CHARS_MAX: usize = 1024;
 /// The size of a reply without its result.
 pub(super) const REPLY_HEAD_BYTES: usize = 27;
@@ -296,7 +336,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..13usize) {
+        fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..15usize) {
             let (token, bytes) = (ReadToken { instance: Instance::decode(3), index: number }, Bytes::from(bytes));
             let (session, cursor) = (SessionId::from(u128::from(number)), Cursor { index: number, skip: 2 });
             for request in [
@@ -308,7 +348,9 @@ mod tests {
                 Request::Poll { cursor, keys: Keys::prefix(&bytes), log: token, wait: Duration::from_secs(2) },
                 Request::Admin(bytes.clone()),
             ] {
-                prop_assert_eq!(Request::decode(request.encode().into_bytes()), Ok(request));
+                for expected in [None, Some(Expected { first: token.instance, latest: Instance::decode(number) })] {
+                    prop_assert_eq!(Request::decode(request.encode(expected).into_bytes()), Ok((request.clone(), expected)));
+                }
             }
             for result in [Ok(bytes.clone()), Err(Code::ALL[code].because(text))] {
                 let reply = Reply { leader: Some(number.into()), token, result };
@@ -322,8 +364,8 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(kind in 0..8u8, rest: Vec<u8>) {
-            let bytes = Bytes::from([&[VERSION, kind][..], &rest].concat());
+        fn arbitrary_bytes_do_not_panic(version in 1..=2u8, kind in 0..8u8, rest: Vec<u8>) {
+            let bytes = Bytes::from([&[version, kind][..], &rest].concat());
             let _ = (Request::decode(bytes.clone()), Reply::decode(bytes.clone()), decode_page(bytes.slice(1..)));
         }
     }
@@ -332,7 +374,10 @@ mod tests {
     fn the_layout_is_frozen() {
         let request = Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into() };
         let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
-        assert_eq!(request.encode().into_bytes(), expected.concat());
+        assert_eq!(request.encode(None).into_bytes(), expected.concat());
+        let cluster = Expected { first: Instance::decode(5), latest: Instance::decode(7) };
+        let second = [&[2][..], &5u64.to_le_bytes(), &7u64.to_le_bytes(), &expected.concat()[1..]].concat();
+        assert_eq!(request.encode(Some(cluster)).into_bytes(), second);
         let reply =
             Reply { leader: None, token: ReadToken::default(), result: Err(Code::Closed.because("t")) };
         assert_eq!(reply.encode().into_bytes(), [&[1][..], &[0; REPLY_HEAD_BYTES - 2], &[13, b't']].concat());

@@ -12,11 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use futures_util::future::BoxFuture;
 use quorate_core::{Checkable, NodeId};
 use quorate_driver::network::Network;
-use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
+use quorate_transport::{Access, Body, Incoming, Status, StatusCode, Transport};
 
 use self::calls::Calls;
 use self::handle::AnyNode;
-use super::protocol::{CLIENT_PROTOCOL, Code, FEED_PROTOCOL, REPLY_HEAD_BYTES, Reply, Request};
+use super::protocol::{
+    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, REPLY_HEAD_BYTES, Reply, Request,
+};
 use super::{ServerConfig, Service};
 use crate::error::StartError;
 use crate::node::Node;
@@ -36,12 +38,30 @@ pub struct Server {
 
 /// A node with its type erased.
 pub(super) trait Responder: Send + Sync {
-    fn respond(&self, from: NodeId, request: Request) -> BoxFuture<'_, Reply>;
+    fn respond(&self, caller: Caller, request: Request) -> BoxFuture<'_, Reply>;
     /// Handles a request that needs no reply.
     fn notify(&self, request: Request);
     fn id(&self) -> NodeId;
     fn transport(&self) -> Option<Arc<dyn Transport>>;
     fn is_stopping(&self) -> bool;
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Caller {
+    node: NodeId,
+    access: Access,
+    expected: Option<Expected>,
+}
+
+impl Caller {
+    pub(super) fn local(node: NodeId) -> Self {
+        Self { node, access: Access::Member, expected: None }
+    }
+
+    fn require(self, needed: Access) -> Result<(), Failure> {
+        let code = self.expected.map_or(Code::Refused, |_| Code::Denied);
+        self.access.require(needed).map_err(|refusal| code.because(refusal.text()))
+    }
 }
 
 /// The registrations on one transport.
@@ -150,17 +170,19 @@ impl Shared {
         let groups = Groups::default();
         let serve = |protocol| {
             let (notified, called) = (Arc::clone(&groups), Arc::clone(&groups));
-            Network::serve(
+            Network::serve_clients(
                 Arc::clone(&transport),
                 protocol,
-                move |_, message| {
-                    let (served, request) = decode(&notified, message)?;
+                move |from, message| {
+                    let (served, caller, request) = decode(&notified, from.node, message)?;
+                    let served = served.filter(|_| caller.access >= request.access());
                     served.into_iter().for_each(|served| served.responder.notify(request.clone()));
                     Ok::<_, WireError>(())
                 },
                 move |from, call| {
                     let bytes = call.body.len();
-                    decode(&called, call).map(|(served, request)| answer(served, from.node, request, bytes))
+                    decode(&called, from.node, call)
+                        .map(|(served, caller, request)| answer(served, caller, request, bytes))
                 },
             )
             .map_err(|error| StartError::Transport(error.to_string()))
@@ -175,14 +197,19 @@ pub(super) fn local<S: Service>(node: &Node<S>) -> Arc<dyn Responder> {
     Arc::new(Calls::new(node, true).with_application())
 }
 
-fn decode(groups: &Groups, call: Incoming) -> Result<(Option<Arc<Served>>, Request), WireError> {
+fn decode(
+    groups: &Groups,
+    node: NodeId,
+    call: Incoming,
+) -> Result<(Option<Arc<Served>>, Caller, Request), WireError> {
     let served = groups.read().unwrap_or_else(PoisonError::into_inner).get(&call.channel).cloned();
-    Ok((served, Request::decode(call.body)?))
+    let (request, expected) = Request::decode(call.body)?;
+    Ok((served, Caller { node, access: call.access, expected }, request))
 }
 
 async fn answer(
     served: Option<Arc<Served>>,
-    client: NodeId,
+    caller: Caller,
     request: Request,
     bytes: usize,
 ) -> Result<Body, Status> {
@@ -190,12 +217,12 @@ async fn answer(
         served.ok_or_else(|| Status::new(StatusCode::Unsupported, "this group serves no clients"))?;
     let is_poll = matches!(request, Request::Poll { .. });
     let load = Load { calls: usize::from(!is_poll), bytes, subscriptions: usize::from(is_poll) };
-    let _admitted = served.admit(client, load).map_err(|limit| {
+    let _admitted = served.admit(caller.node, load).map_err(|limit| {
         Status::new(StatusCode::Overloaded, format!("this client has reached the server's {limit}"))
     })?;
     let oversized =
         if matches!(request, Request::Propose { .. }) { Code::ResponseLost } else { Code::TooLarge };
-    let mut reply = served.responder.respond(client, request).await;
+    let mut reply = served.responder.respond(caller, request).await;
     let (len, max) =
         (reply.result.as_ref().map_or(0, |bytes| bytes.len()), served.body_max - REPLY_HEAD_BYTES);
     match &mut reply.result {

@@ -150,6 +150,15 @@ impl Servers {
         }
     }
 
+    /// Drops the connection to another cluster's node, which would otherwise stand in for this cluster's with the same ID.
+    pub(super) fn forget(&self, node: NodeId) {
+        self.lock().members.remove(&node);
+        // An empty address is the application's to manage.
+        if !self.listed.iter().any(|(id, address)| *id == node && address.is_empty()) {
+            self.transport.remove_peer_address(node);
+        }
+    }
+
     pub(super) fn members(&self) -> Vec<NodeId> {
         self.lock().members.keys().copied().collect()
     }

@@ -129,7 +129,9 @@ impl Drop for Sessions {
                 let server =
                     tokio::runtime::Handle::try_current().ok().and_then(|_| servers.current().now_or_never());
                 if let Some(Ok(server)) = server {
-                    let _ = servers.transport().try_send(server.node(), self.link.message(&request));
+                    let _ = servers
+                        .transport()
+                        .try_send(server.node(), self.link.exchange.message(&request, None));
                 }
             }
         }

@@ -1,9 +1,10 @@
 //! The handle contract of a [`Coordinator`].
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
 use super::Coordinator;
 use crate::engine::{Event, Status};
@@ -53,5 +54,11 @@ impl Handle for Coordinator {
 
     async fn stopped(&self) -> Stop {
         Handle::stopped(self.node()).await
+    }
+}
+
+impl Replicated for Coordinator {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.node().reserve_stop(time).await
     }
 }

@@ -97,7 +97,8 @@ impl Drop for Metrics {
 
 type Reading = fn(&Status) -> u64;
 
-const STATUS: [(&str, Reading); 12] = [
+const STATUS: [(&str, Reading); 13] = [
+    ("quorate_raft_fault_tolerance", |status| status.fault_tolerance.unwrap_or(0) as u64),
     ("quorate_raft_is_quarantined", |status| (status.availability == Availability::Quarantined).into()),
     ("quorate_raft_has_damaged_log", |status| status.has_damaged_log.into()),
     ("quorate_raft_is_disputed", |status| status.is_disputed.into()),

@@ -101,6 +101,8 @@ pub(crate) enum Request<S: StateMachine> {
     Local(ReadJob<S>),
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
+    #[cfg(feature = "typed")]
+    Lineage(oneshot::Sender<Vec<Instance>>),
     Backup(BackupJob),
     Seed(SeedRequest),
 }

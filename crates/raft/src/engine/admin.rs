@@ -51,7 +51,7 @@ impl Call {
     fn step(&self, report: &Report, leader: NodeId, bytes_max: usize) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
-            AdminRequest::StepDown | AdminRequest::Snapshot => Ok(Step::Wait),
+            AdminRequest::StepDown | AdminRequest::Snapshot | AdminRequest::ReserveStop(_) => Ok(Step::Wait),
             AdminRequest::TransferLeadership(target) if target == leader => Ok(Step::Done),
             AdminRequest::TransferLeadership(target) => {
                 if self.sent.is_some() || report.is_healthy_voter(target) {
@@ -303,7 +303,7 @@ pub(super) fn answer_query(state: &State) -> Option<Report> {
     (knows_peers && is_ready).then(|| membership::report(state))
 }
 
-fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {
+pub(super) fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {
     state.outbox.push(EngineOutput::AdminDone { id, result });
 }
 

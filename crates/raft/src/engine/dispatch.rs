@@ -46,12 +46,14 @@ impl Engine {
             Control::Hello(hello) => {
                 if self.handshake.hello_received(state, &mut self.admin, sender, hello) {
                     self.verification.peer_restarted(from);
+                    let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
+                    self.readiness.greeted(state, from, has_calls);
                 }
                 return;
             }
             Control::Repair(message) => return self.repair_received(sender, message),
             // A removed node hears of no new term, but must still learn how its calls ended.
-            Control::Query { .. } => true,
+            Control::Query { .. } | Control::StopCheck(..) => true,
             Control::Report { .. } => sender.term >= state.term(),
             _ => sender.term == state.term(),
         };
@@ -78,6 +80,10 @@ impl Engine {
                         &report,
                     );
                 }
+            }
+            Control::StopCheck(number, step) => {
+                let status = self.status();
+                self.stop_checks.received(&mut self.state, &status, sender, number, step);
             }
             Control::Configure(next) => self.membership.configure_requested(state, next),
             Control::Transfer(target) => self.membership.transfer.begin(state, target),

@@ -1,6 +1,6 @@
 //! The engine's extensible inputs and outputs.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate_core::NodeId;
 
@@ -100,6 +100,9 @@ pub enum AdminRequest {
     /// Take a snapshot of all that this node knows to be committed, and discard those entries. Answered once both are
     /// durable.
     Snapshot,
+    /// Ask the other voters whether they could do without this node. If so, their own checks count it as stopped for this
+    /// long. Answered within twice `election_timeout_max`.
+    ReserveStop(Duration),
 }
 
 /// An action for the driver. Carry them out in order.

@@ -20,6 +20,7 @@ use crate::membership::{Configuration, Members, Replica, Report};
 pub(super) struct Membership {
     pub(super) transfer: LeaderTransfer,
     pub(super) duplicates: Duplicates,
+    pub(super) fault_tolerance: Option<usize>,
     /// The version of the last configuration that an event announced.
     announced: Index,
     /// On a leader: the voters last reported as unavailable.
@@ -33,6 +34,19 @@ impl Membership {
         self.transfer = LeaderTransfer::default();
         self.unavailable.clear();
         self.behind.clear();
+        self.fault_tolerance = None;
+    }
+
+    pub(super) fn measure_tolerance(&mut self, state: &State, is_up: impl Fn(NodeId) -> bool) {
+        let Some(leadership) = state.leadership() else { return };
+        let working_store = |node| match leadership.peer(node) {
+            Some(peer) if peer.damaged_until > state.now || self.is_stalled(state, node) => None,
+            Some(peer) => {
+                peer.store.filter(|_| peer.counts && is_up(node) && leadership.is_caught_up(state, peer))
+            }
+            None => (node == state.node() && !state.is_quarantined()).then(|| state.store()),
+        };
+        self.fault_tolerance = Some(state.configuration().surplus(working_store));
     }
 
     /// Whether a peer has long made no durable progress. One whose disk has stalled still answers heartbeats.

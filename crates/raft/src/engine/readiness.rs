@@ -23,6 +23,8 @@ pub(super) struct Readiness {
     /// When the node first asked the leader for `leader_commit`.
     asked: Option<Time>,
     next_query: Time,
+    /// Since when the leader may not hear this node, until its next report.
+    unheard: Option<Time>,
     gap: Option<Gap>,
     /// Whether the node has recently kept up with this leader, so that a new gap is likely to be brief.
     keeps_up: bool,
@@ -73,6 +75,16 @@ impl Readiness {
         self.leader_commit = self.leader_commit.max(Some(index));
     }
 
+    /// A leader greets the peers that it does not hear. It has other reasons too, for which a group must not stay awake.
+    pub(super) fn greeted(&mut self, state: &State, from: NodeId, has_calls: bool) {
+        if self.is_monitored
+            && state.leader() == Some(from)
+            && (has_calls || state.config.sleep_after.is_none())
+        {
+            self.unheard.get_or_insert(state.now);
+        }
+    }
+
     /// Tracks how long work waits for the disk, for a quorum and for the state machine.
     #[inline]
     pub(super) fn track_progress(&mut self, state: &State, applied: Index) {
@@ -97,11 +109,12 @@ impl Readiness {
             self.gap = (to > commit).then_some(Gap { from: commit, to, since: now });
             self.keeps_up |= to <= commit;
         }
-        let is_wanted = has_calls || (self.is_monitored && self.leader_commit.is_none());
+        let is_wanted =
+            has_calls || self.unheard.is_some() || (self.is_monitored && self.leader_commit.is_none());
         if !is_wanted || state.identity().instance.is_none() || now < self.next_query {
             return;
         }
-        if self.leader_commit.is_none() || !state.is_member(state.node()) {
+        if self.leader_commit.is_none() || self.unheard.is_some() || !state.is_member(state.node()) {
             self.asked.get_or_insert(now);
             self.next_query = now + state.config.heartbeat_interval;
             state.send_control(leader, Control::Query { boot: state.boot, sequence: 0 });
@@ -115,6 +128,7 @@ impl Readiness {
         if let Some(lag) = lag.filter(|_| state.leader() == Some(from)) {
             self.leader_has_committed(header.acknowledged.index.saturating_add(lag));
         }
+        self.unheard.take_if(|_| state.leader() == Some(from));
         // A leader replicates to a new node before its addition is committed.
         let was_member = state.log.configurations().any(|known| known.members.contains(node));
         let is_newest = state.log.last() > 0 && committed.version >= state.configuration().version;
@@ -157,6 +171,8 @@ impl Readiness {
             Availability::DiskStalled
         } else if state.leader().is_none() {
             Availability::NoLeader
+        } else if self.unheard.is_some_and(|since| state.now.since(since) >= state.config.proposal_timeout) {
+            Availability::LeaderUnreachable
         } else if is_loading || (!is_asleep && self.is_catching_up(state, download)) {
             Availability::CatchingUp
         } else if !state.is_member(state.node()) {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use quorate_core::{BootId, Fingerprint, NodeId, Rng, StoreId, Time};
+use quorate_core::{BootId, ClusterId, Fingerprint, NodeId, Rng, StoreId, Time};
 
 use self::clocks::Clocks;
 use self::contacts::{Contacts, Problems};
@@ -84,6 +84,8 @@ pub(super) struct Attachment {
     pub(super) releases_entries: bool,
     /// Whether the driver can replace a corrupt log.
     pub(super) heals: bool,
+    /// The transport's cluster ID, if it is named.
+    pub(super) name: Option<ClusterId>,
 }
 
 impl Attachment {
@@ -215,6 +217,11 @@ impl State {
         self.outbox.hard_state(&self.hard);
     }
 
+    /// Stages a write that changes nothing, to show that the disk works.
+    pub(super) fn rewrite_hard_state(&mut self) {
+        self.outbox.note_in_hard_state(&self.hard);
+    }
+
     /// Records a format 1 voter's store, unless one is known. Returns whether the record names this store.
     pub(super) fn trust_first_store(&mut self, node: NodeId, store: StoreId) -> bool {
         if let Some(known) = self.hard.stores.get(&node) {
@@ -266,6 +273,10 @@ impl State {
         self.clocks.leader_changes(self.leader.is_some(), self.now);
         self.leader = leader;
         self.problems.leader_changed(leader);
+        // A mistyped name finds no leader, and so can still be corrected.
+        if leader.is_some() && self.attachment.name.is_some() {
+            self.set_identity(Identity { name: self.attachment.name, ..self.identity });
+        }
         self.event(Event::LeaderChanged { term: self.hard.term, leader });
         true
     }

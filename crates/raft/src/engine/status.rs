@@ -46,6 +46,8 @@ pub struct Status {
     /// With [`quarantine`](crate::Config::quarantine): whether the replicas' states are known to differ, and no majority
     /// agrees with either. They still answer calls, and some answers may be wrong.
     pub is_disputed: bool,
+    /// On a leader: how many more voters can fail. One that is silent, behind, stalled or damaged counts as failed.
+    pub fault_tolerance: Option<usize>,
 }
 
 /// Whether a node can answer proposals and linearizable reads, as far as it knows.
@@ -70,4 +72,6 @@ pub enum Availability {
     /// The node knows a leader, but none of its pending entries has been committed for `proposal_timeout`. The disks of a
     /// majority may have stalled. Reads may still succeed.
     CommitStalled,
+    /// The node hears a leader, which has not answered it for `proposal_timeout`. Their link may work in one direction only.
+    LeaderUnreachable,
 }

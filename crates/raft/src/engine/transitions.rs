@@ -152,7 +152,7 @@ impl Engine {
         let (log, calls) =
             (&self.state.log, [self.proposals.deadline(), self.reads.deadline(), self.admin.deadline()]);
         calls == [None; 3]
-            && self.repair_deadline().is_none()
+            && self.repair_deadline().or(self.stop_checks.deadline()).is_none()
             && !self.verification.is_starting()
             && !self.snapshots.is_converting(&self.state)
             && log.commit() == log.last()

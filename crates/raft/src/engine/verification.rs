@@ -178,10 +178,10 @@ impl Verification {
         }
         // The others ask again.
         for node in std::mem::take(&mut self.waiting).into_keys() {
-            if round.verdict(state, node) == Verdict::Serve {
-                self.send(state, node, Comparison::Passed(round.index));
-            } else if let Some(agreed) = agreed.filter(|_| !round.digests.contains_key(&node)) {
+            if let Some(agreed) = agreed {
                 self.send(state, node, Comparison::Agreed(round.index, agreed));
+            } else if round.verdict(state, node) == Verdict::Serve {
+                self.send(state, node, Comparison::Passed(round.index));
             }
         }
         state
@@ -195,7 +195,7 @@ impl Verification {
         (self.judged, self.incomplete) =
             (round.term, if is_complete { 0 } else { self.incomplete.saturating_add(1) });
         if agreed.map_or(is_complete || self.incomplete >= INCOMPLETE_MAX, |agreed| {
-            own.is_none_or(|own| own == agreed || own.0 != agreed.0)
+            round.differing_from(agreed).all(|node| node != state.node())
         }) {
             dispute::state_compared(state, round.began);
         }

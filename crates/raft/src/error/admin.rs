@@ -106,6 +106,9 @@ pub enum AdminError {
     /// The node could not catch up, or its state has no encoding. It took no snapshot and kept its log.
     #[error("no snapshot was taken: {0}")]
     SnapshotFailed(String),
+    /// The cluster needs this node, or may need it.
+    #[error("not safe to stop: {0}")]
+    UnsafeToStop(String),
 }
 
 impl AdminError {

@@ -1,4 +1,4 @@
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 
 use crate::entry::EntryId;
 
@@ -149,6 +149,21 @@ pub enum Misconfiguration {
          start this node empty to join that one, or stop all nodes and repeat the recovery on one only"
     )]
     RecoveryAbandoned,
+    /// A restore into this storage did not finish.
+    #[error("a restore into this storage was interrupted; repeat it, or use a new directory to start empty")]
+    RestoreInterrupted,
+    /// The storage has another [cluster name](ClusterId::from_name) than the transport.
+    #[error(
+        "this storage belongs to a cluster with another name (ID {stored}, not {configured}); correct the name; to make a \
+         copy into a new cluster, run `quorate-admin clone` on one node's directory and start the other nodes empty"
+    )]
+    #[non_exhaustive]
+    WrongCluster {
+        /// The storage's cluster.
+        stored: ClusterId,
+        /// The transport's cluster.
+        configured: ClusterId,
+    },
 }
 
 fn list(nodes: &[NodeId], separator: &str) -> String {

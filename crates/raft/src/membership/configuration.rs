@@ -137,6 +137,21 @@ impl Configuration {
         if self.is_joint() { incoming.min(majority(&self.outgoing)) } else { incoming }
     }
 
+    /// By how many voters these stores exceed a quorum.
+    pub(crate) fn surplus(&self, store: impl Fn(NodeId) -> Option<StoreId>) -> usize {
+        let surplus = |voters: &Voters| {
+            let counts =
+                |node: &&NodeId| store(**node).is_some_and(|store| self.binds(voters, **node, store));
+            voters.keys().filter(counts).count().saturating_sub(voters.len() / 2 + 1)
+        };
+        [&self.voters, &self.outgoing]
+            .into_iter()
+            .filter(|set| !set.is_empty())
+            .map(surplus)
+            .min()
+            .unwrap_or(0)
+    }
+
     pub(crate) fn has_quorum(&self, agrees: impl Fn(NodeId) -> Option<StoreId>) -> bool {
         self.quorum_value(|node| Some((agrees(node)?, 1))) == 1
     }

@@ -165,11 +165,14 @@ impl<S: StateMachine> Node<S> {
         self.0.published.subscribe(64)
     }
 
-    async fn admin(&self, request: AdminRequest) -> Result<Members, AdminError> {
+    pub(super) async fn admin(&self, request: AdminRequest) -> Result<Members, AdminError> {
         self.ask(|reply| Request::Admin(request, reply)).await?
     }
 
-    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request<S>) -> Result<T, AdminError> {
+    pub(crate) async fn ask<T>(
+        &self,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request<S>,
+    ) -> Result<T, AdminError> {
         self.0.driver.call(request).await.map_err(|error| match error {
             DriverError::Full { .. } => AdminError::Overloaded,
             DriverError::NotRunning => AdminError::NotRunning,

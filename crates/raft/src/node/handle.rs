@@ -1,11 +1,14 @@
 //! The handle contract of a [`Node`].
 
+use std::time::Duration;
+
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
 use super::Node;
 use crate::engine::status::Availability;
-use crate::engine::{Event, Status};
+use crate::engine::{AdminRequest, Event, Status};
+use crate::error::AdminError;
 use crate::state_machine::StateMachine;
 
 /// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The error in
@@ -75,6 +78,9 @@ impl<S: StateMachine> Handle for Node<S> {
                 "this node's state is corrupt or has diverged, and is quarantined until a leader rebuilds it; if no \
                  intact node can lead, use `quorate-admin recover` or restore a backup"
             }
+            Availability::LeaderUnreachable => {
+                "the leader does not hear this node; check its outgoing connections"
+            }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
             Availability::CatchingUp => {
                 "this node is catching up with the log, or waits for a comparison of its state or for its vote on a new disk"
@@ -89,5 +95,18 @@ impl<S: StateMachine> Handle for Node<S> {
 
     async fn stopped(&self) -> Stop {
         self.0.driver.handle_stopped().await
+    }
+}
+
+/// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A check costs each
+/// of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may stop unless it is being promoted.
+impl<S: StateMachine> Replicated for Node<S> {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        match self.admin(AdminRequest::ReserveStop(time)).await {
+            Ok(_) | Err(AdminError::NotRunning | AdminError::Stopped) => Ok(()),
+            Err(_) if self.health().is_err_and(|why| why.is_stopped()) => Ok(()),
+            Err(AdminError::UnsafeToStop(reason)) => Err(UnsafeToStop::new(reason)),
+            Err(error) => Err(UnsafeToStop::new(error.to_string())),
+        }
     }
 }

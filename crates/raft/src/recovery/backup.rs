@@ -141,16 +141,18 @@ pub(super) fn fill(
         return Err(RecoveryError::NotEmpty);
     }
     Identity::check_owner(&recovered, node)?;
-    let (hard, membership) = new_cluster(node, String::new(), recovered.store, last, lineage, None)?;
+    let owner = Identity { node, restored: true, ..Identity::default() };
+    let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
     let files = storage.snapshot_files();
+    let mut record = |state| {
+        storage.write(&Write { hard_state: Some(state), ..Write::default() }).and_then(|()| storage.sync())
+    };
+    // After a crash from here on, no node starts empty. After an error, the caller decides.
+    record(hard)?;
     files.as_deref().map(import::clear).transpose()?;
-    let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data: store(files.as_deref())? });
-    storage.write(&Write {
-        hard_state: Some(hard),
-        snapshot,
-        restart_after: Some(last),
-        ..Write::default()
-    })?;
+    let data = store(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
+    let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data });
+    storage.write(&Write { snapshot, restart_after: Some(last), ..Write::default() })?;
     Ok(storage.sync()?)
 }
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use quorate_core::{BootId, NodeId};
+use quorate_core::{BootId, ClusterId, NodeId};
 
 use super::backup::MAGIC;
 use super::stream::Chunks;
@@ -26,6 +26,9 @@ pub struct Replica {
     pub node: Option<NodeId>,
     /// The cluster instance that wrote the entries. Format 1 has none.
     pub instance: Option<u64>,
+    pub name: Option<ClusterId>,
+    /// The identity names a newer instance than the log, as after an interrupted recovery.
+    pub is_ahead_of_log: bool,
     pub term: Term,
     pub last: EntryId,
     pub snapshot: Option<EntryId>,
@@ -72,6 +75,8 @@ impl Replica {
         Ok(Self {
             node,
             instance: configuration.instance.map(number),
+            name: identity.name,
+            is_ahead_of_log: identity.instance != configuration.instance,
             term: recovered.hard_state.term,
             last: entry_at(&recovered, recovered.last),
             snapshot: recovered.snapshot.as_ref().map(|meta| meta.last),

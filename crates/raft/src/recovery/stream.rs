@@ -50,7 +50,8 @@ impl Backup {
     /// that it includes.
     ///
     /// With a storage that has [`snapshot_files`](Storage::snapshot_files), such as `Log`, it holds about 8 MiB in
-    /// memory. The storage stays empty until the whole file is verified. If the call is interrupted, repeat it:
+    /// memory. The storage stays empty until the whole file is verified. If the call is interrupted, no node starts on it
+    /// until the call is repeated:
     /// [`RecoveryError::NotEmpty`] then means that it had finished.
     ///
     /// # Errors

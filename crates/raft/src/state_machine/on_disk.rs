@@ -71,6 +71,15 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         0
     }
 
+    /// As [`StateMachine::is_administrative`].
+    fn is_administrative(command: &Self::Command) -> bool
+    where
+        Self: Sized,
+    {
+        let _ = command;
+        false
+    }
+
     /// As [`StateMachine::required_version`].
     fn required_version(command: &Self::Command) -> u32
     where
@@ -167,6 +176,10 @@ impl<T: DiskStateMachine> StateMachine for OnDisk<T> {
 
     fn application_version(&self) -> u32 {
         self.0.application_version()
+    }
+
+    fn is_administrative(command: &T::Command) -> bool {
+        T::is_administrative(command)
     }
 
     fn required_version(command: &T::Command) -> u32 {

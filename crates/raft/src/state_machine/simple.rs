@@ -51,6 +51,12 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
     /// The cluster commits the lowest of its members' versions, which `apply` reads from its context.
     const APPLICATION_VERSION: u32 = 0;
 
+    /// Whether a client's credential must allow administration to propose `command`. By default, writing is enough.
+    fn is_administrative(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. A proposal is refused
     /// until the cluster has that version.
     fn required_version(command: &Self::Command) -> u32 {
@@ -112,6 +118,10 @@ impl<T: SerdeStateMachine> StateMachine for T {
 
     fn application_version(&self) -> u32 {
         T::APPLICATION_VERSION
+    }
+
+    fn is_administrative(Typed(command): &Self::Command) -> bool {
+        <T as SerdeStateMachine>::is_administrative(command)
     }
 
     fn required_version(Typed(command): &Self::Command) -> u32 {

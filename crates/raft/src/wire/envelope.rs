@@ -8,7 +8,8 @@ use super::configuration::{put_bytes, put_instances, put_list, put_optional, put
 use super::reader::{Reader, ReaderExt};
 use super::{WireError, put_id, put_message};
 use crate::envelope::{
-    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Profile, Pulse, Repair,
+    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Obstacle, Profile,
+    Pulse, Repair, StopCheck,
 };
 use crate::identity::Instance;
 use crate::membership::{Configuration, Replica, Report};
@@ -177,6 +178,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
             out.put_u8(kind);
             out.put_u64_le(word);
         }
+        Control::StopCheck(number, step) => put_stop_check(out, *number, *step),
         Control::Drain => out.put_u8(6),
         Control::Drained => out.put_u8(7),
         Control::Wake => out.put_u8(10),
@@ -266,7 +268,36 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         30 => Control::Comparison(Comparison::Passed(reader.u64()?)),
         31 => Control::Comparison(Comparison::Running(reader.u64()?)),
         32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
+        33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
         _ => return Err(WireError::Field("kind")),
+    })
+}
+
+fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {
+    out.put_u8(33);
+    out.put_u64_le(number);
+    match step {
+        StopCheck::Request => out.put_u8(0),
+        StopCheck::Ready { origin, leader, version } => {
+            out.put_u8(1);
+            [origin.get(), leader.get(), version].into_iter().for_each(|word| out.put_u64_le(word));
+        }
+        StopCheck::Heard(node) => {
+            out.put_u8(2);
+            out.put_u64_le(node.get());
+        }
+        StopCheck::Unready(obstacle) => out.put_slice(&[3, obstacle as u8]),
+    }
+}
+
+fn decode_stop_check(reader: &mut Reader) -> Result<StopCheck, WireError> {
+    use Obstacle::{Changing, Reserving, Stopping, Unhealthy};
+    Ok(match reader.u8()? {
+        0 => StopCheck::Request,
+        1 => StopCheck::Ready { origin: reader.node()?, leader: reader.node()?, version: reader.u64()? },
+        2 => StopCheck::Heard(reader.node()?),
+        3 => StopCheck::Unready(reader.one_of(&[Unhealthy, Changing, Reserving, Stopping], "obstacle")?),
+        _ => return Err(WireError::Field("step")),
     })
 }
 
@@ -280,6 +311,22 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 3], cut: prop::sample::Index) {
+            let ready = StopCheck::Ready { origin: words[0].into(), leader: words[1].into(), version: words[2] };
+            let (heard, fields) = (StopCheck::Heard(words[0].into()), words.map(u64::to_le_bytes).concat());
+            let unready = StopCheck::Unready(Obstacle::Stopping);
+            let steps = [(StopCheck::Request, &[][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3])];
+            for (kind, (step, fields)) in (0..).zip(steps) {
+                let mut out = BytesMut::new();
+                put_stop_check(&mut out, number, step);
+                let bytes = out.freeze();
+                prop_assert_eq!(&bytes, &[&[33][..], &number.to_le_bytes(), &[kind], fields].concat());
+                prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
+                prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(Control::StopCheck(number, step)));
+            }
+        }
+
         #[test]
         fn an_agreed_digest_has_a_frozen_layout(index: u64, application: u32, digest: u64, cut in 0..21usize) {
             let (control, mut out) = (Control::Comparison(Comparison::Agreed(index, (application, digest))), BytesMut::new());

@@ -23,6 +23,17 @@ pub(in crate::client) enum AdminRequest {
     BackupChunk {
         download: u64,
     },
+    /// Answered with the reason against it, if there is one.
+    ReserveStop {
+        millis: u64,
+    },
+}
+
+impl AdminRequest {
+    /// Whether it changes nothing and reveals no data.
+    pub(in crate::client) fn is_question(&self) -> bool {
+        matches!(self, Self::Members | Self::Health | Self::ReserveStop { millis: 0 })
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -112,6 +123,8 @@ pub(in crate::client) struct Health {
     pub(in crate::client) is_leader: bool,
     pub(in crate::client) term: u64,
     pub(in crate::client) applied: u64,
+    #[serde(default)]
+    pub(in crate::client) fault_tolerance: Option<usize>,
 }
 
 pub(in crate::client) fn encode(message: &impl Serialize) -> Result<Bytes, Failure> {

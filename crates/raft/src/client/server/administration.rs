@@ -1,9 +1,13 @@
 //! Carries out administrative requests on a node.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_core::Outcome;
-use quorate_driver::Handle;
+use quorate_driver::handle::{Handle, Replicated};
+use quorate_transport::Access;
 
+use super::Caller;
 use super::backup::Downloads;
 use super::calls::ready;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
@@ -22,9 +26,16 @@ impl Administration {
     pub(super) async fn run<S: StateMachine>(
         &self,
         node: &Node<S>,
+        caller: Caller,
         request: AdminRequest,
     ) -> Result<Bytes, Failure> {
-        if !matches!(request, AdminRequest::Health | AdminRequest::BackupChunk { .. }) {
+        if !request.is_question() {
+            caller.require(Access::Administer)?;
+        }
+        if !matches!(
+            request,
+            AdminRequest::Health | AdminRequest::ReserveStop { .. } | AdminRequest::BackupChunk { .. }
+        ) {
             ready(node).await?;
         }
         match request {
@@ -35,6 +46,14 @@ impl Administration {
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
             AdminRequest::Health => health(node),
+            AdminRequest::ReserveStop { millis } => encode(
+                &node
+                    .reserve_stop(Duration::from_millis(millis))
+                    .await
+                    .as_ref()
+                    .err()
+                    .map(|why| why.reason()),
+            ),
             AdminRequest::StartBackup => {
                 let (download, last) = self.downloads.start(node).await?;
                 encode(&(download, last.term, last.index))
@@ -44,10 +63,16 @@ impl Administration {
     }
 }
 
-pub(super) fn health<S: StateMachine>(node: &Node<S>) -> Result<Bytes, Failure> {
+fn health<S: StateMachine>(node: &Node<S>) -> Result<Bytes, Failure> {
     let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
     let is_leader = status.role == RoleKind::Leader;
-    encode(&Health { problem, is_leader, term: status.term, applied: status.applied })
+    encode(&Health {
+        problem,
+        is_leader,
+        term: status.term,
+        applied: status.applied,
+        fault_tolerance: status.fault_tolerance,
+    })
 }
 
 impl From<AdminError> for Failure {

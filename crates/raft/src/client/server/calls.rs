@@ -9,16 +9,16 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use quorate_core::{NodeId, Outcome};
 use quorate_driver::Handle;
-use quorate_transport::Transport;
+use quorate_transport::{Access, Transport};
 use tokio::time::timeout;
 
-use super::Responder;
-use super::administration::{Administration, health};
+use super::administration::Administration;
+use super::{Caller, Responder};
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::link::POLL_WAIT;
-use crate::client::protocol::{self, Code, Failure, Reply, Request};
+use crate::client::protocol::{self, Code, Expected, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
-use crate::driver::panic_text;
+use crate::driver::{self, panic_text};
 use crate::engine::Status;
 use crate::error::{ProposeError, ReadError};
 use crate::feed::subscription::PAGE_BYTES;
@@ -64,11 +64,15 @@ impl<S: StateMachine> Calls<S> {
     /// `position` is set to the index that a query has read.
     async fn run(
         &self,
-        from: NodeId,
+        caller: Caller,
         request: Request,
         position: &mut Option<u64>,
     ) -> Result<Bytes, Failure> {
         let node = &self.node;
+        if let Some(expected) = caller.expected.filter(|it| !it.accepts(node.read_token().instance)) {
+            Box::pin(self.check_lineage(expected)).await?;
+        }
+        caller.require(request.access())?;
         let application = || {
             self.application
                 .as_ref()
@@ -76,14 +80,8 @@ impl<S: StateMachine> Calls<S> {
         };
         match request {
             Request::Route => messages::encode(&MemberList::from(node.local_members().await?)),
-            Request::Admin(request) => match (&self.administration, messages::decode(&request)) {
-                // Boxed, to keep the futures of other calls small.
-                (Some(administration), request) => Box::pin(administration.run(node, request?)).await,
-                (None, Ok(AdminRequest::Health)) if node.local_members().await?.get(from).is_some() => {
-                    health(node)
-                }
-                (None, _) => Err(Code::AdminDisabled.because("")),
-            },
+            // Boxed, to keep the futures of other calls small.
+            Request::Admin(request) => Box::pin(self.administer(caller, request)).await,
             Request::Open => {
                 application()?;
                 ready(node).await?;
@@ -100,7 +98,7 @@ impl<S: StateMachine> Calls<S> {
             }
             Request::Propose { once, version, command } => {
                 let encode = application()?.encode;
-                let response = self.propose(once, version, command).await?;
+                let response = self.propose(caller, once, version, command).await?;
                 encode(&response).map_err(|error| Code::ResponseLost.because(error.0))
             }
             Request::Query { consistency, mut token, query } => {
@@ -135,8 +133,36 @@ impl<S: StateMachine> Calls<S> {
         }
     }
 
+    /// Members may ask each other questions even if administration is off.
+    async fn administer(&self, caller: Caller, request: Bytes) -> Result<Bytes, Failure> {
+        let (node, request) = (&self.node, messages::decode::<AdminRequest>(&request));
+        let is_question = request.as_ref().is_ok_and(AdminRequest::is_question);
+        match &self.administration {
+            Some(administration) => administration.run(node, caller, request?).await,
+            None if is_question && node.local_members().await?.get(caller.node).is_some() => {
+                Administration::default().run(node, caller, request?).await
+            }
+            None => Err(Code::AdminDisabled.because("")),
+        }
+    }
+
+    /// Accepts the client of a cluster from which this one was restored or recovered.
+    async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
+        let lineage = self.node.ask(driver::Request::Lineage).await?;
+        if lineage.iter().any(|instance| expected.accepts(Some(*instance))) {
+            return Ok(());
+        }
+        Err(match self.node.health() {
+            Err(why) if lineage.is_empty() => {
+                Code::Elsewhere.because(format!("node {}: {why}", self.node.id()))
+            }
+            _ => Code::OtherCluster.because(""),
+        })
+    }
+
     async fn propose(
         &self,
+        caller: Caller,
         once: Option<(SessionId, u64)>,
         required: u32,
         command: Bytes,
@@ -147,6 +173,9 @@ impl<S: StateMachine> Calls<S> {
             return Err(ProposeError::VersionRequired { required, current }.into());
         }
         let command = S::Command::decode(command).map_err(ProposeError::Encode)?;
+        if S::is_administrative(&command) {
+            caller.require(Access::Administer)?;
+        }
         Ok(match once {
             Some((session, sequence)) => self.node.propose_once(session, sequence, command).await,
             None => self.node.propose(command).await,
@@ -155,10 +184,10 @@ impl<S: StateMachine> Calls<S> {
 }
 
 impl<S: StateMachine> Responder for Calls<S> {
-    fn respond(&self, from: NodeId, request: Request) -> BoxFuture<'_, Reply> {
+    fn respond(&self, caller: Caller, request: Request) -> BoxFuture<'_, Reply> {
         async move {
             let mut position = None;
-            let result = self.run(from, request, &mut position).await;
+            let result = self.run(caller, request, &mut position).await;
             let token = self.node.read_token();
             let token = ReadToken { index: position.unwrap_or(token.index), ..token };
             Reply { leader: self.node.status().leader, token, result }

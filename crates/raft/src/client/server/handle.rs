@@ -1,8 +1,10 @@
 //! The handle contract of a [`Server`].
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
 use super::Server;
 use crate::engine::{Event, Status};
@@ -46,9 +48,10 @@ pub(super) trait AnyNode: Send + Sync {
     fn health(&self) -> Result<(), Unhealthy>;
     fn shutdown(&self) -> BoxFuture<'_, Stop>;
     fn stopped(&self) -> BoxFuture<'_, Stop>;
+    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
 }
 
-impl<H: Handle<Status = Status, Event = Event>> AnyNode for H {
+impl<H: Replicated<Status = Status, Event = Event>> AnyNode for H {
     fn status(&self) -> Status {
         Handle::status(self)
     }
@@ -71,5 +74,15 @@ impl<H: Handle<Status = Status, Event = Event>> AnyNode for H {
 
     fn stopped(&self) -> BoxFuture<'_, Stop> {
         Box::pin(Handle::stopped(self))
+    }
+
+    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {
+        Box::pin(Replicated::reserve_stop(self, time))
+    }
+}
+
+impl Replicated for Server {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.node.reserve_stop(time).await
     }
 }

@@ -43,10 +43,14 @@ impl State {
     }
 
     pub(crate) fn send_control(&mut self, to: NodeId, control: Control) {
+        self.outbox.push(self.control(to, control));
+    }
+
+    pub(crate) fn control(&self, to: NodeId, control: Control) -> EngineOutput {
         debug_assert_ne!(to, self.config.node, "a node handles its own requests without a message");
         let message = Box::new(ControlMessage { term: self.hard.term, store: self.store(), control });
         let envelope = Envelope(Contents::Control(self.header(to), message));
-        self.outbox.push(EngineOutput::Send { to, envelope });
+        EngineOutput::Send { to, envelope }
     }
 
     /// Reports a message that violates the protocol.

@@ -8,7 +8,7 @@ use super::{Verification, is_enforced};
 use crate::engine::ReadLevel;
 use crate::engine::state::State;
 use crate::entry::Index;
-use crate::envelope::{Comparison, Control, Repair};
+use crate::envelope::{Comparison, Control};
 
 impl Verification {
     pub(crate) fn start(&mut self, state: &State) {
@@ -34,7 +34,8 @@ impl Verification {
     #[cold]
     pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
         if let (Startup::Computing(index, agreed), Some((_, Some(own)))) = (self.startup, self.requested) {
-            let is_contradicted = own.is_some_and(|own| own.0 == agreed.0 && own != agreed);
+            // Another application version may explain a difference, but only a rebuild is sure to be right.
+            let is_contradicted = own.is_some_and(|own| own.1 != agreed.1);
             self.answered = own.map(|_| (index, is_contradicted));
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
         } else if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
@@ -55,7 +56,7 @@ impl Verification {
             Comparison::Agreed(index, digest)
                 if self.is_starting() && self.requested.is_some_and(|(at, _)| at == index) =>
             {
-                self.startup = Startup::Computing(index, digest);
+                (self.startup, state.dirty) = (Startup::Computing(index, digest), true);
             }
             Comparison::Running(0) => self.startup.leader_is_comparing(state.now),
             Comparison::Running(index) => {
@@ -85,8 +86,8 @@ impl Verification {
             .filter(|round| (round.term, round.index) == (state.term(), index));
         match decided.map(|round| round.verdict(state, node)) {
             Some(Verdict::Serve) => return self.send(state, node, Comparison::Passed(index)),
-            Some(Verdict::Contradicted) if running.is_none() && node != state.node() => {
-                return state.send_control(node, Control::Repair(Repair::Contradicted(index)));
+            Some(Verdict::Compare(agreed)) => {
+                return self.send(state, node, Comparison::Agreed(index, agreed));
             }
             Some(Verdict::Wait) => return self.send(state, node, Comparison::Running(0)),
             _ => self.waiting.insert(node, state.now),

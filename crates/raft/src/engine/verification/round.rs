@@ -9,7 +9,7 @@ use super::startup::patience;
 use crate::engine::state::State;
 use crate::entry::{Index, Term};
 
-/// An application version and a digest. States of different versions are not compared.
+/// An application version and a digest. Equal states of different versions may have different digests.
 pub(crate) type Digest = (u32, u64);
 
 #[derive(Clone, Debug)]
@@ -26,7 +26,8 @@ pub(super) struct Round {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Serve,
-    Contradicted,
+    /// A quorum has this digest. The node compares its own, because the one in the round may be from its previous process.
+    Compare(Digest),
     /// A voter that could decide may still be starting.
     Wait,
     /// Another round could decide.
@@ -46,8 +47,7 @@ impl Round {
                     .is_some_and(|peer| peer.is_reachable(state) && !peer.receives_snapshot())
         };
         match self.agreed(state) {
-            Some(agreed) if self.differing_from(agreed).any(|other| other == node) => Verdict::Contradicted,
-            Some(_) => Verdict::Serve,
+            Some(agreed) => Verdict::Compare(agreed),
             None if self.digests().count() > 1 && self.outliers(state.node()).is_empty() => Verdict::Serve,
             None if state.configuration().voters.keys().any(could_decide) => Verdict::Repeat,
             None if state.now.since(leadership.elected()) < patience(state) => Verdict::Wait,
@@ -68,16 +68,19 @@ impl Round {
             if node == state.node() { Some(state.store()) } else { state.leadership()?.peer(node)?.store }
         };
         let has_quorum = |digest: &Digest| {
-            state
-                .configuration()
-                .has_quorum(|node| store(node).filter(|_| self.digests.get(&node) == Some(&Some(*digest))))
+            state.configuration().has_quorum(|node| {
+                store(node).filter(|_| {
+                    self.digests.get(&node).copied().flatten().is_some_and(|own| own.1 == digest.1)
+                })
+            })
         };
         self.digests().map(|(_, digest)| digest).find(has_quorum)
     }
 
     pub(super) fn differing_from(&self, reference: Digest) -> impl Iterator<Item = NodeId> {
+        let is_comparable = move |version| self.digests().any(|(_, digest)| digest == (version, reference.1));
         self.digests()
-            .filter(move |(_, digest)| digest.0 == reference.0 && *digest != reference)
+            .filter(move |(_, digest)| digest.1 != reference.1 && is_comparable(digest.0))
             .map(|(node, _)| node)
     }
 
@@ -88,7 +91,7 @@ impl Round {
     /// The nodes that differ from the most common digest of their version. A tie goes to the leader.
     pub(super) fn outliers(&self, leader: NodeId) -> Vec<NodeId> {
         let digests = || self.digests();
-        let support = |of: Digest| digests().filter(|(_, digest)| *digest == of).count();
+        let support = |of: Digest| digests().filter(|(_, digest)| digest.1 == of.1).count();
         let reference = |version: u32| {
             let comparable = digests().filter(|(_, digest)| digest.0 == version);
             comparable

@@ -21,7 +21,7 @@ pub(super) enum Startup {
     /// The log has caught up to this index.
     Applying(Index),
     Asking(Requests),
-    /// A quorum has this digest at this index. The node's own was too late for the round, so it compares them itself.
+    /// A quorum has this digest at this index. The node compares its own, once that is computed.
     Computing(Index, Digest),
     #[default]
     Done,

@@ -1,0 +1,121 @@
+//! One request to one server, which must be of the client's cluster.
+//!
+//! An address can pass to another cluster, whose node may even have the same ID. So each request names the cluster, and the server
+//! compares that before it acts. Release 0.1.2 cannot, and the client compares its replies instead.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Outcome};
+use quorate_transport::{CallError, Message, Reason, StatusCode, Transport};
+use tokio::time::Instant;
+
+use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, Reply, Request};
+
+pub(super) struct Exchange {
+    group: u64,
+    known: Mutex<Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    cluster: Expected,
+    /// The servers that have recently rejected version 2.
+    old: BTreeMap<NodeId, Instant>,
+}
+
+impl Exchange {
+    pub(super) fn new(group: u64) -> Self {
+        Self { group, known: Mutex::default() }
+    }
+
+    pub(super) fn message(&self, request: &Request, expected: Option<Expected>) -> Message {
+        let protocol = if matches!(request, Request::Poll { .. }) { FEED_PROTOCOL } else { CLIENT_PROTOCOL };
+        Message::new(protocol, request.encode(expected)).on_channel(self.group)
+    }
+
+    pub(super) async fn call(
+        &self,
+        transport: &dyn Transport,
+        node: NodeId,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Reply, Failure> {
+        let send =
+            |request: &Request, expected| transport.call(node, self.message(request, expected).within(limit));
+        let receive = |result: Result<Bytes, CallError>, is_checked| {
+            self.verify(node, result.map_err(|error| self.failure(node, &error, limit))?, is_checked)
+        };
+        let expected = self.expected_of(node);
+        if let Some(cluster) = expected {
+            match send(request, expected).await {
+                Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
+                result => return receive(result, cluster.first.is_some()),
+            }
+        }
+        // Another cluster knows none of the sessions, but would carry these out.
+        if expected.is_some() || matches!(request, Request::Propose { once: None, .. } | Request::Admin(_)) {
+            receive(send(&Request::Route, None).await, false).map_err(|failure| match failure.code {
+                Code::InDoubt => Failure { code: Code::Elsewhere, ..failure },
+                _ => failure,
+            })?;
+            self.known().old.entry(node).or_insert_with(Instant::now);
+        }
+        receive(send(request, None).await, false)
+    }
+
+    fn expected_of(&self, node: NodeId) -> Option<Expected> {
+        let mut known = self.known();
+        known.old.retain(|_, since| since.elapsed() < OLD_FOR);
+        (!known.old.contains_key(&node)).then_some(known.cluster)
+    }
+
+    /// `is_checked` says whether the server was told which cluster to expect.
+    fn verify(&self, node: NodeId, reply: Bytes, is_checked: bool) -> Result<Reply, Failure> {
+        let reply = Reply::decode(reply)
+            .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))?;
+        // An instance that has committed nothing may not last.
+        let (mut known, theirs) = (self.known(), reply.token.instance.filter(|_| reply.token.index > 0));
+        let is_unknown = theirs.is_some() && !known.cluster.accepts(theirs);
+        if (is_unknown && !is_checked) || reply.result.as_ref().is_err_and(|it| it.code == Code::OtherCluster)
+        {
+            known.old.remove(&node);
+            return Err(Code::OtherCluster.because(format!(
+                "node {node} belongs to another cluster than this client first reached; to use that one, create a new client"
+            )));
+        }
+        if known.cluster.first.is_none() || (is_unknown && reply.result.is_ok()) {
+            known.cluster = Expected { first: known.cluster.first.or(theirs), latest: theirs };
+        }
+        Ok(reply)
+    }
+
+    fn failure(&self, node: NodeId, error: &CallError, limit: Duration) -> Failure {
+        let code = match error {
+            CallError::TooLarge { .. } => return Code::TooLarge.because(error),
+            CallError::NotSent(Reason::Closed) => Code::Closed,
+            CallError::NotSent(Reason::Full) => Code::Busy,
+            CallError::Remote(status) if status.code() == StatusCode::Overloaded => Code::Busy,
+            CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
+                let group = self.group;
+                return Code::Elsewhere
+                    .because(format!("node {node} serves no clients of group {group}; see `Node::serve`"));
+            }
+            CallError::DeadlineExceeded { sent: true } => {
+                return Code::InDoubt.because(format!("node {node} did not answer within {limit:.1?}"));
+            }
+            error if error.outcome() == Outcome::NotDone => Code::Elsewhere,
+            _ => Code::InDoubt,
+        };
+        code.because(format!("node {node}: {error}"))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How long until a server is asked again whether it was upgraded.
+const OLD_FOR: Duration = Duration::from_secs(30);

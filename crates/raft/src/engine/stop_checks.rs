@@ -1,0 +1,188 @@
+//! Whether the other voters could do without this node.
+//!
+//! The node asks them anew for each check, because a leader takes an election timeout to miss a voter. Each one that is ready
+//! syncs its disk and tells all others, which pass that on. So the check sees a stalled disk in an idle cluster, and two
+//! followers that could not elect a leader because they do not reach each other.
+//!
+//! A node that wants a reservation says that it is unready from before it asks. Of two, at least one therefore sees the other.
+
+mod survey;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::{NodeId, Time};
+
+use self::survey::{Survey, Voter};
+use super::admin::{CALLS_MAX, answer};
+use super::handshake::Sender;
+use super::membership;
+use super::state::State;
+use super::status::{Availability, Status};
+use crate::envelope::{Control, Obstacle, StopCheck};
+use crate::error::AdminError;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct StopChecks {
+    checks: Vec<Check>,
+    next_poll: Time,
+    reserved_until: Time,
+}
+
+#[derive(Clone, Debug)]
+struct Check {
+    id: u64,
+    number: u64,
+    reservation: Duration,
+    began: Time,
+    survey: Survey,
+}
+
+impl StopChecks {
+    #[inline]
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.checks.is_empty()).then_some(self.next_poll)
+    }
+
+    pub(super) fn reserve(&mut self, until: Time) {
+        self.reserved_until = self.reserved_until.max(until);
+    }
+
+    pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
+        if self.checks.len() >= CALLS_MAX {
+            return answer(state, id, Err(AdminError::Overloaded));
+        }
+        let check =
+            Check { id, number: state.unique(), reservation, began: state.now, survey: Survey::default() };
+        if let Some(result) = if is_removed { Some(Ok(())) } else { result_by_role(state) } {
+            return self.finish(state, &check, result);
+        }
+        if self.checks.is_empty() {
+            self.next_poll = state.now + state.config.election_timeout_min;
+        }
+        check.ask(state);
+        self.checks.push(check);
+    }
+
+    pub(super) fn check_deadline(&mut self, state: &mut State) {
+        if self.deadline().is_none_or(|deadline| deadline > state.now) {
+            return;
+        }
+        self.next_poll = state.now + state.config.election_timeout_min;
+        for check in std::mem::take(&mut self.checks) {
+            let end = check.began + state.config.election_timeout_max.saturating_mul(2);
+            if end <= state.now {
+                self.finish(state, &check, check.survey.result(state));
+            } else {
+                self.next_poll = self.next_poll.min(end);
+                check.ask(state);
+                self.checks.push(check);
+            }
+        }
+    }
+
+    #[cold]
+    pub(super) fn received(
+        &mut self,
+        state: &mut State,
+        own: &Status,
+        sender: &Sender,
+        number: u64,
+        step: StopCheck,
+    ) {
+        let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
+        match (step, at.map(|at| &mut self.checks[at].survey)) {
+            (StopCheck::Request, _) => self.reply(state, own, from, number),
+            (StopCheck::Ready { origin, .. }, _) if origin != state.node() => {
+                state.send_control(origin, Control::StopCheck(number, StopCheck::Heard(from)));
+            }
+            (StopCheck::Ready { leader, version, .. }, Some(survey)) => {
+                survey.answered(from, Ok(Voter { store: sender.store, term: sender.term, leader, version }));
+            }
+            (StopCheck::Unready(obstacle), Some(survey)) => survey.answered(from, Err(obstacle)),
+            (StopCheck::Heard(node), Some(survey)) => survey.delivered(node, from),
+            (_, None) => {}
+        }
+        let Some(at) = at else { return };
+        let result = self.checks[at].survey.result(state);
+        // The lower ID goes first.
+        let yields = step == StopCheck::Unready(Obstacle::Reserving)
+            && from < state.node()
+            && self.checks[at].reserves();
+        if result.is_ok() || yields {
+            let check = self.checks.remove(at);
+            self.finish(state, &check, result.map_err(|_| format!("node {from} is about to stop")));
+        }
+    }
+
+    fn reply(&self, state: &mut State, own: &Status, origin: NodeId, number: u64) {
+        let version = state.configuration().version;
+        let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log && !own.is_disputed;
+        let obstacle = match own.leader.filter(|_| is_healthy) {
+            _ if state.now < self.reserved_until => Obstacle::Stopping,
+            _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,
+            None => Obstacle::Unhealthy,
+            Some(_) if version > own.commit => Obstacle::Changing,
+            Some(leader) => {
+                state.rewrite_hard_state();
+                let mut receivers = other_voters(state);
+                receivers.insert(origin);
+                for to in receivers {
+                    let ready = Control::StopCheck(number, StopCheck::Ready { origin, leader, version });
+                    state.outbox.push_after_sync(state.control(to, ready));
+                }
+                return;
+            }
+        };
+        state.send_control(origin, Control::StopCheck(number, StopCheck::Unready(obstacle)));
+    }
+
+    fn finish(&mut self, state: &mut State, check: &Check, result: Result<(), String>) {
+        if result.is_ok() {
+            self.reserve(state.now + check.reservation);
+        }
+        let members = |()| membership::report(state).members(state.leader());
+        answer(state, check.id, result.map(members).map_err(AdminError::UnsafeToStop));
+    }
+}
+
+impl Check {
+    fn reserves(&self) -> bool {
+        !self.reservation.is_zero()
+    }
+
+    fn ask(&self, state: &mut State) {
+        for voter in other_voters(state) {
+            state.send_control(voter, Control::StopCheck(self.number, StopCheck::Request));
+        }
+    }
+}
+
+/// The answer, if it does not depend on the other voters. A learner gets no vote before it has stored the pending change.
+fn result_by_role(state: &State) -> Option<Result<(), String>> {
+    let current = state.configuration();
+    let votes = state.has_vote_in(current) || state.has_vote_in(state.log.committed_configuration());
+    let is_changing = current.members.get(state.node()).is_some_and(|own| own.pending.is_some());
+    let other = |node| current.voters.get(node).copied().flatten().filter(|_| node != state.node());
+    let reason = match votes {
+        false if is_changing => "this node is in an unfinished membership change",
+        false => return Some(Ok(())),
+        true if current.is_format_1() => "the cluster uses format 1, in which the voters cannot be asked",
+        true if !current.is_joint() && !current.has_quorum(other) => {
+            "the other voters are too few for a majority; add one"
+        }
+        true => return None,
+    };
+    Some(Err(reason.to_owned()))
+}
+
+fn other_voters(state: &State) -> BTreeSet<NodeId> {
+    let current = state.configuration();
+    current
+        .voters
+        .keys()
+        .chain(current.outgoing.keys())
+        .copied()
+        .filter(|node| *node != state.node())
+        .collect()
+}
