@@ -13,9 +13,12 @@ pub(crate) struct Arguments {
     /// A name that resolves to the members, or addresses separated by commas
     #[arg(long, global = true, env = "QUORATE_SEED_ADDRESS", value_name = "HOST:PORT")]
     pub(crate) seed: Option<String>,
-    /// The cluster ID of the members' endpoints, in hexadecimal
-    #[arg(long, global = true, env = "QUORATE_CLUSTER", default_value = "1", value_name = "ID")]
-    pub(crate) cluster: ClusterId,
+    /// The cluster's name
+    #[arg(long, global = true, env = "QUORATE_CLUSTER_NAME", value_parser = name)]
+    pub(crate) name: Option<ClusterId>,
+    /// The ID of a cluster without a name, in hexadecimal; by default, 1. With --name, the ID in the certificates, if that is another
+    #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "ID")]
+    pub(crate) cluster: Option<ClusterId>,
     /// The Raft group
     #[arg(long, global = true, default_value_t = 0)]
     pub(crate) group: u64,
@@ -36,11 +39,11 @@ pub(crate) struct Arguments {
 #[derive(Args)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsArguments {
-    /// A file with the cluster's shared secret. Without one, QUORATE_SECRET is used if it is set
+    /// A file with a client's secret, or the cluster's. Without one, QUORATE_SECRET is used if it is set
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
     pub(crate) secret_file: Option<PathBuf>,
     /// This program's certificate chain, in PEM
-    #[arg(long, global = true, value_name = "FILE", requires_all = ["key", "roots", "id"])]
+    #[arg(long, global = true, value_name = "FILE", requires_all = ["key", "roots"])]
     pub(crate) certificate: Option<PathBuf>,
     /// The certificate's private key, in PEM
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
@@ -48,7 +51,7 @@ pub(crate) struct TlsArguments {
     /// The trusted roots, in PEM
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     pub(crate) roots: Option<PathBuf>,
-    /// The node ID that the certificate names. No running node may have it
+    /// The node ID that the certificate names, unless it is a client's. No running node may have it
     #[arg(long, global = true, requires = "certificate")]
     pub(crate) id: Option<NodeId>,
 }
@@ -91,6 +94,17 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Make a copy of a node's directory the only voter of a new cluster, beside the original
+    Clone {
+        #[command(flatten)]
+        source: Source,
+        /// The new cluster's name
+        #[arg(value_parser = name)]
+        new_name: ClusterId,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 #[derive(Args)]
@@ -108,6 +122,17 @@ pub(crate) enum Command {
     Members,
     /// Ask each member whether it may serve. It needs no leader
     Health,
+    /// Ask a member whether the cluster would keep working without it
+    SafeToStop {
+        /// The member
+        node: NodeId,
+        /// How long to keep asking while the answer is no
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        wait: Duration,
+        /// After a yes, how long the other members count it as stopped
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        reserve: Duration,
+    },
     /// Add, remove or move members in one change, and wait until it is complete
     Change(ChangeArguments),
     /// Make a voter the leader
@@ -147,6 +172,10 @@ pub(crate) struct ChangeArguments {
     pub(crate) if_version: Option<u64>,
 }
 
+fn name(text: &str) -> Result<ClusterId, String> {
+    ClusterId::from_name(text).map_err(|error| error.to_string())
+}
+
 fn member(text: &str) -> Result<(NodeId, String), String> {
     let (id, address) = text.split_once('=').unwrap_or((text, ""));
     Ok((id.parse().map_err(|error| format!("{error}; write it as 4=db4:7000"))?, address.to_owned()))
@@ -158,12 +187,13 @@ fn moved(text: &str) -> Result<(NodeId, String), String> {
         .ok_or("it needs an address, as in 4=db4:7000".into())
 }
 
-const STATUSES: &str = "Exit status: 0 done; 1 not done, or unhealthy; 2 wrong usage; 3 outcome unknown.
+const STATUSES: &str =
+    "Exit status: 0 done; 1 not done, unhealthy or not safe; 2 wrong usage; 3 outcome unknown.
 For files: 4 damaged; 5 newer format; 6 wrong path; 7 I/O error; 8 in use; 9 a database was not checked.";
 
 impl Command {
     /// Whether it changes the cluster.
     pub(crate) fn has_effect(&self) -> bool {
-        !matches!(self, Self::Members | Self::Health | Self::Backup { .. })
+        !matches!(self, Self::Members | Self::Health | Self::SafeToStop { .. } | Self::Backup { .. })
     }
 }

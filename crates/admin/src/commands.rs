@@ -1,16 +1,18 @@
 //! Runs each command and describes its result.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_raft::NodeId;
-use quorate_raft::client::{Admin, MemberHealth};
+use quorate_raft::client::{Admin, ClientError, MemberHealth};
 use quorate_raft::members::{Change, Member, Members};
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use crate::Failure;
 use crate::arguments::{ChangeArguments, Command};
-use crate::output::{Report, or_dash, table, with_progress};
+use crate::output::{Report, or_dash, printable, table, with_progress};
 
 pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Failure> {
     match command {
@@ -20,6 +22,7 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
         Command::Health => {
             Ok(health(&with_progress(admin.health(), async || "asking the members".into()).await?))
         }
+        Command::SafeToStop { node, wait, reserve } => safe_to_stop(admin, *node, *wait, *reserve).await,
         Command::Change(steps) => change(admin, steps).await,
         Command::Transfer { node } => {
             with_progress(admin.transfer_leadership(*node), async || format!("handing over to node {node}"))
@@ -75,11 +78,47 @@ fn health(members: &[MemberHealth]) -> Report {
         })
     };
     let is_healthy = members.iter().all(|member| member.problem.is_none());
+    let tolerance =
+        members.iter().filter(|it| it.is_leader).max_by_key(|it| it.term).and_then(|it| it.fault_tolerance);
     Report {
         text: table(["ID", "ADDRESS", "ROLE", "TERM", "APPLIED", "HEALTH"], members.iter().map(row)),
-        json: json!({ "healthy": is_healthy, "members": Value::from_iter(members.iter().map(object)) }),
+        json: json!({
+            "healthy": is_healthy, "fault_tolerance": tolerance, "members": Value::from_iter(members.iter().map(object)),
+        }),
         status: (!is_healthy).into(),
     }
+}
+
+async fn safe_to_stop(
+    admin: &Admin,
+    node: NodeId,
+    wait: Duration,
+    reserve: Duration,
+) -> Result<Report, Failure> {
+    let (start, progress) = (Instant::now(), RefCell::new(format!("asking node {node}")));
+    let may_pass =
+        |error: &ClientError| error.is_transient() || matches!(error, ClientError::UnsafeToStop(_));
+    let ask = async {
+        loop {
+            match admin.reserve_stop(node, reserve).await {
+                Err(error) if may_pass(&error) && start.elapsed() < wait => {
+                    progress.replace(error.to_string())
+                }
+                Err(ClientError::UnsafeToStop(why)) => return Ok(Some(why.reason().to_owned())),
+                result => return result.map(|()| None),
+            };
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let reason = with_progress(ask, async || progress.borrow().clone()).await?;
+    Ok(Report {
+        text: match &reason {
+            Some(reason) => format!("node {node} is not safe to stop: {}\n", printable(reason)),
+            None => format!("node {node} is safe to stop\n"),
+        },
+        json: json!({ "id": id(node), "safe": reason.is_none(), "reason": reason }),
+        status: reason.is_some().into(),
+    })
 }
 
 async fn change(admin: &Admin, steps: &ChangeArguments) -> Result<Report, Failure> {
@@ -149,3 +188,5 @@ fn role(member: &Member, is_leader: bool) -> String {
 fn id(node: NodeId) -> String {
     node.to_string()
 }
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);

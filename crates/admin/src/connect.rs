@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_net::Endpoint;
+use quorate_net::{ClusterId, Endpoint};
 use quorate_raft::client::{Admin, ClientConfig, Servers};
 
 use crate::Failure;
@@ -14,36 +14,42 @@ pub(crate) fn connect(arguments: &Arguments) -> Result<Admin, Failure> {
         .as_ref()
         .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
     let config = ClientConfig::default().with_group(arguments.group).with_timeout(arguments.timeout);
-    Ok(Admin::connect(Servers::from_seed(Arc::new(endpoint(arguments)?), seed)?, config)?)
+    let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
+    Ok(Admin::connect(Servers::from_seed(Arc::new(endpoint(cluster, arguments)?), seed)?, config)?)
 }
 
 #[cfg(not(feature = "tls"))]
-fn endpoint(arguments: &Arguments) -> Result<Endpoint, Failure> {
-    Ok(Endpoint::client(arguments.cluster)?)
+fn endpoint(cluster: ClusterId, _: &Arguments) -> Result<Endpoint, Failure> {
+    Ok(Endpoint::client(cluster)?)
 }
 
 #[cfg(feature = "tls")]
-fn endpoint(Arguments { cluster, tls, .. }: &Arguments) -> Result<Endpoint, Failure> {
+fn endpoint(
+    cluster: ClusterId,
+    Arguments { cluster: certified, tls, .. }: &Arguments,
+) -> Result<Endpoint, Failure> {
     use std::env::{self, VarError};
 
     use quorate_net::tls::{ClusterNames, Secret, Tls, TlsConfig, TlsMaterial};
     use quorate_net::{Names, SystemResolver, Tcp};
 
-    if let (Some(certificate), Some(key), Some(roots), Some(id)) =
-        (&tls.certificate, &tls.key, &tls.roots, tls.id)
+    if let (Some(certificate), Some(key), Some(roots), id) = (&tls.certificate, &tls.key, &tls.roots, tls.id)
     {
         let material = TlsMaterial::from_files(certificate, key, roots)?;
-        let tls = Tls::new(ClusterNames(*cluster), material, TlsConfig::default())?;
-        return Ok(
-            Endpoint::builder(*cluster, id).start_client(Names::new(tls.connector(Tcp), SystemResolver))?
-        );
+        let tls = Tls::new(ClusterNames(certified.unwrap_or(cluster)), material, TlsConfig::default())?;
+        return Ok(match id {
+            Some(id) => {
+                Endpoint::builder(cluster, id).start_client(Names::new(tls.connector(Tcp), SystemResolver))?
+            }
+            None => Endpoint::client_tls(cluster, &tls)?,
+        });
     }
     let secret = match (&tls.secret_file, env::var("QUORATE_SECRET")) {
         (Some(path), _) => std::fs::read_to_string(path).map_err(|error| {
             format!("cannot read the secret in {} as UTF-8 text: {error}", path.display())
         })?,
-        (None, Err(VarError::NotPresent)) => return Ok(Endpoint::client(*cluster)?),
+        (None, Err(VarError::NotPresent)) => return Ok(Endpoint::client(cluster)?),
         (None, secret) => secret.map_err(|_| "QUORATE_SECRET is not UTF-8 text")?,
     };
-    Ok(Endpoint::client_tls(*cluster, &Tls::with_secret(&Secret::new(secret)?)?)?)
+    Ok(Endpoint::client_tls(cluster, &Tls::with_secret(&Secret::new(secret)?)?)?)
 }

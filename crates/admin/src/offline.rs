@@ -24,6 +24,9 @@ pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCo
         OfflineCommand::Restore { backup, directory, node, yes } => {
             (change::restore(backup, directory, group, *node, *yes), true)
         }
+        OfflineCommand::Clone { source, new_name, yes } => {
+            (change::clone(source, group, *new_name, *yes), true)
+        }
         OfflineCommand::Recover { source, node, yes } => (change::recover(source, group, *node, *yes), true),
     };
     result.unwrap_or_else(Problem::report).print(as_json, if has_effect { 3 } else { 1 })

@@ -1,12 +1,13 @@
-//! `restore` and `recover`: each verifies, says what would be lost, asks, and only then writes.
+//! `restore`, `recover` and `clone`: each verifies, says what would be lost, asks, and only then writes.
 
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
+use quorate_net::ClusterId;
 use quorate_raft::error::Outcome;
 use quorate_raft::recovery::offline::{Replica, restore_file};
-use quorate_raft::recovery::{RecoveryError, force_recover};
+use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
 use quorate_raft::storage::EntryId;
 use quorate_raft::{Log, NodeId};
 use quorate_wal::{Directory, Disk};
@@ -62,6 +63,7 @@ pub(super) fn restore(
         format!("All writes after entry {last}, where the backup ends, are lost."),
         "The old members cannot rejoin with their data. An on-disk state machine needs a new database."
             .to_owned(),
+        STOP_OTHERS.to_owned(),
     ];
     // `Log::open` looks for these, so that a node does not start empty by mistake.
     let (marker, finished) = (log.join(format!("{RESTORING}{group}")), log.join("raft-restored"));
@@ -120,17 +122,64 @@ pub(super) fn recover(
     if findings.groups.len() > 1 {
         effects.push("The log's other groups stay as they are. Recover each with --group.".to_owned());
     }
+    effects.push(STOP_OTHERS.to_owned());
     let mut warnings = warnings(&findings, Some(group));
     warnings
         .extend(findings.problems.iter().map(|problem| format!("database not checked: {}", problem.message)));
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
     Ok(plan.carry_out(yes, Some(findings), |disk, _| {
-        let log = open(&disk)?.group(group);
-        if !Replica::read(log.group(group), false)?.has_same_log(&replica) {
-            return Err(Kind::InUse.because("the log has changed since it was verified"));
-        }
+        let log = unchanged(&open(&disk)?, group, &replica)?;
         force_recover(log, node).map_err(failed)
     }))
+}
+
+/// It covers all groups, because they share the node's transport and so its name. A repeat finishes an interrupted one.
+pub(super) fn clone(
+    source: &Source,
+    store_group: u64,
+    name: ClusterId,
+    yes: bool,
+) -> Result<Report, Problem> {
+    let findings = Findings::of(source, store_group, true)?;
+    findings.fault().map_or(Ok(()), Err)?;
+    if findings.groups.values().any(|replica| replica.store_tag != 0) {
+        return Err(
+            Kind::Refused.because("a node of quorate-sharded holds only a part of its cluster's data")
+        );
+    }
+    let mut groups = findings.groups.clone();
+    groups.retain(|_, it| it.last.index > 0 && (it.name != Some(name) || it.is_ahead_of_log));
+    let Some((&group, &Replica { node, last, .. })) = groups.first_key_value() else {
+        return Err(Kind::Refused
+            .because("the log is empty or has that name already")
+            .remedy("choose another name or copy"));
+    };
+    let node = node.ok_or_else(|| {
+        Kind::Refused.because("the log does not record its node's ID").remedy("upgrade the node first")
+    })?;
+    let effects = vec![
+        format!(
+            "All its groups get the new name (ID {name}), and cannot rejoin the original. Use it only on a copy."
+        ),
+        format!("The data ends at entry {last}. Entries that were never acknowledged become committed."),
+        "The new cluster's other nodes must start empty.".to_owned(),
+    ];
+    let plan =
+        Plan { log: findings.log.clone(), group, node, last, effects, warnings: warnings(&findings, None) };
+    Ok(plan.carry_out(yes, Some(findings), |disk, _| {
+        let log = open(&disk)?;
+        for (group, replica) in groups {
+            clone_as(unchanged(&log, group, &replica)?, node, name).map_err(failed)?;
+        }
+        Ok(last)
+    }))
+}
+
+fn unchanged(log: &Log, group: u64, verified: &Replica) -> Result<Log, Problem> {
+    match Replica::read(log.group(group), false)?.has_same_log(verified) {
+        true => Ok(log.group(group)),
+        false => Err(Kind::InUse.because("the log has changed since it was verified")),
+    }
 }
 
 struct Plan {
@@ -155,7 +204,7 @@ impl Plan {
         eprintln!(
             "This makes node {node} the only voter of a new cluster, in group {group} of the log in {place}."
         );
-        eprint!("{}\nStop all other members first.\n{}", effects.join("\n"), warning_lines(&warnings));
+        eprint!("{}\n{}", effects.join("\n"), warning_lines(&warnings));
         let written = if yes || is_confirmed() {
             drop(findings);
             Progress::during("writing", &log, |progress| {
@@ -206,3 +255,4 @@ fn failed(error: RecoveryError) -> Problem {
 }
 
 const MOVE_AWAY: &str = "move the old log and database away, or restore into a new directory";
+const STOP_OTHERS: &str = "Stop all other members first.";

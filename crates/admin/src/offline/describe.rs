@@ -122,6 +122,7 @@ fn group_json((group, replica): (&u64, &Replica)) -> Value {
     );
     json!({
         "group": group, "node": replica.node.map(|node| node.to_string()), "instance": hex(replica.instance),
+        "cluster": replica.name.map(|id| id.to_string()),
         "term": replica.term, "last": entry(replica.last), "snapshot": replica.snapshot.map(entry),
         "role": role(replica.is_voter), "quarantined": replica.is_quarantined, "rebuilding": replica.is_rebuilding,
         "fenced": replica.is_fenced, "needs_database": replica.needs_database, "members": Value::from_iter(members),
