@@ -113,5 +113,5 @@ pub(crate) fn backoff() -> Backoff {
 }
 
 pub(crate) fn jittered(first: Duration, longest: Duration) -> Backoff {
-    Backoff::new(first, longest, Jitter::Equal, Rng::from_seed(getrandom::u64().unwrap_or_default()))
+    Backoff::new(first, longest, Jitter::Equal, Rng::from_seed(crate::provider::random().unwrap_or_default()))
 }

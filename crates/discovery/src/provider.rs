@@ -101,7 +101,7 @@ impl Lease {
     ///
     /// As for [`Discovery::register`](crate::Discovery::register).
     pub fn new(service: &str, instance: Instance, ttl: Duration) -> Result<Self, Error> {
-        let token = (getrandom::u64().map_err(Error::unavailable)? >> 1).max(1);
+        let token = (random().map_err(Error::unavailable)? >> 1).max(1);
         let lease = Self { token, service: service.to_owned(), instance, ttl };
         lease.validate()?;
         Ok(lease)
@@ -123,4 +123,9 @@ impl Lease {
         }
         self.instance.validate()
     }
+}
+
+/// 64 bits from the operating system, or from the seed of a simulation.
+pub(crate) fn random() -> Result<u64, getrandom::Error> {
+    quorate_driver::simulation::random().map_or_else(getrandom::u64, Ok)
 }

@@ -75,7 +75,7 @@ fn list(known: &BTreeMap<NodeId, Member>, members: &Members, service: &str) -> V
 /// Whether another member answers. A transport's refusal of an unknown protocol is an answer too.
 async fn reaches_any(node: &Node, members: &Members) -> bool {
     let mut peers = members.ids();
-    let first = getrandom::u32().unwrap_or_default() as usize % peers.len().max(1);
+    let first = crate::provider::random().unwrap_or_default() as usize % peers.len().max(1);
     peers.rotate_left(first);
     peers.retain(|peer| *peer != node.membership.id());
     let answers = stream::iter(peers)

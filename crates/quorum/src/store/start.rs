@@ -267,7 +267,11 @@ impl Builder {
         let replicas_max = (1..=crate::View::REPLICAS_MAX)
             .rfind(|replicas| config.message_bytes_max(*replicas) <= transport.body_max())
             .unwrap_or(0);
-        let draw = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
+        let draw = || {
+            quorate_driver::simulation::random()
+                .map_or_else(getrandom::u64, Ok)
+                .map_err(|error| StartError::Random(error.to_string()))
+        };
         let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
         core.addresses().0.append(&mut addresses.0);

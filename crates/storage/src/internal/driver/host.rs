@@ -87,7 +87,9 @@ pub async fn open<R: Send + 'static, C>(
 ) -> Result<(C, Box<dyn Storage>), StartError> {
     check_node(transport, node)?;
     fit(transport, limits)?;
-    let boot = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
+    let boot = quorate_driver::simulation::random()
+        .map_or_else(getrandom::u64, Ok)
+        .map_err(|error| StartError::Random(error.to_string()))?;
     let opened = async {
         let (recovered, storage) = recover(storage.blocks(), move || Ok((read(&storage)?, storage))).await?;
         Ok((new(recovered, BootId::new(boot))?, Box::new(storage) as Box<dyn Storage>))
