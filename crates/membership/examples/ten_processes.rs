@@ -18,7 +18,8 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// One member. It prints each snapshot, and leaves when its standard input closes.
 async fn member(id: NodeId, seed: Option<String>) -> Result<()> {
-    let endpoint = Arc::new(Endpoint::builder(ClusterId::new(1), id).bind("127.0.0.1:0").await?);
+    let endpoint =
+        Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id).bind("127.0.0.1:0").await?);
     println!("listening {}", endpoint.local_addr());
 
     let config = Config::default().with_seeds(seed).with_probe_interval(Duration::from_millis(200));

@@ -18,7 +18,7 @@ impl Handler for Greeter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (cluster, greet) = (ClusterId::new(1), ProtocolId::USER);
+    let (cluster, greet) = (ClusterId::from_name("example")?, ProtocolId::USER);
     let two = Endpoint::builder(cluster, NodeId::new(2)).bind("127.0.0.1:0").await?;
     let _greeting = two.register(greet, Arc::new(Greeter))?;
     let one = Endpoint::builder(cluster, NodeId::new(1)).peer(NodeId::new(2), two.local_addr());

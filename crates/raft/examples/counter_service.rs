@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_net::Endpoint;
+use quorate_net::{ClusterId, Endpoint};
 use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 
 const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102"), (3, "127.0.0.1:7103")];
@@ -24,7 +24,8 @@ impl SerdeStateMachine for Counter {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("usage: counter_service ID")?.parse()?;
     let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
-    let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(address).await?);
+    let transport =
+        Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
     let log = Log::open(format!("counter-{id}"))?;
     let node = Node::start(Config::new(id).members(MEMBERS), log, Counter(0), transport).await?;
     loop {

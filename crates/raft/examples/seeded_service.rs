@@ -1,9 +1,10 @@
 //! A replicated counter whose processes are identical. Each needs `SEED`, a name that resolves to all of them, and `SECRET`.
+//! Set `CLUSTER` to the deployment's name.
 
 use std::env::var;
 
-use quorate_net::Endpoint;
 use quorate_net::tls::{Secret, Tls};
+use quorate_net::{ClusterId, Endpoint};
 use quorate_raft::seed::Autopilot;
 use quorate_raft::{ApplyContext, Config, Handle, Log, Node, Seed, SerdeStateMachine};
 
@@ -24,7 +25,8 @@ impl SerdeStateMachine for Counter {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (log, tls) = (Log::open("data")?, Tls::with_secret(&Secret::new(var("SECRET")?)?)?);
     let (id, listen) = (log.node_id()?, var("LISTEN").unwrap_or("0.0.0.0:7000".to_owned()));
-    let endpoint = Endpoint::builder(1.into(), id).bind_tls(&listen, &tls).await?;
+    let cluster = var("CLUSTER").map_or(Ok(ClusterId::new(1)), ClusterId::from_name)?;
+    let endpoint = Endpoint::builder(cluster, id).bind_tls(&listen, &tls).await?;
     let config = Config::new(id).seed(Seed::new(var("SEED")?, 3).with_autopilot(Autopilot::default()));
     let node = Node::start(config, log, Counter(0), std::sync::Arc::new(endpoint)).await?;
     while tokio::time::timeout(std::time::Duration::from_secs(1), Handle::stopped(&node)).await.is_err() {

@@ -22,6 +22,7 @@ pub mod clients {}
 
 /// [operations]: crate::manual::operations
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
+/// [restart]: crate::manual::operations#restart-a-node
 ///
 #[doc = include_str!("../docs/deployment.md")]
 pub mod deployment {}

@@ -6,7 +6,7 @@ mod store;
 use std::error::Error;
 use std::sync::Arc;
 
-use quorate_net::Endpoint;
+use quorate_net::{ClusterId, Endpoint};
 use quorate_raft::state_machine::OnDisk;
 use quorate_raft::{Config, Log, Node};
 use tokio::task::block_in_place;
@@ -19,7 +19,8 @@ const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7111"), (2, "127.0.0.1:7112"),
 async fn main() -> Result<(), Box<dyn Error>> {
     let id: u64 = std::env::args().nth(1).ok_or("usage: redb_store ID")?.parse()?;
     let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
-    let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(address).await?);
+    let transport =
+        Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
     let log = Log::open(format!("store-{id}/log"))?;
     let store = OnDisk::new(Store::open(format!("store-{id}/state.redb"), 64 << 20)?);
     let mut config = Config::new(id).members(MEMBERS);
