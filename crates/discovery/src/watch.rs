@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use quorate_driver::handle::{self, Events, Handle, Observer, Stop, Task, Unhealthy};
+use quorate_driver::simulation::in_order;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -94,7 +95,7 @@ impl Watch {
         status.mark_changed();
         let changes = stream::unfold((status, None::<Snapshot>), |(mut status, last)| async move {
             loop {
-                status.changed().await.ok()?;
+                in_order(status.changed()).await.ok()?;
                 let snapshot = status.borrow_and_update().snapshot.clone();
                 // The status also changes with its error, which leaves the list in place.
                 let is_new = |new: &Snapshot| last.as_ref().is_none_or(|last| !Arc::ptr_eq(&last.0, &new.0));
@@ -107,7 +108,7 @@ impl Watch {
         let (work, mut shutdown) = (Arc::clone(&task), is_shut_down.subscribe());
         let end = stream::once(async move {
             if matches!(work.stopped().await, Stop::Failed(_)) {
-                let _ = shutdown.wait_for(|is_shut_down| *is_shut_down).await;
+                let _ = in_order(shutdown.wait_for(|is_shut_down| *is_shut_down)).await;
             }
         });
         let changes = changes.chain(end.filter_map(|()| std::future::ready(None)));

@@ -6,6 +6,7 @@ use futures_util::future;
 use tokio::sync::{oneshot, watch};
 
 use crate::handle::{Events, Stop, Unhealthy, Watch, running};
+use crate::simulation::in_order;
 use crate::{Error, Host, Inbox, StopReason};
 
 /// The handle of a running event loop, from [`Builder::start`](crate::Builder::start).
@@ -71,7 +72,7 @@ impl<H: Host> Driver<H> {
     /// Dropping the future has no effect.
     pub async fn stopped(&self) -> StopReason<H::Error> {
         let mut stopped = self.stopped.clone();
-        let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        let reason = in_order(stopped.wait_for(Option::is_some)).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or(StopReason::Runtime)
     }
 

@@ -6,6 +6,7 @@ use quorate_core::Core;
 use tokio::sync::watch;
 
 use crate::host::Input;
+use crate::simulation::in_order;
 use crate::{Error, Host, StopReason};
 
 /// A driver's input queues, for the network and for background tasks.
@@ -167,7 +168,7 @@ impl<H: Host> Inbox<H> {
     /// Waits until [`is_transport_closed`](Self::is_transport_closed), which may never happen.
     pub(crate) async fn transport_closed(self) {
         let mut is_closed = self.lock().is_transport_closed.clone();
-        let _ = is_closed.wait_for(|is_closed| *is_closed).await;
+        let _ = in_order(is_closed.wait_for(|is_closed| *is_closed)).await;
         if !self.is_transport_closed() {
             std::future::pending().await
         }

@@ -15,14 +15,17 @@
 //! ```
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, SystemTime};
 
 use quorate_core::Rng;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 /// Keeps the current thread in a simulation until it is dropped.
@@ -37,12 +40,55 @@ pub struct Entered {
 struct Simulation {
     rng: Rng,
     began: Instant,
-    waiters: Arc<Waiters>,
+    waits: u64,
+    woken: Woken,
+    stall: Option<DiskStall>,
 }
 
-/// Wakes tasks in the order in which they began to wait.
-#[derive(Debug, Default)]
-struct Waiters(Mutex<Vec<Waker>>);
+/// Stalls the storage of simulated drivers. A blocked thread would keep the run from replaying. Clones share the switch.
+#[derive(Clone, Debug, Default)]
+pub struct DiskStall(Arc<AtomicBool>);
+
+impl DiskStall {
+    /// Awaits `start`. In a simulation, the drivers that it starts follow this switch, unless their storage runs on a thread.
+    pub async fn scope<F: Future>(&self, start: F) -> F::Output {
+        let mut start = pin!(start);
+        poll_fn(|cx| {
+            let outer = with(|simulation| simulation.stall.replace(self.clone())).flatten();
+            let poll = start.as_mut().poll(cx);
+            with(|simulation| simulation.stall = outer);
+            poll
+        })
+        .await
+    }
+
+    /// While it is on, the drivers hold their storage jobs. Each runs them in its first turn afterwards.
+    pub fn set(&self, is_stalled: bool) {
+        self.0.store(is_stalled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn current() -> Option<Self> {
+        with(|simulation| simulation.stall.clone()).flatten()
+    }
+}
+
+/// The waits that have just been woken, by their numbers.
+type Woken = Arc<Mutex<BTreeMap<u64, Waker>>>;
+
+/// Defers a wake-up to a new task, by which time the channel has woken its other receivers too.
+struct Waiter {
+    number: u64,
+    task: Waker,
+    woken: Woken,
+    runtime: Handle,
+}
+
+/// Wakes the waits in order when it is dropped, so also if its runtime has stopped.
+struct Batch(Woken);
 
 thread_local! {
     static CURRENT: RefCell<Option<Simulation>> = const { RefCell::new(None) };
@@ -50,7 +96,13 @@ thread_local! {
 
 /// Enters a simulation. Call it inside a single-threaded runtime whose clock is paused.
 pub fn enter(seed: u64) -> Entered {
-    let simulation = Simulation { rng: Rng::from_seed(seed), began: Instant::now(), waiters: Arc::default() };
+    let simulation = Simulation {
+        rng: Rng::from_seed(seed),
+        began: Instant::now(),
+        waits: 0,
+        woken: Arc::default(),
+        stall: None,
+    };
     Entered { outer: CURRENT.replace(Some(simulation)), thread_bound: PhantomData }
 }
 
@@ -75,11 +127,20 @@ pub fn wall_clock() -> Option<SystemTime> {
 pub async fn in_order<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     poll_fn(|cx| {
-        let Some(waiters) = with(|simulation| Arc::clone(&simulation.waiters)) else {
-            return future.as_mut().poll(cx);
-        };
-        waiters.add(cx.waker());
-        future.as_mut().poll(&mut Context::from_waker(&waiters.into()))
+        let waiter = with(|simulation| {
+            simulation.waits += 1;
+            let (number, woken) = (simulation.waits, Arc::clone(&simulation.woken));
+            Some(Arc::new(Waiter {
+                number,
+                task: cx.waker().clone(),
+                woken,
+                runtime: Handle::try_current().ok()?,
+            }))
+        });
+        match waiter.flatten() {
+            Some(waiter) => future.as_mut().poll(&mut Context::from_waker(&waiter.into())),
+            None => future.as_mut().poll(cx),
+        }
     })
     .await
 }
@@ -90,23 +151,22 @@ impl Drop for Entered {
     }
 }
 
-impl Waiters {
-    fn add(&self, waker: &Waker) {
-        let mut wakers = self.lock();
-        if !wakers.iter().any(|known| known.will_wake(waker)) {
-            wakers.push(waker.clone());
+impl Wake for Waiter {
+    fn wake(self: Arc<Self>) {
+        let mut woken = self.woken.lock().unwrap_or_else(PoisonError::into_inner);
+        let batch = woken.is_empty().then(|| Batch(Arc::clone(&self.woken)));
+        woken.insert(self.number, self.task.clone());
+        drop(woken);
+        if let Some(batch) = batch {
+            self.runtime.spawn(async { drop(batch) });
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Wake for Waiters {
-    fn wake(self: Arc<Self>) {
-        let wakers = std::mem::take(&mut *self.lock());
-        wakers.into_iter().for_each(Waker::wake);
+impl Drop for Batch {
+    fn drop(&mut self) {
+        let woken = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        woken.into_values().for_each(Waker::wake);
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 
 use crate::error::catch_panic;
 use crate::host::Input;
+use crate::simulation::DiskStall;
 use crate::{Host, Inbox, StopReason};
 
 /// Runs a host's storage jobs in batches, so that writes can share a sync (group commit).
@@ -94,6 +95,8 @@ impl<H: Host<Job = Infallible>> Storage<H> for () {
 /// Runs a storage on the driver's task or on the blocking pool.
 pub(crate) enum Worker<H: Host, S> {
     Inline(S),
+    /// Inline, with the jobs that a stall holds.
+    Simulated(S, DiskStall, Vec<H::Job>),
     Pool(Arc<Pool<H, S>>),
 }
 
@@ -116,7 +119,10 @@ struct Queue<H: Host, S> {
 impl<H: Host, S: Storage<H>> Worker<H, S> {
     pub(crate) fn new(storage: S, inbox: &Inbox<H>) -> Self {
         if !storage.blocks() {
-            return Self::Inline(storage);
+            return match DiskStall::current() {
+                Some(stall) => Self::Simulated(storage, stall, Vec::new()),
+                None => Self::Inline(storage),
+            };
         }
         let queue = Queue { jobs: Vec::new(), storage: Some(storage), closing: None, failure: None };
         Self::Pool(Arc::new(Pool {
@@ -133,6 +139,12 @@ impl<H: Host, S: Storage<H>> Worker<H, S> {
         completions: &mut Vec<Input<H>>,
     ) -> Result<(), StopReason<H::Error>> {
         match self {
+            Self::Simulated(storage, stall, held) => {
+                held.append(jobs);
+                if !stall.is_on() && !held.is_empty() {
+                    run(storage, held, |input| completions.push(input))?;
+                }
+            }
             _ if jobs.is_empty() => {}
             Self::Inline(storage) => run(storage, jobs, |input| completions.push(input))?,
             Self::Pool(pool) => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Observer, Publisher, Stop, Task, Unhealthy, Watch};
+use quorate_driver::simulation::in_order;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::ClientError;
@@ -99,7 +100,7 @@ impl Lease {
         let mut status = self.observer.receiver().clone();
         loop {
             let deadline = status.borrow_and_update().valid_until;
-            if !matches!(timeout_at(deadline, status.changed()).await, Ok(Ok(()))) {
+            if !matches!(timeout_at(deadline, in_order(status.changed())).await, Ok(Ok(()))) {
                 return;
             }
         }

@@ -1,6 +1,4 @@
 //! Remote clients under crashes, partitions, frozen nodes, lossy links, lost disks and replaced members.
-//!
-//! A seed fixes the faults and the calls. The nodes draw their own timeouts, so a failure may need several runs to recur.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,14 +11,14 @@ use quorate_kv::raft::client::Consistency;
 use quorate_kv::raft::members::Change;
 use quorate_sim::Seeds;
 use quorate_transport::faulty::Faults;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::cluster::{Cluster, SECOND};
 use crate::workload::Workload;
 
 #[test]
-fn a_few_seeds_pass() {
-    run_seeds(0..4);
+fn a_few_seeds_pass_and_replay() {
+    (0..4).for_each(|seed| assert_eq!(simulate(seed), simulate(seed)));
 }
 
 #[test]
@@ -33,18 +31,25 @@ fn run_seeds(seeds: Range<u64>) {
     let seeds = Mutex::new(seeds);
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-            let mut story = Vec::new();
-            let passed = catch_unwind(AssertUnwindSafe(|| runtime.unwrap().block_on(run(seed, &mut story))));
-            assert!(passed.is_ok(), "QUORATE_SEED={seed} failed after {story:#?}");
+            let story = simulate(seed);
+            assert!(seed % 10 > 0 || story == simulate(seed), "QUORATE_SEED={seed} does not replay");
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
 }
 
+/// Returns what happened.
+fn simulate(seed: u64) -> Vec<String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let mut story = Vec::new();
+    let passed = catch_unwind(AssertUnwindSafe(|| runtime.unwrap().block_on(run(seed, &mut story))));
+    assert!(passed.is_ok(), "QUORATE_SEED={seed} failed after {story:#?}");
+    story
+}
+
 async fn run(seed: u64, story: &mut Vec<String>) {
+    let (_seeded, start) = (quorate_driver::simulation::enter(!seed), Instant::now());
     let mut rng = Rng::from_seed(seed);
     let mut cluster = Cluster::with(seed, [300, 3000, 1 << 20][rng.index(3)]).await;
     let clients = [100, 101, 102].map(|id| cluster.client(id));
@@ -90,6 +95,8 @@ async fn run(seed: u64, story: &mut Vec<String>) {
         let mut scan = member.with_consistency(Consistency::Local).scan(Keys::all()).at(revision);
         assert_eq!(scan.all().await.unwrap(), entries);
     }
+    story.push(format!("{entries:?} after {:?}", start.elapsed()));
+    story.extend(cluster.members.values().map(|member| format!("{:?}", member.node())));
     assert!(cluster.divergence.get().is_none(), "{:?}", cluster.divergence);
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt};
 use quorate_core::{Fingerprint, Liveness, NodeId, Rng, Time};
 use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::simulation::in_order;
 use quorate_driver::{Driver, Handle};
 use quorate_transport::Transport;
 
@@ -93,7 +94,7 @@ impl Membership {
     /// [`Error::NotJoined`] after `timeout`, with the cause for each seed. [`Error::NotQueued`] if the node stopped.
     pub async fn joined(&self, timeout: Duration) -> Result<(), Error> {
         let mut status = self.0.published.observer.receiver().clone();
-        let joined = async { status.wait_for(MembershipStatus::has_joined).await.map(drop) };
+        let joined = async { in_order(status.wait_for(MembershipStatus::has_joined)).await.map(drop) };
         match tokio::time::timeout(timeout, joined).await {
             Ok(joined) => joined.map_err(|_| Error::NotQueued(quorate_driver::Error::NotRunning)),
             Err(_) => {

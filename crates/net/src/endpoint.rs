@@ -44,7 +44,7 @@ use crate::{Connector, EndpointConfig, Stream};
 /// use quorate_net::{ClusterId, Endpoint, NodeId};
 /// use quorate_transport::PeerEvent;
 ///
-/// let cluster = ClusterId::new(1);
+/// let cluster = ClusterId::from_name("orders-prod")?;
 /// let one = Endpoint::builder(cluster, NodeId::new(1)).bind("127.0.0.1:0").await?;
 /// let two = Endpoint::builder(cluster, NodeId::new(2)).bind("127.0.0.1:0").await?;
 /// one.set_peer(NodeId::new(2), two.local_addr());

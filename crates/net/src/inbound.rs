@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, BytesMut};
+use quorate_driver::simulation::in_order;
 use quorate_transport::{Access, Body, Incoming, NodeIdentity, Registry, Status, StatusCode};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{mpsc, watch};
@@ -180,7 +181,7 @@ impl Inbound {
         }
         let mut closed = pin!(async move {
             // An error means that the endpoint was dropped.
-            let _ = closing.wait_for(|closing| *closing).await;
+            let _ = in_order(closing.wait_for(|closing| *closing)).await;
         });
         self.heard = Instant::now();
         let mut timer = pin!(sleep_until(self.heard + self.config.silence_max));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Rng};
+use quorate_driver::simulation::in_order;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -187,7 +188,7 @@ impl Listener {
             let _alive = (alive, place, standing);
             for mut end in before {
                 // Nothing is ever sent: an error, when the sender is dropped, is the only change.
-                let _ = end.changed().await;
+                let _ = in_order(end.changed()).await;
             }
             let span = tracing::info_span!("accepted", peer = %theirs.identity, class = ?theirs.class);
             match age_max {
@@ -249,7 +250,7 @@ impl Failing {
 
 /// Waits until the endpoint is closing, or gone.
 async fn closed(closing: &mut watch::Receiver<bool>) {
-    let _ = closing.wait_for(|closing| *closing).await;
+    let _ = in_order(closing.wait_for(|closing| *closing)).await;
 }
 
 /// How long to wait after a failure to accept.

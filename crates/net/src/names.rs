@@ -255,6 +255,7 @@ impl<C: Connector> Connector for Names<C> {
 
     async fn changed(&self, node: NodeId, address: &str) {
         tokio::select! {
+            biased;
             () = self.answer_changed(node, address) => {}
             () = self.inner.changed(node, address) => {}
         }

@@ -44,7 +44,7 @@ use crate::{Accepted, Acceptor, Connector, Stream, Tls};
 /// use quorate_net::ClusterId;
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
-/// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
+/// let tls = Tls::new(ClusterNames(ClusterId::from_name("orders-prod")?), material, TlsConfig::default())?;
 /// let (connector, acceptor) = Quic::bind("0.0.0.0:7000", &tls, QuicConfig::default()).await?;
 /// let endpoint = builder.start(connector, acceptor)?;
 /// # Ok(()) }

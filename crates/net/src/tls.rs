@@ -47,7 +47,7 @@ pub use self::wrap::{TlsAcceptor, TlsConnector};
 /// use quorate_net::{ClusterId, Endpoint, StartError, Tcp};
 /// # async fn start(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let material = TlsMaterial::from_files("node.pem", "node.key", "roots.pem")?;
-/// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
+/// let tls = Tls::new(ClusterNames(ClusterId::from_name("orders-prod")?), material, TlsConfig::default())?;
 /// let acceptor = tls.acceptor(Tcp::bind("0.0.0.0:7000").await?);
 /// let endpoint = builder.start(tls.connector(Tcp), acceptor)?;
 /// // Certificates were renewed:

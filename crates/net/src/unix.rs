@@ -29,7 +29,7 @@ use crate::{Accepted, Acceptor, Connector, Stream};
 ///
 /// let dir = tempfile::tempdir()?;
 /// let acceptor = Unix::bind(dir.path().join("node-1.sock"), UnixConfig::default())?;
-/// let endpoint = Endpoint::builder(ClusterId::new(1), NodeId::new(1)).start(Unix, acceptor)?;
+/// let endpoint = Endpoint::builder(ClusterId::from_name("orders-prod")?, NodeId::new(1)).start(Unix, acceptor)?;
 /// assert!(endpoint.local_addr().ends_with("node-1.sock"));
 /// # Ok(()) }
 /// ```

@@ -12,11 +12,13 @@ use super::table::{Machine, Table};
 pub(super) async fn run(raft: Node<Machine>, table: watch::Sender<Table>) {
     while let Ok(status) = raft.wait(|status| status.role == RoleKind::Leader).await {
         tokio::select! {
+            biased;
             _ = raft.wait(|now| !leads(now, status.term)) => {}
             _ = lead(&raft, &table, status.term) => {}
         }
         // The last status of a stopped node may still be that of a leader.
         tokio::select! {
+            biased;
             _ = raft.stopped() => return,
             () = sleep(TICK) => {}
         }

@@ -3,6 +3,7 @@ use std::sync::{Arc, Weak};
 
 use quorate_driver::handle::{Events, Handle, Observer, Stop, Task, Unhealthy, Watch};
 use quorate_driver::network::Network;
+use quorate_driver::simulation::in_order;
 use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
 use quorate_transport::{Body, Status, StatusCode, Transport};
 use tokio::sync::watch;
@@ -186,7 +187,8 @@ impl Replica {
             replica.upgrade().ok_or_else(|| Error::unavailable("the registry server has stopped"))?;
         if let Request::List { service, known } = &request {
             let mut table = replica.table.subscribe();
-            let _ = timeout(POLL_MAX, table.wait_for(|table| table.digest(service) != *known)).await;
+            let _ =
+                timeout(POLL_MAX, in_order(table.wait_for(|table| table.digest(service) != *known))).await;
         }
         // Shorter than the client's timeout, so that the client learns the cause.
         timeout(CALL_MAX * 9 / 10, replica.answer(request))
@@ -260,7 +262,7 @@ async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
             (status.leader, status.availability) = latest;
             changed
         });
-        if statuses.changed().await.is_err() {
+        if in_order(statuses.changed()).await.is_err() {
             return;
         }
     }

@@ -8,6 +8,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use super::EVENTS_MAX;
+use crate::simulation::in_order;
 
 /// A [`Stream`] of a handle's status: the current one, then each change. A slow reader skips to the latest.
 ///
@@ -38,7 +39,7 @@ impl<S: Clone + Send + Sync + 'static> From<watch::Receiver<S>> for Watch<S> {
     fn from(mut receiver: watch::Receiver<S>) -> Self {
         receiver.mark_changed();
         Self::new(stream::unfold(receiver, |mut receiver| async {
-            receiver.changed().await.ok()?;
+            in_order(receiver.changed()).await.ok()?;
             let status = receiver.borrow_and_update().clone();
             Some((status, receiver))
         }))

@@ -5,6 +5,7 @@ use tokio::sync::watch;
 
 use super::{Stop, Unhealthy, running};
 use crate::error::panic_message;
+use crate::simulation::in_order;
 
 /// A Tokio task that stops as a [`Driver`](crate::Driver) does, for background work that is not a sans-IO core.
 ///
@@ -51,7 +52,7 @@ impl Task {
     /// Waits until the work has ended and been dropped, and returns the reason. It is cancel safe.
     pub async fn stopped(&self) -> Stop {
         let mut stopped = self.stopped.clone();
-        let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        let reason = in_order(stopped.wait_for(Option::is_some)).await.ok().and_then(|reason| reason.clone());
         reason.unwrap_or(Stop::Runtime)
     }
 
@@ -74,7 +75,7 @@ pub struct ShutdownSignal(watch::Receiver<bool>);
 impl ShutdownSignal {
     /// Waits until the task is shut down or dropped. It is cancel safe.
     pub async fn requested(&self) {
-        let _ = self.0.clone().wait_for(|is_stopping| *is_stopping).await;
+        let _ = in_order(self.0.clone().wait_for(|is_stopping| *is_stopping)).await;
     }
 
     /// Whether the task has been shut down or dropped.

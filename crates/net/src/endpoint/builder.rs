@@ -91,7 +91,7 @@ impl Builder {
     /// use quorate_net::{ClusterId, Endpoint, NodeId};
     /// use quorate_transport::Transport;
     ///
-    /// let builder = Endpoint::builder(ClusterId::new(1), NodeId::new(1));
+    /// let builder = Endpoint::builder(ClusterId::from_name("orders-prod")?, NodeId::new(1));
     /// let endpoint = builder.advertise("db-1.example.org:7000").bind("127.0.0.1:0").await?;
     /// assert_eq!(endpoint.advertised_address().as_deref(), Some("db-1.example.org:7000"));
     /// # Ok(()) }
@@ -143,8 +143,8 @@ impl Builder {
     /// use quorate_net::{ClusterId, Endpoint, NodeId, Tcp};
     /// use quorate_transport::Transport;
     ///
-    /// let server = Endpoint::builder(ClusterId::new(1), NodeId::new(1)).bind("127.0.0.1:0").await?;
-    /// let client = Endpoint::builder(ClusterId::new(1), NodeId::new(1000)).start_client(Tcp)?;
+    /// let server = Endpoint::builder(ClusterId::from_name("orders-prod")?, NodeId::new(1)).bind("127.0.0.1:0").await?;
+    /// let client = Endpoint::builder(ClusterId::from_name("orders-prod")?, NodeId::new(1000)).start_client(Tcp)?;
     /// assert_eq!(client.dial(server.local_addr()).await?, NodeId::new(1));
     /// # Ok(()) }
     /// ```

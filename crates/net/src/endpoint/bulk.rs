@@ -37,7 +37,8 @@ impl Endpoint {
     ///     }
     /// }
     ///
-    /// let builder = |node| Endpoint::builder(ClusterId::new(1), NodeId::new(node));
+    /// let cluster = ClusterId::from_name("orders-prod")?;
+    /// let builder = |node| Endpoint::builder(cluster, NodeId::new(node));
     /// let two = builder(2).bind("127.0.0.1:0").await?;
     /// let _registration = two.register_bulk(ProtocolId::USER, Arc::new(Snapshots))?;
     /// let one = builder(1).peer(NodeId::new(2), two.local_addr()).bind("127.0.0.1:0").await?;

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
+use quorate_driver::simulation::in_order;
 use quorate_transport::{AddressError, Reason, Refusal};
 use tokio::time::timeout;
 
@@ -34,7 +35,9 @@ impl Endpoint {
         let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
         let is_new = self.shared.peer(node).is_none() && self.shared.address_of(node).is_none();
         let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
-        let ended = attempts.wait_for(|now| *now == up || !matches!(now, Attempt::Pending | Attempt::Up(_)));
+        let ended = in_order(
+            attempts.wait_for(|now| *now == up || !matches!(now, Attempt::Pending | Attempt::Up(_))),
+        );
         let limit = 2 * self.shared.config.handshake_timeout;
         let error = match timeout(limit, ended).await.ok().and_then(Result::ok).as_deref() {
             Some(Attempt::Up(_)) => return Ok(node),

@@ -29,7 +29,7 @@ use super::{TlsError, TlsPart};
 ///
 /// // `chain`, `key` and `roots` are PEM strings, for example from a secret store.
 /// let material = TlsMaterial::from_pem(&chain, &key, &roots)?;
-/// let tls = Tls::new(ClusterNames(ClusterId::new(1)), material, TlsConfig::default())?;
+/// let tls = Tls::new(ClusterNames(ClusterId::from_name("orders-prod")?), material, TlsConfig::default())?;
 ///
 /// // At least one trusted root is required.
 /// assert!(matches!(TlsMaterial::from_pem(&chain, &key, ""), Err(TlsError::Missing { .. })));

@@ -80,6 +80,7 @@ impl<C: Connector> Connector for TlsConnector<C> {
 
     async fn changed(&self, node: NodeId, address: &str) {
         tokio::select! {
+            biased;
             () = self.tls.newer_than(self.used.last(node)) => {}
             () = self.inner.changed(node, address) => {}
         }
