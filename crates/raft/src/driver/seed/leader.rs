@@ -75,7 +75,10 @@ impl Leader {
                 lag.map(|lag| Backlog::next(timers.backlog, overview.status.commit, lag, window));
             timers.backlog.iter_mut().for_each(|backlog| backlog.is_too_slow |= is_stalled);
             let is_too_slow = timers.backlog.is_some_and(|backlog| backlog.is_too_slow);
+            // A promotion that cannot finish holds up all other changes.
+            let is_changing = configuration.members.get(*node).is_some_and(|member| member.pending.is_some());
             let fails = replica.is_none()
+                || (is_changing && is_too_slow)
                 || (configuration.voters.contains(*node) && (!report.is_healthy_voter(*node) || is_too_slow));
             let keeps_up = !fails && replica.is_some_and(|replica| replica.caught_up);
             for (since, holds) in [
