@@ -112,6 +112,11 @@ async fn each_command_works_with_a_secret() {
         let (status, error) = json(wrong).await;
         assert_eq!((run(wrong).await.0, status, &error["outcome"]), (2, 2, &"not_done".into()), "{wrong}");
     }
+    assert_eq!(json("safe-to-stop 3 --wait 1m --reserve 1m").await.1["safe"], true);
+    let (status, answer, _) = run("safe-to-stop 2").await;
+    assert!(status == 1 && answer.contains("node 3 is about to stop"), "{answer}");
+    assert!(run("members --name other").await.2.contains("different cluster"));
+
     nodes[2].0.shutdown().await;
     let (status, table, _) = run("health").await;
     assert!(status == 1 && table.contains("shut down"), "{table}");

@@ -10,7 +10,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use quorate_kv::{Config, Handle, Log, Member, ServerConfig, Store};
-use quorate_transport::MemoryNetwork;
+use quorate_raft::error::StartError;
+use quorate_transport::{ClusterId, MemoryNetwork};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -60,12 +61,15 @@ impl Data {
 
     /// Starts a member in the layout of quorate-kv's manual.
     async fn start_kv(&self, name: &str) -> Member {
+        self.start_kv_in(1.into(), name).await.unwrap()
+    }
+
+    async fn start_kv_in(&self, cluster: ClusterId, name: &str) -> Result<Member, StartError> {
         let log = Log::open_healing(self.path(name).join("log")).unwrap();
         let store = Store::open(self.path(name).join("store.redb"), 1 << 20).unwrap();
-        let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+        let transport = Arc::new(MemoryNetwork::new(cluster).join(1.into()));
         Member::start_with(Config::new(1).bootstrap([1]), log, transport, store, ServerConfig::default())
             .await
-            .unwrap()
     }
 
     async fn write_kv(&self, name: &str) {

@@ -4,6 +4,7 @@
 
 mod api;
 mod cluster;
+mod credentials;
 #[cfg(unix)]
 mod damaged_files;
 mod disk;

@@ -12,6 +12,8 @@ mod bulk;
 #[cfg(feature = "tls")]
 mod certificates;
 mod conformance;
+#[cfg(feature = "tls")]
+mod credentials;
 mod dns;
 mod endpoint;
 mod handle;

@@ -291,6 +291,12 @@ async fn a_suspended_peer_is_dialled_only_for_a_message() {
     let dials = lines.dialled().len();
     sleep(Duration::from_secs(600)).await;
     assert_eq!(lines.dialled().len(), dials);
+    assert_eq!(
+        tokio::runtime::Handle::current().metrics().num_alive_tasks(),
+        1,
+        "only the listener's task is left"
+    );
+    assert!(one.has_peer_address(TWO));
 
     let two = start(builder(TWO), &lines, "two");
     let _echoing = Echo::register(&two);
@@ -315,4 +321,35 @@ async fn clients_leave_room_for_peers_and_for_nodes_that_join() {
     two.set_peer_address(ONE, "one").unwrap();
     one.dial("two").await.unwrap();
     assert_answers(&one, TWO).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adopting_node_meets_the_steps_before_and_after_it_and_no_other_name() {
+    let [ours, other] = ["orders", "staging"].map(|name| ClusterId::from_name(name).unwrap());
+    let old = ClusterId::new(1);
+    let steps = [(ours, None), (old, Some(ours)), (old, None), (old, Some(other)), (other, None)];
+    for (a, b) in (0..25).map(|pair| (pair / 5, pair % 5)) {
+        let lines = Lines::default();
+        let [one, two] = [(a, ONE, "one"), (b, TWO, "two")].map(|(step, node, address): (usize, _, _)| {
+            start(
+                steps[step].1.into_iter().fold(Endpoint::builder(steps[step].0, node), Builder::adopting),
+                &lines,
+                address,
+            )
+        });
+        let _echoing = (Echo::register(&one), Echo::register(&two));
+        match one.dial("two").await {
+            Ok(_) if a.abs_diff(b) <= 1 => {
+                assert_answers(&one, TWO).await;
+                assert_answers(&two, ONE).await;
+            }
+            Err(AddressError::Refused { refusal: Refusal::WrongCluster { .. }, .. }) if a.abs_diff(b) > 1 => {
+            }
+            result => panic!("{a} to {b}: {result:?}"),
+        }
+    }
+    for (own, adopted) in [(ours, other), (old, ClusterId::new(2))] {
+        let started = Endpoint::builder(own, ONE).adopting(adopted).start_client(Lines::default());
+        assert!(matches!(started, Err(StartError::Config { field: "adopting", .. })));
+    }
 }

@@ -50,7 +50,7 @@ use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError
 #[cfg_attr(all(feature = "typed", feature = "wal"), doc = "```no_run")]
 #[cfg_attr(not(all(feature = "typed", feature = "wal")), doc = "```ignore")]
 /// use std::sync::Arc;
-/// use quorate_net::Endpoint;
+/// use quorate_net::{ClusterId, Endpoint};
 /// use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 ///
 /// #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -67,7 +67,8 @@ use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError
 ///
 /// async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
 ///     let config = Config::new(id).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
-///     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(&format!("db{id}:7000")).await?);
+///     let cluster = ClusterId::from_name("orders-prod")?;
+///     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&format!("db{id}:7000")).await?);
 ///     let node = Node::start(config, Log::open("data")?, Counter::default(), transport).await?;
 ///     node.wait(|status| status.leader.is_some()).await?;
 ///
@@ -287,7 +288,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// Dropping the future has no effect.
     pub async fn stopped(&self) -> StopReason {
-        StopReason::of(simulation::in_order(self.0.driver.stopped()).await)
+        StopReason::of(self.0.driver.stopped().await)
     }
 
     /// Stops the node and waits until it has released its storage.
@@ -301,7 +302,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// The node stops even if the future is dropped, once it was polled.
     pub async fn shutdown(&self) -> StopReason {
-        StopReason::of(simulation::in_order(self.0.driver.shutdown()).await)
+        StopReason::of(self.0.driver.shutdown().await)
     }
 
     /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it

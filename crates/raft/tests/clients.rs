@@ -5,6 +5,7 @@
 mod admin;
 mod calls;
 mod feed;
+mod identity;
 mod locks;
 
 use std::collections::BTreeMap;

@@ -12,9 +12,11 @@ mod logs;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod names;
 mod readiness;
 mod reads;
 mod recovery;
 mod snapshots;
+mod stopping;
 mod takeover;
 mod tcp;

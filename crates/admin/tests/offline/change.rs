@@ -197,3 +197,18 @@ async fn a_node_does_not_start_on_an_interrupted_restore_which_can_be_repeated()
     data.expect("restore old.backup new/log --node 1 --yes", DONE);
     assert_eq!(data.start_kv("new").await.get("key").await.unwrap().unwrap().value, VALUE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_clone_serves_its_data_under_the_new_name_only() {
+    let (data, staging) = (Data::released(), ClusterId::from_name("staging").unwrap());
+    data.write_kv("copy").await;
+    data.unchanged("copy", || drop(data.expect("clone copy staging", REFUSED)));
+    data.expect("clone sharded/node-1 staging --yes", REFUSED);
+    data.expect("clone copy staging --yes", DONE);
+    data.expect("clone copy staging --yes", REFUSED);
+    assert_eq!(data.expect("verify copy", OK)["groups"][0]["cluster"], staging.to_string());
+    assert!(data.start_kv_in(1.into(), "copy").await.unwrap_err().to_string().contains("another name"));
+    let kv = data.start_kv_in(staging, "copy").await.unwrap();
+    kv.node().wait(|status| status.leader.is_some()).await.unwrap();
+    assert_eq!(kv.get("key").await.unwrap().unwrap().value, VALUE);
+}

@@ -120,7 +120,7 @@ impl<D: Disk> Log<D> {
     /// Opens or creates the log on any [`Disk`], and returns the storage of group 0.
     ///
     /// A command can be as large as the WAL's record limit minus 9 bytes. The WAL's state limit must allow 87
-    /// bytes, of which 48 are the node's identity, plus 24 for each voter.
+    /// bytes, of which 48 are the node's identity, plus 24 for each voter and for a cluster name.
     ///
     /// # Errors
     ///
@@ -184,7 +184,14 @@ impl<D: Disk> Log<D> {
     /// The groups that have stored data, in order.
     pub fn groups(&self) -> Vec<u64> {
         match &*lock(&self.shared.device.wal) {
-            Ok(wal) => wal.streams().map(StreamId::get).collect(),
+            Ok(wal) => {
+                // A failed restore leaves this state.
+                let blank = encode_state(&HardState::default(), EntryId::ZERO);
+                let has_data = |stream: &StreamId| {
+                    wal.state(*stream).as_deref() != Some(&blank[..]) || !wal.range(*stream).is_empty()
+                };
+                wal.streams().filter(has_data).map(StreamId::get).collect()
+            }
             Err(_) => self.shared.device.identities().into_keys().collect(),
         }
     }

@@ -186,6 +186,13 @@ async fn an_interrupted_restore_can_be_repeated() {
         disk.stop_after(disk.operations() + operations);
         let is_done = Backup::restore_file(&large, log, 1).is_ok();
         disk.crash(CrashFates::Random);
+        let has_begun = open().recover().unwrap().hard_state.term > 0;
+        assert!(has_begun || open().snapshot_files().unwrap().list().unwrap().is_empty());
+        if has_begun && open().recover().unwrap().snapshot.is_none() {
+            assert!(
+                start(open(), Register::default()).await.unwrap_err().to_string().contains("was interrupted")
+            );
+        }
         let expected = match Backup::restore_file([&large, &small][second], open(), 1) {
             Err(RecoveryError::NotEmpty) => &states[0],
             repeated => repeated.map(|_| &states[second]).unwrap(),

@@ -8,12 +8,12 @@ use quorate_raft::error::ReadError;
 use quorate_raft::status::Availability;
 use quorate_raft::{Config, Draws, Memory, Node, RestoreError, StateMachine, TransportGroups};
 use quorate_transport::{Faults, Faulty, MemoryNetwork};
-use tokio::time::{advance, sleep};
+use tokio::time::{advance, sleep, timeout};
 
 use super::SECOND;
 
-/// Counts commands. The digest of a state that has any waits for the lock.
-struct Counter(u64, Option<Arc<Mutex<()>>>);
+/// Counts commands. The digest of a state that has any waits for the lock. From version 2 on, it has another form.
+struct Counter(u64, Option<Arc<Mutex<()>>>, u32);
 
 impl StateMachine for Counter {
     type Command = Bytes;
@@ -32,9 +32,13 @@ impl StateMachine for Counter {
         Ok(())
     }
 
+    fn application_version(&self) -> u32 {
+        self.2
+    }
+
     fn state_digest(&self) -> Option<u64> {
         drop(self.1.as_ref().filter(|_| self.0 % WRONG > 0).map(|gate| gate.lock()));
-        Some(self.0)
+        Some(self.0 + u64::from(self.2 / 2))
     }
 }
 
@@ -52,7 +56,7 @@ impl Group {
         let mut group =
             Self { network: MemoryNetwork::new(1.into()), members: BTreeMap::new(), seed: seed << 8 };
         for id in 1..=5 {
-            group.restart(id, Counter(0, None)).await;
+            group.restart(id, Counter(0, None, 0)).await;
         }
         sleep(3 * SECOND).await;
         group.members[&1].0.transfer_leadership(1).await.unwrap();
@@ -98,7 +102,7 @@ async fn first_answer(node: &Node<Counter>) -> Result<u64, ReadError> {
 async fn lost_messages_do_not_end_the_wait() {
     for seed in 0..8 {
         let (mut group, mut faults) = (Group::formed(seed).await, Faults::default());
-        let node = group.restart(3, Counter(WRONG, None)).await;
+        let node = group.restart(3, Counter(WRONG, None, 0)).await;
         (faults.loss, faults.duplication) = (200_000, 200_000);
         (faults.reordering, faults.reorder_by) = (300_000, SECOND / 10);
         group.members.values().for_each(|(_, transport, _)| transport.set(faults));
@@ -118,9 +122,9 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
     for start in [0, WRONG] {
         let (mut group, gate) = (Group::formed(0).await, Arc::new(Mutex::new(())));
         let stall = gate.lock().unwrap();
-        let slow = group.restart(5, Counter(start, Some(gate.clone()))).await;
+        let slow = group.restart(5, Counter(start, Some(gate.clone()), 0)).await;
         slow.wait(|status| status.leader.is_some() && status.commit == status.last.index).await.unwrap();
-        let other = group.restart(4, Counter(WRONG, None)).await;
+        let other = group.restart(4, Counter(WRONG, None, 0)).await;
         pass(15).await;
         let statuses = [&other, &slow].map(|node| node.status().availability);
         assert_eq!(statuses, [Availability::Ready, Availability::CatchingUp]);
@@ -130,7 +134,7 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
             group.network.isolate(2.into());
             // The open round still has its digest.
             pass(5).await;
-            last = group.restart(3, Counter(WRONG, None)).await;
+            last = group.restart(3, Counter(WRONG, None, 0)).await;
             pass(8).await;
             assert_eq!(last.status().availability, Availability::CatchingUp);
         }
@@ -138,4 +142,28 @@ async fn a_slow_digest_gets_its_verdict_and_holds_up_no_other_node() {
         assert_eq!(first_answer(&last).await, Ok(1));
         assert_eq!((first_answer(&slow).await, first_answer(&other).await), (Ok(1), Ok(1)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_with_another_application_version_is_rebuilt_unless_its_digest_agrees() {
+    for (start, version, is_rebuilt) in [(0, 1, false), (WRONG, 1, true), (0, 2, true), (WRONG, 2, true)] {
+        let mut group = Group::formed(0).await;
+        let node = group.restart(3, Counter(start, None, version)).await;
+        assert_eq!(first_answer(&node).await, Ok(1));
+        let snapshot = node.status().snapshot.index;
+        sleep(60 * SECOND).await;
+        assert_eq!((snapshot > 0, node.status().snapshot.index), (is_rebuilt, snapshot));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_cancelled_during_the_wait_holds_up_no_other() {
+    let mut group = Group::formed(0).await;
+    group.network.cut_one_way(3.into(), 1.into());
+    let node = group.restart(3, Counter(0, None, 0)).await;
+    assert!(timeout(SECOND, async { tokio::join!(node.propose(""), node.read(|_| ())) }).await.is_err());
+    group.network.mend_all();
+    node.propose("").await.unwrap();
+    assert!(matches!(first_answer(&node).await, Ok(2 | 3)));
+    assert_eq!(node.waiting(), 0);
 }

@@ -1,0 +1,43 @@
+//! What each level of client may do, over TLS.
+
+use std::sync::Arc;
+
+use quorate_kv::error::ClientError;
+use quorate_kv::raft::storage::Memory;
+use quorate_kv::{Config, Error, Kv, Limits, Member, ServerConfig, Store};
+use quorate_net::tls::{Access, Secret, Tls};
+use quorate_net::{ClusterId, Endpoint};
+
+fn is_allowed<T>(result: Result<T, impl Into<Error>>) -> bool {
+    match result.map_err(Into::into) {
+        Err(Error::Client(ClientError::Denied(_))) => false,
+        result => result.map(|_| true).unwrap(),
+    }
+}
+
+#[tokio::test]
+async fn each_level_allows_its_calls_and_no_more() {
+    let (levels, text) =
+        ([Access::Read, Access::Write, Access::Administer], |access: Access| access.to_string().repeat(8));
+    let secret = |access| Secret::new(text(access)).unwrap();
+    let all =
+        levels.into_iter().fold(secret(Access::Member), |all, it| all.with_clients(it, text(it)).unwrap());
+    let (name, tls) = (ClusterId::from_name("orders").unwrap(), Tls::with_secret(&all).unwrap());
+    let endpoint = Arc::new(Endpoint::builder(name, 1.into()).bind_tls("127.0.0.1:0", &tls).await.unwrap());
+    let (config, server) = (Config::new(1).bootstrap([1]), ServerConfig::default().with_admin());
+    let member = Member::start_with(config, Memory::new(1), endpoint.clone(), Store::in_memory(), server)
+        .await
+        .unwrap();
+    for access in levels {
+        let client = Endpoint::client_tls(name, &Tls::with_secret(&secret(access)).unwrap()).unwrap();
+        let kv = Kv::connect(Arc::new(client), endpoint.local_addr()).unwrap();
+        let mut watch = kv.watch("key").await.unwrap();
+        member.put("key", "old").await.unwrap();
+        assert!(is_allowed(watch.next().await) && is_allowed(kv.admin().health().await));
+        assert_eq!(is_allowed(kv.put("key", "new").await), access >= Access::Write);
+        assert_eq!(kv.get("key").await.unwrap().unwrap().value == "new", access >= Access::Write);
+        let administers =
+            [is_allowed(kv.set_limits(Limits::default()).await), is_allowed(kv.admin().snapshot(1).await)];
+        assert_eq!(administers, [access == Access::Administer; 2]);
+    }
+}
