@@ -1,5 +1,8 @@
 //! The state machine: it routes each input to a component, and runs the components' pending work when it is polled.
 
+#[cfg(feature = "driver")]
+mod redundancy;
+
 use std::hash::{Hash, Hasher};
 
 use quorate_clocks::VersionVector;

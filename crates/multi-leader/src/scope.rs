@@ -39,12 +39,20 @@ impl Scope {
 
     /// Whether the scope matches `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.0.iter().any(|prefix| key.starts_with(prefix))
+        // The prefixes are sorted and none extends another, so only the last one up to the key can match.
+        self.0[..self.0.partition_point(|prefix| prefix <= key)]
+            .last()
+            .is_some_and(|prefix| key.starts_with(prefix))
     }
 
     /// Whether the scope matches all keys that `other` matches.
     pub fn includes(&self, other: &Self) -> bool {
         other.0.iter().all(|prefix| self.contains(prefix))
+    }
+
+    #[cfg(feature = "driver")]
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter()
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {

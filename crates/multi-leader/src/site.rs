@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 use quorate_storage::Storage;
 use quorate_storage::backup::BackupError;
 use quorate_storage::error::{StartError, StopReason};
+use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::driver::host::{Running, open};
 use quorate_transport::{ProtocolId, Transport};
 
@@ -63,7 +64,7 @@ impl Site {
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the system's
     /// random number generator fails. Also fails if the storage cannot be read, has corrupt metadata, or belongs to
-    /// another node or conflict policy. Nothing is left running.
+    /// another node, named cluster or conflict policy. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -88,11 +89,13 @@ impl Site {
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         let cluster = transport.local().cluster;
         let new = |mut recovered: Recovered, boot| {
+            let name = ClusterName::check(&recovered.states, cluster)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
-            Node::new(config, &recovered, boot, Time::ZERO)
+            Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
         };
-        let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
-        let running = Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?;
+        let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let running =
+            Running::start(core, name, storage, transport, protocol, Box::new(observer), requests_max)?;
         Ok(Self(Arc::new(running)))
     }
 
@@ -238,6 +241,13 @@ impl Site {
         self.0.status()
     }
 
+    /// How many of this site and its linked sites can fail, so that each key that its links carry is still served.
+    ///
+    /// It starts at 0, and can be 12 s old. Before a stop, ask [`Replicated::safe_to_stop`].
+    pub fn fault_tolerance(&self) -> usize {
+        self.0.stop_checks.fault_tolerance()
+    }
+
     /// Waits, without a timeout, until the status satisfies `reached`.
     ///
     /// # Cancel safety
@@ -300,6 +310,18 @@ impl Handle for Site {
 
     async fn stopped(&self) -> Stop {
         self.0.stopped().await
+    }
+}
+
+/// A site may stop once each key that its links carry is on a healthy linked site, with all changes from before the call. Later
+/// writes may stay here until the restart, so move the clients first. Sites that are linked only through this one keep serving,
+/// but do not converge meanwhile.
+///
+/// A check costs each peer a sync, and takes up to twice [`Config::idle`] on an idle link. A refusal takes up to 4 s plus twice the
+/// sum of that and [`Config::resend_after`].
+impl Replicated for Site {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.0.stop_checks.reserve_stop(self, time).await
     }
 }
 

@@ -6,6 +6,8 @@ mod dispatch;
 mod procedures;
 mod reconfigure;
 pub(crate) mod recovery;
+#[cfg(feature = "driver")]
+mod redundancy;
 
 use std::hash::{Hash, Hasher};
 

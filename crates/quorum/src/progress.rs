@@ -37,6 +37,9 @@ pub struct Progress {
     pub is_cleaning: bool,
     /// The peers whose configuration differs, each with the first such field. See [`Event::Mismatch`].
     pub mismatches: Vec<(NodeId, &'static str)>,
+    /// How many more members can fail before some key could lose its quorum. It starts at 0, and can be 12 s old. A sans-IO
+    /// node reports 0.
+    pub fault_tolerance: usize,
     /// The membership changes and repairs that were called on this node and are still running.
     #[cfg(feature = "procedures")]
     pub procedures: Vec<crate::ProcedureProgress>,

@@ -27,10 +27,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
-use quorate_driver::handle::{Events, Observer, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Observer, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_storage::KeyspaceId;
 use quorate_storage::error::StopReason;
+use quorate_storage::internal::driver::stop_checks::Mailbox;
 use tokio::sync::{oneshot, watch};
 
 use self::commands::Command;
@@ -75,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) node: NodeId,
     pub(crate) driver: Driver<StoreHost>,
     pub(crate) observer: Observer<Status, Event>,
+    pub(crate) stop_checks: Mailbox,
     /// Why the node may not serve.
     pub(crate) unfit: watch::Receiver<Option<&'static str>>,
     pub(crate) view: watch::Receiver<View>,
@@ -270,6 +272,15 @@ impl quorate_driver::Handle for Store {
 
     async fn stopped(&self) -> Stop {
         self.0.driver.handle_stopped().await
+    }
+}
+
+/// A member may stop if each key keeps a majority of its replicas, among both the old and the new ones during a change. The check
+/// assumes that any members can share a key, so with three replicas all other members must work. It costs each of them a sync,
+/// and a refusal takes up to 4 s.
+impl Replicated for Store {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.0.stop_checks.reserve_stop(self, time).await
     }
 }
 

@@ -3,4 +3,4 @@
 pub use quorate_core::{Checkable, HasOutcome, InvalidConfig, Outcome};
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
+pub use quorate_driver::handle::{Events, Handle, Lagged, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};

@@ -2,6 +2,8 @@
 
 mod epoch;
 mod receive;
+#[cfg(feature = "driver")]
+mod redundancy;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::Time;
 use quorate_driver::Handle;
-use quorate_driver::handle::{Events, Stop, Unhealthy, Watch};
+use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 use quorate_storage::Storage;
 use quorate_storage::backup::BackupError;
 use quorate_storage::error::{StartError, StopReason};
+use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::driver::host::{Running, open};
 use quorate_transport::{ProtocolId, Transport};
 
@@ -67,7 +68,7 @@ impl Replica {
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the
     /// system's random number generator fails. Also fails if the storage cannot be read, has a corrupt log or metadata,
-    /// is another node's or is an unfinished restore. Nothing is left running.
+    /// is another node's or another named cluster's, or is an unfinished restore. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -92,12 +93,20 @@ impl Replica {
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         let cluster = transport.local().cluster;
         let new = |mut recovered: Recovered, boot| {
+            let name = ClusterName::check(&recovered.states, cluster)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
-            Node::new(config, &recovered, boot, Time::ZERO)
+            Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
         };
-        let (core, storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
-        let host =
-            Arc::new(Running::start(core, storage, transport, protocol, Box::new(observer), requests_max)?);
+        let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let host = Arc::new(Running::start(
+            core,
+            name,
+            storage,
+            transport,
+            protocol,
+            Box::new(observer),
+            requests_max,
+        )?);
         Ok(Self { host, within: WITHIN, acknowledge: None, freshness: Freshness::ANY })
     }
 
@@ -226,6 +235,13 @@ impl Replica {
         self.host.status()
     }
 
+    /// How many more followers can fail before writes or fresh reads do. The loss of the leader always needs a promotion.
+    ///
+    /// It starts at 0, and can be 12 s old. Before a stop, ask [`Replicated::safe_to_stop`].
+    pub fn fault_tolerance(&self) -> usize {
+        self.host.stop_checks.fault_tolerance()
+    }
+
     /// Waits, without a timeout, until the status satisfies `reached`.
     ///
     /// # Cancel safety
@@ -286,6 +302,16 @@ impl Handle for Replica {
 
     async fn stopped(&self) -> Stop {
         self.host.stopped().await
+    }
+}
+
+/// A follower may stop if the leader and enough other followers remain for writes and fresh reads. The leader may not, because
+/// there is no automatic failover: [`promote`](Replica::promote) another node first.
+///
+/// A check costs each peer a sync. A refusal takes up to 4 s plus twice the sum of [`Config::idle`] and [`Config::resend_after`].
+impl Replicated for Replica {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.host.stop_checks.reserve_stop(self, time).await
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::Time;
 use quorate_storage::internal::LOG_TARGET;
+use quorate_storage::internal::driver::SyncedWrite;
 use quorate_storage::internal::driver::health::HealthCheck;
 use quorate_storage::{Storage, StorageError};
 
@@ -36,7 +37,6 @@ pub(super) struct HintCounts {
 pub(super) struct SharedHintCounts(Arc<Mutex<HintCounts>>);
 
 /// A unit of storage work.
-#[expect(clippy::large_enum_variant, reason = "nearly every job is an output")]
 pub(crate) enum Job {
     /// A storage output of the core.
     Output(Output),
@@ -46,6 +46,7 @@ pub(crate) enum Job {
         wall: Time,
     },
     Check(HealthCheck),
+    Write(SyncedWrite),
 }
 
 impl Disk {
@@ -69,6 +70,10 @@ impl quorate_driver::Storage<StoreHost> for Disk {
             is_changed |= matches!(job, Job::Hints { .. } | Job::Output(Output::KeepHint { .. }));
             let job = match job {
                 Job::Output(job) => job,
+                Job::Write(write) => {
+                    write.run(storage.as_mut())?;
+                    continue;
+                }
                 Job::Check(check) => {
                     check.run(storage.as_ref())?;
                     continue;

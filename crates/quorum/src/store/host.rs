@@ -13,7 +13,9 @@ use quorate_storage::StorageError;
 use quorate_storage::error::StopReason;
 use quorate_storage::internal::LOG_TARGET;
 use quorate_storage::internal::driver::alarms::{Alarm, Events};
+use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::driver::health::HealthChecks;
+use quorate_storage::internal::driver::stop_checks::StopChecks;
 use quorate_storage::internal::driver::{self, Stop};
 use quorate_storage::internal::keys::NumberMap;
 use tokio::sync::{oneshot, watch};
@@ -44,6 +46,8 @@ type Reply = oneshot::Sender<Result<Success, Failure>>;
 
 pub(crate) struct StoreHost {
     network: Network,
+    pub(super) stop_checks: StopChecks,
+    name: ClusterName,
     addresses: AddressBook,
     encoder: Encoder,
     events: Events<Event>,
@@ -76,9 +80,11 @@ pub(crate) struct StoreHost {
 }
 
 impl StoreHost {
+    #[expect(clippy::too_many_arguments, reason = "each is a component of its own type")]
     pub(super) fn new(
         core: &Node,
-        network: Network,
+        (network, stop_checks): (Network, StopChecks),
+        name: ClusterName,
         addresses: AddressBook,
         events: Events<Event>,
         wall: Box<dyn TimeSource + Send>,
@@ -88,6 +94,8 @@ impl StoreHost {
         let status = core.status();
         Self {
             network,
+            stop_checks,
+            name,
             addresses,
             encoder: Encoder::default(),
             events,
@@ -218,6 +226,10 @@ impl Host for StoreHost {
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(write) = self.name.due(|| self.stop_checks.is_isolated(cx.core())) {
+            cx.submit(Job::Write(write));
+        }
+        self.stop_checks.tick(cx.core(), cx.now(), self.unfit.borrow().is_none());
         self.ticked = true;
         let wall = self.wall.reading();
         cx.handle(Input::Wall(wall));
@@ -238,11 +250,16 @@ impl Host for StoreHost {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        let is_healthy = || self.health.responsive(cx.now()).is_ok() && cx.core().unfit().is_none();
+        if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
+            cx.submit(Job::Write(write));
+        }
         let (now, status, ticked) = (cx.now(), cx.core().status(), std::mem::take(&mut self.ticked));
         let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
         // A caller that sees a new view must also see the work that it has caused.
         if awaited != self.published || ticked {
-            self.progress.send_replace(progress(cx.core(), &self.hints));
+            let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
+            self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.hints) });
         }
         if awaited.0.view != self.published.0.view {
             self.view.send_replace(cx.core().view().clone());
@@ -273,9 +290,9 @@ impl Host for StoreHost {
         cx.stop(Stop::Shutdown);
     }
 
-    fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+    fn close(mut self, stop: &Stop) -> impl Future<Output = ()> + Send {
         StopReason::of(stop.clone()).log(self.events.node);
-        async {}
+        self.stop_checks.close()
     }
 }
 

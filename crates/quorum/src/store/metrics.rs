@@ -72,7 +72,8 @@ impl Drop for Metrics {
 type Gauged = fn(&Status, &Progress) -> u64;
 type Counted = fn(&Progress) -> u64;
 
-const GAUGES: [(&str, Gauged); 9] = [
+const GAUGES: [(&str, Gauged); 10] = [
+    ("quorate_quorum_fault_tolerance", |_, progress| progress.fault_tolerance as u64),
     ("quorate_quorum_caught_up", |status, _| status.is_full.into()),
     ("quorate_quorum_view_epoch", |status, _| status.epoch.view),
     ("quorate_quorum_operations_in_flight", |status, _| status.operations as u64),

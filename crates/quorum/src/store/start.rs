@@ -2,9 +2,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use quorate_causality::{TimeSource, WallSource};
-use quorate_core::{BootId, Liveness, Time};
+use quorate_core::{BootId, ClusterId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
 use quorate_storage::internal::driver::alarms::Events;
+use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::shared::SharedStorage;
 use quorate_storage::internal::{driver, restored};
 use quorate_storage::{KeyspaceId, Storage, Tenant};
@@ -224,18 +225,26 @@ impl Builder {
         let read = move || {
             let recovered = shared.recover()?;
             Tenant::Quorums.check(&recovered.states)?;
+            let name = match ClusterName::check(&recovered.states, local.cluster) {
+                Ok(name) => name,
+                Err(error) => return Ok(Err(error)),
+            };
             if let Some(log) = &mut hints {
                 let is_new_cluster = founds && matches!(restored::source(&recovered.states), Ok(Some(_)));
-                if log.cluster()?.is_some_and(|cluster| cluster != local.cluster || is_new_cluster) {
+                let is_own =
+                    |cluster: ClusterId| cluster == local.cluster || (name.is_adopted && !cluster.is_named());
+                if log.cluster()?.is_some_and(|cluster| !is_own(cluster) || is_new_cluster) {
                     return Ok(Err(FOREIGN_HINTS));
                 }
-                log.set_cluster(local.cluster)?;
+                if !name.is_tentative() {
+                    log.set_cluster(local.cluster)?;
+                }
             }
             let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));
-            Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak)))
+            Ok(Ok((Disk::new(Box::new(shared), Shelf::new(hints, limits)?), recovered, weak, name)))
         };
         #[cfg_attr(not(feature = "backup"), expect(unused_variables, reason = "only backups read the hints"))]
-        let (disk, mut recovered, hints) = driver::recover(blocks, read).await??;
+        let (disk, mut recovered, hints, name) = driver::recover(blocks, read).await??;
         #[cfg(feature = "backup")]
         let source = quorate_storage::internal::Source {
             local,
@@ -283,10 +292,12 @@ impl Builder {
         let mut addresses = AddressBook::new(transport, protocol, self.seeds);
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
-        let host = StoreHost::new(&core, network, addresses, events, wall, liveness, disk.hints.clone());
+        let host =
+            StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.hints.clone());
         Ok(Store(Arc::new(Shared {
             node: config.node,
             observer: host.publisher.observer(),
+            stop_checks: host.stop_checks.mailbox().clone(),
             unfit: host.unfit.subscribe(),
             view: host.view.subscribe(),
             is_ready: host.is_ready.subscribe(),

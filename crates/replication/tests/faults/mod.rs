@@ -2,6 +2,7 @@
 
 mod backups;
 mod changes;
+mod cluster_names;
 mod configuration;
 mod damage;
 mod hints;
@@ -13,6 +14,7 @@ mod resends;
 mod restores;
 mod scans;
 mod sessions;
+mod stops;
 #[cfg(feature = "typed")]
 mod typed;
 

@@ -1,9 +1,11 @@
-//! What the three replication modes share to run on `quorate-driver`. It makes no protocol decision.
+//! What the three replication modes share to run on `quorate-driver`. It makes no decision about data.
 
 pub mod alarms;
+pub mod cluster_name;
 pub mod health;
 #[cfg(all(feature = "leaders", feature = "backup"))]
 pub mod host;
+pub mod stop_checks;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +14,30 @@ use bytes::Bytes;
 use quorate_core::{Core, NodeId, Outcome};
 use quorate_driver::network::Network;
 use quorate_driver::{Builder, Host, Inbox};
-use quorate_transport::{Body, Lane, ProtocolId, Transport};
+use quorate_transport::{Body, Incoming, Lane, NodeIdentity, ProtocolId, Transport};
 use tokio::task::spawn_blocking;
 
-use crate::StorageError;
+use self::stop_checks::StopChecks;
 use crate::error::{ConfigError, StartError, WireError};
 use crate::io::Urgency;
+use crate::{StateName, Storage, StorageError, Write};
 
 /// The event loop's stop reason.
 pub type Stop = quorate_driver::StopReason<Arc<StorageError>>;
+
+/// A storage job that durably writes one of the driver's own metadata entries.
+pub struct SyncedWrite(Write, Box<dyn FnOnce() + Send>);
+
+impl SyncedWrite {
+    fn new(name: StateName, value: Bytes, done: impl FnOnce() + Send + 'static) -> Self {
+        Self(Write::State { name, value }, Box::new(done))
+    }
+
+    pub fn run(self, storage: &mut dyn Storage) -> Result<(), StorageError> {
+        storage.write(&[self.0])?;
+        storage.sync().map(|()| self.1())
+    }
+}
 
 /// A driver's builder with this crate's limits.
 pub fn builder<H: Host>(node: NodeId, requests_max: usize) -> Builder<H> {
@@ -45,15 +62,25 @@ pub async fn recover<R: Send + 'static>(
     })
 }
 
-/// Delivers the protocol's messages to `inbox`. They are decoded on the transport's task.
+/// Delivers the protocol's messages to `inbox`, and its calls to the stop checks. They are decoded on the transport's task.
 pub fn connect<H: Host>(
     transport: Arc<dyn Transport>,
     protocol: ProtocolId,
     inbox: &Inbox<H>,
     decode: impl Fn(NodeId, Bytes) -> Result<<H::Core as Core>::Input, WireError> + Send + Sync + 'static,
-) -> Result<Network, StartError> {
-    Network::to_inbox(transport, protocol, inbox, move |from, message| decode(from.node, message.body))
-        .map_err(|error| StartError::Transport(error.to_string()))
+) -> Result<(Network, StopChecks), StartError> {
+    let (receiver, woken) = (inbox.clone(), inbox.clone());
+    let stop_checks = StopChecks::new(Arc::clone(&transport), protocol, move || woken.complete(H::timer()));
+    let mailbox = stop_checks.mailbox().clone();
+    let deliver = move |from: NodeIdentity, message: Incoming| {
+        let bytes = message.body.len() + MESSAGE_OVERHEAD_BYTES;
+        decode(from.node, message.body).map(|input| _ = receiver.deliver(input, bytes))
+    };
+    let network =
+        Network::serve(transport, protocol, deliver, move |from, call| mailbox.on_call(from.node, call.body))
+            .map_err(|error| StartError::Transport(error.to_string()))?;
+    network.attach(inbox);
+    Ok((network, stop_checks))
 }
 
 /// Sends a message or drops it. The core resends what still matters. Returns whether the transport knows the peer.
@@ -88,6 +115,8 @@ pub fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Resul
 
 /// Space reserved in a message for everything but its records or entries.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+/// What a queued message counts for beyond its body.
+const MESSAGE_OVERHEAD_BYTES: usize = 128;
 /// How many peer messages may wait for a turn.
 const MESSAGES_MAX: usize = 65_536;
 /// How often the wall clock and the failure detector are read, and the status is published.

@@ -89,8 +89,11 @@ pub fn finished(source: StoreId, cluster: Option<ClusterId>) -> Vec<Write> {
     batch
 }
 
-/// Whether a write in a backup is left from an earlier restore.
+/// Whether a write in a backup is left from an earlier restore, or binds the data to its cluster.
 #[cfg(feature = "driver")]
 pub fn is_mark(write: &Write) -> bool {
-    matches!(write, Write::State { name: STATE_RESTORED | STATE_CLUSTER, .. })
+    matches!(
+        write,
+        Write::State { name: STATE_RESTORED | STATE_CLUSTER | super::driver::cluster_name::STATE_NAME, .. }
+    )
 }

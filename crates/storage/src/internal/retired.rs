@@ -12,5 +12,5 @@ pub fn contains(states: &[(StateName, Bytes)], keyspace: KeyspaceId) -> bool {
     states.contains(&entry(keyspace))
 }
 
-/// [`restored`](super::restored) uses the names before this one.
+/// [`restored`](super::restored) uses the names before this one, and the driver the two after it.
 const STATE_RETIRED: StateName = StateName(0xff04);

@@ -18,8 +18,10 @@ use tokio::sync::{oneshot, watch};
 
 pub use self::telemetry::Telemetry;
 use super::alarms::{Alarm, Events, Observer};
+use super::cluster_name::ClusterName;
 use super::health::{HealthCheck, HealthChecks};
-use super::{Stop, check_node, connect, fit, recover, send};
+use super::stop_checks::{Mailbox, Redundancy, StopChecks};
+use super::{Stop, SyncedWrite, check_node, connect, fit, recover, send};
 use crate::error::{ConfigError, StartError, StopReason, WireError};
 use crate::internal::LOG_TARGET;
 use crate::internal::Source;
@@ -28,7 +30,7 @@ use crate::io::{Finished, Urgency, Work};
 use crate::{Storage, StorageError};
 
 /// Translates a state machine's inputs and outputs.
-pub trait Hosted: Core<Input: Send> + Sized + Send + 'static {
+pub trait Hosted: Core<Input: Send> + Redundancy + Sized + Send + 'static {
     type Request: Send;
     type Reply: Send;
     type Error: HasOutcome + Send;
@@ -74,6 +76,7 @@ pub struct Running<C: Hosted> {
     readiness: watch::Receiver<Result<(), Unhealthy>>,
     telemetry: Telemetry,
     pub source: Source,
+    pub stop_checks: Mailbox,
 }
 
 /// Checks that a node fits its transport, then creates its core from the stored state.
@@ -101,6 +104,7 @@ impl<C: Hosted> Running<C> {
     /// Starts a core on the current runtime, unless the transport refuses the protocol.
     pub fn start(
         core: C,
+        name: ClusterName,
         storage: Box<dyn Storage>,
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -111,8 +115,11 @@ impl<C: Hosted> Running<C> {
         let node = local.node;
         let builder = super::builder::<WorkHost<C>>(node, requests_max);
         let telemetry = Telemetry { prefix: C::METRICS, node, protocol, is_stopped: false };
+        let (network, stop_checks) = connect(transport, protocol, builder.inbox(), C::decode)?;
         let host = WorkHost {
-            network: connect(transport, protocol, builder.inbox(), C::decode)?,
+            network,
+            stop_checks,
+            name,
             events: Events::new(node, observer),
             wall: WallSource::new(),
             waiting: BTreeMap::new(),
@@ -127,7 +134,15 @@ impl<C: Hosted> Running<C> {
         let shared = SharedStorage::new(storage);
         let (published, readiness) = (host.publisher.observer(), host.readiness.subscribe());
         let source = Source { local, storage: shared.downgrade(), hints: None };
-        Ok(Self { driver: builder.start(core, host, shared), published, readiness, telemetry, source })
+        let stop_checks = host.stop_checks.mailbox().clone();
+        Ok(Self {
+            driver: builder.start(core, host, shared),
+            published,
+            readiness,
+            telemetry,
+            source,
+            stop_checks,
+        })
     }
 
     /// Once polled, the request continues even if the future is dropped.
@@ -183,6 +198,8 @@ type ReplySender<C> = oneshot::Sender<Result<<C as Hosted>::Reply, <C as Hosted>
 
 struct WorkHost<C: Hosted> {
     network: Network,
+    stop_checks: StopChecks,
+    name: ClusterName,
     events: Events<C::Event>,
     wall: WallSource,
     waiting: BTreeMap<u64, ReplySender<C>>,
@@ -214,6 +231,7 @@ impl<C: Hosted> WorkHost<C> {
         C::gauges(&core.status(), &self.telemetry);
         let is_healthy = self.check(core, now).is_ok() && !self.network.is_closed();
         self.telemetry.gauge("healthy", None, is_healthy.into());
+        self.telemetry.gauge("fault_tolerance", None, self.stop_checks.mailbox().fault_tolerance() as f64);
         self.telemetry
             .requests(self.requests - std::mem::replace(&mut self.requests_reported, self.requests));
     }
@@ -225,12 +243,14 @@ impl<C: Hosted> Drop for WorkHost<C> {
         self.telemetry.is_stopped = true;
         C::gauges(&self.publisher.observer().status(), &self.telemetry);
         self.telemetry.gauge("healthy", None, 0.0);
+        self.telemetry.gauge("fault_tolerance", None, 0.0);
     }
 }
 
 enum Job {
     Work(Work),
     Check(HealthCheck),
+    Write(SyncedWrite),
 }
 
 impl<C: Hosted> Host for WorkHost<C> {
@@ -269,6 +289,10 @@ impl<C: Hosted> Host for WorkHost<C> {
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
+        if let Some(write) = self.name.due(|| self.stop_checks.is_isolated(cx.core())) {
+            cx.submit(Job::Write(write));
+        }
+        self.stop_checks.tick(cx.core(), cx.now(), self.readiness.borrow().is_ok());
         self.is_status_due = true;
         if cfg!(feature = "metrics") {
             self.report(cx.core(), cx.now());
@@ -282,14 +306,18 @@ impl<C: Hosted> Host for WorkHost<C> {
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        let is_healthy = || self.health.responsive(cx.now()).is_ok() && cx.core().health(cx.now()).is_ok();
+        if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
+            cx.submit(Job::Write(write));
+        }
         if std::mem::take(&mut self.is_status_due) {
             self.publish(cx.core(), cx.now());
         }
     }
 
-    fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+    fn close(mut self, stop: &Stop) -> impl Future<Output = ()> + Send {
         StopReason::of(stop.clone()).log(self.events.node);
-        async {}
+        self.stop_checks.close()
     }
 }
 
@@ -308,6 +336,7 @@ impl<C: Hosted> quorate_driver::Storage<WorkHost<C>> for SharedStorage {
                     read => complete(C::finished(read)),
                 },
                 Job::Check(check) => check.run(self)?,
+                Job::Write(write) => write.run(self)?,
             }
         }
         if let Some(newest) = newest {

@@ -1,0 +1,61 @@
+//! The nodes that operations at `QUORUM` need.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::{NodeId, Time};
+use quorate_storage::internal::driver::stop_checks::Redundancy;
+
+use super::Node;
+use crate::Member;
+
+impl Redundancy for Node {
+    fn peers(&self) -> Vec<NodeId> {
+        self.cx.peers()
+    }
+
+    fn catch_up_max(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn epoch(&self) -> [u64; 2] {
+        [self.cx.epoch.view, self.cx.epoch.roster]
+    }
+
+    fn is_current(&self, peer: NodeId, _: Time) -> bool {
+        self.peers.rejected(peer).is_none()
+    }
+
+    fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String> {
+        let view = &self.cx.view;
+        let current = spare_among(&view.members, view.replicas, working);
+        let next =
+            view.next.as_ref().map_or(current, |next| spare_among(next, self.cx.next_replicas(), working));
+        current.min(next).ok_or_else(|| "some keys could lose their quorum".to_owned())
+    }
+
+    fn may_stop(&self, working: &BTreeSet<NodeId>) -> Result<(), String> {
+        match self.cx.view.member(self.cx.config.node) {
+            Some(_) => self.spare(working).map(drop),
+            None if self.progress().is_cleaning => {
+                Err("this node is still handing over its records".to_owned())
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Assumes that some key has replicas on all failed members, and that each key's replicas are on as many hosts as possible.
+fn spare_among(members: &[Member], replicas: u8, working: &BTreeSet<NodeId>) -> Option<usize> {
+    let replicas = usize::from(replicas).min(members.len());
+    let quorum = replicas / 2 + 1;
+    let hosts = |members: &[Member]| BTreeSet::from_iter(members.iter().map(|member| member.host)).len();
+    let (up, down): (Vec<_>, Vec<_>) = members.iter().partition(|member| working.contains(&member.node));
+    let spare = replicas.checked_sub(quorum + down.len())?;
+    let spread = hosts(members).min(replicas);
+    if spread == 1 {
+        return Some(spare);
+    }
+    let hosts_left = if replicas == members.len() { hosts(&up) } else { spread.checked_sub(hosts(&down))? };
+    Some(spare.min(hosts_left.checked_sub(spread.min(quorum))?))
+}

@@ -1,0 +1,132 @@
+//! Whether a node may stop, in all three styles.
+
+use quorate_replication::multi_leader::{self, Scope, Site};
+use quorate_replication::quorum::handle::Replicated;
+use quorate_replication::single_leader::{self, Promotion, Replica};
+use quorate_transport::{Handler, Transport};
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn assert_refused(node: &impl Replicated, reason: &str) {
+    let result = tokio::time::timeout(Duration::from_secs(10), node.safe_to_stop()).await;
+    let refusal = result.expect("a check is bounded").expect_err(reason);
+    assert!(refusal.reason().contains(reason), "{refusal}");
+}
+
+async fn assert_one_reservation_wins(low: &impl Replicated, high: &impl Replicated) {
+    assert_eq!(tokio::join!(biased; high.safe_to_stop(), low.safe_to_stop()), (Ok(()), Ok(())));
+    let (lost, won) = tokio::join!(biased; high.reserve_stop(MINUTE), low.reserve_stop(MINUTE));
+    assert!(won.is_ok() && lost.is_err(), "{won:?} {lost:?}");
+    assert_refused(high, "is about to stop").await;
+    assert_eq!(high.until_safe_to_stop(2 * MINUTE).await, Ok(()));
+}
+
+async fn site(network: &Network, config: multi_leader::Config) -> Site {
+    let transport = Arc::new(network.links.join(config.node));
+    Site::start(transport, disk(config.node.get().into()), config).await.expect("the site starts")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_may_stop_while_each_key_keeps_its_quorum() {
+    let stores = Network::new().bootstrap(&[1, 2, 3, 4].map(disk), &view(4)).await;
+    assert_eq!(stores[0].progress().fault_tolerance, 1);
+    assert_one_reservation_wins(&stores[0], &stores[1]).await;
+    stores[3].shutdown_when_safe(MINUTE).await.unwrap();
+    assert_refused(&stores[0], "quorum; node 4").await;
+    assert_eq!(stores[3].safe_to_stop().await, Ok(()));
+    write_keys(&stores[0], Level::QUORUM).await;
+    settle().await;
+    assert_eq!(stores[0].progress().fault_tolerance, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_five_replicas_stop_when_all_try_at_once() {
+    let stores = Network::new().bootstrap(&[1, 2, 3, 4, 5].map(disk), &View::new(5, members(1..=5))).await;
+    let stops = stores.iter().cloned().map(|store| async move { store.shutdown_when_safe(MINUTE / 6).await });
+    assert_eq!(tokio::task::JoinSet::from_iter(stops).join_all().await.iter().flatten().count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_must_keep_its_hosts() {
+    for hosts in [&[7, 7, 8][..], &[7, 7, 8, 9]] {
+        let placed = members(1..).zip(hosts).map(|(member, &host)| Member { host, ..member });
+        let stores =
+            Network::new().bootstrap(&[1, 2, 3, 4].map(disk)[..hosts.len()], &View::new(3, placed)).await;
+        assert_eq!(stores[0].safe_to_stop().await, Ok(()));
+        assert_eq!(stores[2].safe_to_stop().await.is_ok(), hosts.len() == 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_cannot_sync_is_unhealthy_or_is_of_an_earlier_release_does_not_count() {
+    struct WithoutCalls;
+    impl Handler for WithoutCalls {}
+
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    disks[2].fail_next_sync();
+    assert_refused(&stores[0], "node 3").await;
+
+    let old = network.links.join(3.into());
+    let _registration = old.register(quorate_replication::QUORUM_PROTOCOL, Arc::new(WithoutCalls)).unwrap();
+    assert_refused(&stores[0], "0.1.2").await;
+
+    network.links.cut(2.into(), 3.into());
+    let _empty = network.start(&disk(4), config(3, &view(3))).await;
+    assert_refused(&stores[0], "node 3 is not healthy").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_must_hand_over_and_keep_a_follower() {
+    let (network, mut nodes) = (Network::new(), Vec::new());
+    for node in 1..=3u64 {
+        let config = single_leader::Config::new(node, [1, 2, 3]).founded_by(1);
+        nodes.push(
+            Replica::start(Arc::new(network.links.join(node.into())), disk(node.into()), config)
+                .await
+                .unwrap(),
+        );
+    }
+    settle().await;
+    assert!(nodes.iter().all(|node| node.fault_tolerance() == 1));
+    assert_refused(&nodes[0], "promote another").await;
+    assert_one_reservation_wins(&nodes[1], &nodes[2]).await;
+
+    network.links.cut(1.into(), 3.into());
+    assert_refused(&nodes[1], "node 3").await;
+    network.links.mend_all();
+    nodes[1].promote(Promotion::Lossless).await.unwrap();
+    nodes[0].shutdown_when_safe(MINUTE).await.unwrap();
+    assert_refused(&nodes[2], "too few followers").await;
+    nodes[1].put("key", "value").await.unwrap();
+    settle().await;
+    assert!(nodes.iter().all(|node| node.fault_tolerance() == 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_may_stop_once_another_has_its_writes() {
+    let (network, config) = (Network::new(), multi_leader::Config::new);
+    let (one, two) = (site(&network, config(1).link(2)).await, site(&network, config(2).link(1)).await);
+    settle().await;
+    assert_eq!(one.fault_tolerance(), 1);
+    assert_one_reservation_wins(&one, &two).await;
+    network.links.isolate(1.into());
+    one.put("key", "value").await.unwrap();
+    assert_refused(&one, "node 2 does not answer").await;
+    network.links.mend_all();
+    one.shutdown_when_safe(MINUTE).await.unwrap();
+    assert_eq!(two.get("key").await, Ok(Some("value".into())));
+    assert_refused(&two, "no working site").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_site_with_some_keys_does_not_replace_one_with_all() {
+    let (network, config) = (Network::new(), multi_leader::Config::new);
+    let one = site(&network, config(1).filtered_link(2, Scope::prefixes(["eu/"])).link(3)).await;
+    let _two = site(&network, config(2).link(1)).await;
+    assert_refused(&one, "node 3").await;
+    let _three = site(&network, config(3).link(1)).await;
+    assert_eq!(one.until_safe_to_stop(MINUTE).await, Ok(()));
+}
