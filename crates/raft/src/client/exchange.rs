@@ -13,11 +13,16 @@ use quorate_transport::{CallError, Message, Reason, StatusCode, Transport};
 use tokio::time::Instant;
 
 use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, Reply, Request};
+use crate::identity::Instance;
 
 pub(super) struct Exchange {
     group: u64,
-    known: Mutex<Known>,
+    pin: ClusterPin,
 }
+
+/// The cluster that a client stays with.
+#[derive(Default)]
+pub(super) struct ClusterPin(Mutex<Known>);
 
 #[derive(Default)]
 struct Known {
@@ -28,7 +33,7 @@ struct Known {
 
 impl Exchange {
     pub(super) fn new(group: u64) -> Self {
-        Self { group, known: Mutex::default() }
+        Self { group, pin: ClusterPin::default() }
     }
 
     pub(super) fn message(&self, request: &Request, expected: Option<Expected>) -> Message {
@@ -48,7 +53,7 @@ impl Exchange {
         let receive = |result: Result<Bytes, CallError>, is_checked| {
             self.verify(node, result.map_err(|error| self.failure(node, &error, limit))?, is_checked)
         };
-        let expected = self.expected_of(node);
+        let expected = self.pin.expected_of(node);
         if let Some(cluster) = expected {
             match send(request, expected).await {
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
@@ -61,15 +66,9 @@ impl Exchange {
                 Code::InDoubt => Failure { code: Code::Elsewhere, ..failure },
                 _ => failure,
             })?;
-            self.known().old.entry(node).or_insert_with(Instant::now);
+            self.pin.set_old(node, true);
         }
         receive(send(request, None).await, false)
-    }
-
-    fn expected_of(&self, node: NodeId) -> Option<Expected> {
-        let mut known = self.known();
-        known.old.retain(|_, since| since.elapsed() < OLD_FOR);
-        (!known.old.contains_key(&node)).then_some(known.cluster)
     }
 
     /// `is_checked` says whether the server was told which cluster to expect.
@@ -77,17 +76,14 @@ impl Exchange {
         let reply = Reply::decode(reply)
             .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))?;
         // An instance that has committed nothing may not last.
-        let (mut known, theirs) = (self.known(), reply.token.instance.filter(|_| reply.token.index > 0));
-        let is_unknown = theirs.is_some() && !known.cluster.accepts(theirs);
-        if (is_unknown && !is_checked) || reply.result.as_ref().is_err_and(|it| it.code == Code::OtherCluster)
-        {
-            known.old.remove(&node);
-            return Err(Code::OtherCluster.because(format!(
-                "node {node} belongs to another cluster than this client first reached; to use that one, create a new client"
-            )));
-        }
-        if known.cluster.first.is_none() || (is_unknown && reply.result.is_ok()) {
-            known.cluster = Expected { first: known.cluster.first.or(theirs), latest: theirs };
+        let theirs = reply.token.instance.filter(|_| reply.token.index > 0);
+        let is_own = match &reply.result {
+            Err(failure) if is_checked => failure.code != Code::OtherCluster,
+            _ => self.pin.learn(theirs, is_checked),
+        };
+        if !is_own {
+            self.pin.set_old(node, false);
+            return Err(Code::OtherCluster.because(other_cluster(node)));
         }
         Ok(reply)
     }
@@ -111,10 +107,47 @@ impl Exchange {
         };
         code.because(format!("node {node}: {error}"))
     }
+}
+
+impl ClusterPin {
+    /// What to tell the server, unless it is known not to understand that.
+    pub(super) fn expected_of(&self, node: NodeId) -> Option<Expected> {
+        let mut known = self.known();
+        known.old.retain(|_, since| since.elapsed() < OLD_FOR);
+        (!known.old.contains_key(&node)).then_some(known.cluster)
+    }
+
+    pub(super) fn set_old(&self, node: NodeId, is_old: bool) {
+        if is_old {
+            self.known().old.entry(node).or_insert_with(Instant::now);
+        } else {
+            self.known().old.remove(&node);
+        }
+    }
+
+    pub(super) fn replace(&self, instance: Instance) {
+        self.known().cluster = Expected { first: Some(instance), latest: Some(instance) };
+    }
+
+    /// Returns whether a server's instance is of this cluster. A new one is a successor if the server has checked that.
+    pub(super) fn learn(&self, theirs: Option<Instance>, is_checked: bool) -> bool {
+        let cluster = &mut self.known().cluster;
+        let is_unknown = theirs.is_some() && !cluster.accepts(theirs);
+        if cluster.first.is_none() || (is_unknown && is_checked) {
+            *cluster = Expected { first: cluster.first.or(theirs), latest: theirs };
+        }
+        is_checked || !is_unknown
+    }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(super) fn other_cluster(node: NodeId) -> String {
+    format!(
+        "node {node} belongs to another cluster than this client first reached; to use that one, create a new client"
+    )
 }
 
 /// How long until a server is asked again whether it was upgraded.

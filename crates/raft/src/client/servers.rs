@@ -1,5 +1,7 @@
 //! Which server a client calls.
 
+mod pinned;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,6 +13,7 @@ use quorate_core::{InvalidConfig, NodeId};
 use quorate_transport::{AddressError, Transport};
 use tokio::time::{Instant, timeout};
 
+use super::exchange::ClusterPin;
 use crate::seed::Seed;
 
 /// Chooses one server of a cluster, and another when that fails.
@@ -22,6 +25,7 @@ pub struct Servers {
     /// The servers that were given by ID, if there are no seeds.
     listed: Vec<(NodeId, String)>,
     state: Mutex<State>,
+    pin: ClusterPin,
     /// The last addresses of the seeds, which serve while the names do not resolve. It is locked during a search.
     resolved: tokio::sync::Mutex<Vec<String>>,
 }
@@ -35,6 +39,7 @@ struct State {
     /// The members, as a server last reported them.
     members: BTreeMap<NodeId, String>,
     failed: Option<(NodeId, Instant)>,
+    strangers: Option<pinned::Strangers>,
 }
 
 /// The server to call, from [`Servers::current`].
@@ -68,6 +73,7 @@ impl Servers {
             transport,
             seeds,
             listed: Vec::new(),
+            pin: ClusterPin::default(),
             state: Mutex::default(),
             resolved: Vec::new().into(),
         })
@@ -99,6 +105,7 @@ impl Servers {
             transport,
             seeds: Vec::new(),
             listed,
+            pin: ClusterPin::default(),
             state: Mutex::default(),
             resolved: Vec::new().into(),
         })

@@ -16,9 +16,9 @@ use super::administration::Administration;
 use super::{Caller, Responder};
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::link::POLL_WAIT;
-use crate::client::protocol::{self, Code, Expected, Failure, Reply, Request};
+use crate::client::protocol::{self, Code, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
-use crate::driver::{self, panic_text};
+use crate::driver::panic_text;
 use crate::engine::Status;
 use crate::error::{ProposeError, ReadError};
 use crate::feed::subscription::PAGE_BYTES;
@@ -70,7 +70,7 @@ impl<S: StateMachine> Calls<S> {
     ) -> Result<Bytes, Failure> {
         let node = &self.node;
         if let Some(expected) = caller.expected.filter(|it| !it.accepts(node.read_token().instance)) {
-            Box::pin(self.check_lineage(expected)).await?;
+            Box::pin(node.check_lineage(expected)).await?;
         }
         caller.require(request.access())?;
         let application = || {
@@ -144,20 +144,6 @@ impl<S: StateMachine> Calls<S> {
             }
             None => Err(Code::AdminDisabled.because("")),
         }
-    }
-
-    /// Accepts the client of a cluster from which this one was restored or recovered.
-    async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
-        let lineage = self.node.ask(driver::Request::Lineage).await?;
-        if lineage.iter().any(|instance| expected.accepts(Some(*instance))) {
-            return Ok(());
-        }
-        Err(match self.node.health() {
-            Err(why) if lineage.is_empty() => {
-                Code::Elsewhere.because(format!("node {}: {why}", self.node.id()))
-            }
-            _ => Code::OtherCluster.because(""),
-        })
     }
 
     async fn propose(
