@@ -1,6 +1,6 @@
 //! What a [`Watch`](crate::Watch) and a [`Registration`](crate::Registration) report through [`Handle`].
 
-pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
+pub use quorate_driver::handle::{Events, Handle, Lagged, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig, Outcome};
 
 use crate::{Error, Health, Snapshot};

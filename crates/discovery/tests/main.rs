@@ -8,6 +8,8 @@ mod dns;
 mod gossip;
 #[cfg(feature = "registry")]
 mod registry;
+#[cfg(feature = "registry")]
+mod registry_clients;
 #[cfg(any(feature = "dns", feature = "etcd"))]
 mod servers;
 mod support;

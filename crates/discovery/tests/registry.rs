@@ -5,6 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::{NodeId, Rng};
 use quorate_discovery::conformance::{self, Fault, Harness};
+use quorate_discovery::handle::Replicated;
 use quorate_discovery::provider::{Lease, Renewal};
 use quorate_discovery::registry::{
     Availability, Client, Config, Log, Memory, REGISTRY_PROTOCOL, RegistryEvent, Server,
@@ -426,4 +427,14 @@ async fn a_service_can_start_first_and_a_wiped_registry_empties_no_list() {
     }
     expect_no_change(&mut watch, 10 * SECOND).await;
     assert_eq!(ids(&watch.next().await.unwrap()), ["live"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_three_servers_may_stop() {
+    let cluster = Cluster::start().await;
+    let tolerates = |count| cluster.servers.values().any(|it| it.status().fault_tolerance == Some(count));
+    until(|| tolerates(1)).await;
+    cluster.servers[&3].shutdown_when_safe(10 * SECOND).await.unwrap();
+    assert!(cluster.servers[&2].safe_to_stop().await.unwrap_err().reason().contains("node 3"));
+    until(|| tolerates(0)).await;
 }

@@ -2,6 +2,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_raft::client::Servers;
 use quorate_transport::{AddressError, CallError, Message, Reason, Transport};
@@ -17,6 +18,9 @@ use crate::{Error, wire};
 ///
 /// It stays with one server, and moves to the next when a call fails or takes more than a second. A renewal waits at
 /// most a quarter of its TTL.
+///
+/// It stays with the registry that it first reaches, or one that is restored from that. It moves to another only if its own does
+/// not answer and most of the servers that it was given are of that other, as after the loss of all their disks.
 ///
 /// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
 /// that its [local server](super::Server::client) has stopped.
@@ -52,7 +56,7 @@ impl Client {
             return Err(Error::invalid("seeds", "", "must name at least one seed"));
         }
         let servers = Servers::from_seed(transport, seeds.join(",")).map_err(Error::unavailable)?;
-        Ok(Self::with(Route::Remote(servers.into())))
+        Ok(Self::with(Route::Remote(servers.following_replacement().into())))
     }
 
     /// Uses the servers with these IDs and addresses. The list need not be complete.
@@ -84,7 +88,9 @@ impl Client {
         if ids.is_empty() {
             return Err(Error::invalid("servers", "", "must name at least one server"));
         }
-        Ok(Self::with(Route::Remote(Servers::from_list(transport, ids).map_err(Error::unavailable)?.into())))
+        Ok(Self::with(Route::Remote(
+            Servers::from_list(transport, ids).map_err(Error::unavailable)?.following_replacement().into(),
+        )))
     }
 
     pub(super) fn local(replica: Weak<Replica>) -> Self {
@@ -99,7 +105,7 @@ impl Client {
         let response = match &self.route {
             Route::Local(replica) => Replica::handle(replica, request).await,
             Route::Remote(servers) => match servers.current().await {
-                Ok(server) => call(&**servers.transport(), server.node(), &request)
+                Ok(server) => call(server.node(), &request, |to, message| servers.call_pinned(to, message))
                     .await
                     .inspect_err(|_| servers.failed(server)),
                 Err(error) => Err(Error::unavailable(error)),
@@ -170,10 +176,10 @@ impl fmt::Debug for Client {
     }
 }
 
-pub(super) async fn call(
-    transport: &dyn Transport,
+pub(super) async fn call<F: Future<Output = Result<Bytes, CallError>>>(
     to: NodeId,
     request: &Request,
+    send: impl FnOnce(NodeId, Message) -> F,
 ) -> Result<Response, Error> {
     let within = match request {
         Request::List { known: 1.., .. } => POLL_MAX + CALL_MAX,
@@ -182,7 +188,7 @@ pub(super) async fn call(
         _ => CALL_MAX,
     };
     let message = Message::new(REGISTRY_PROTOCOL, wire::encode(request)).within(within);
-    let response = transport.call(to, message).await;
+    let response = send(to, message).await;
     wire::decode(&response.map_err(|cause| Error::unavailable(Unanswered { to, cause }))?)
         .map_err(Error::unavailable)
 }

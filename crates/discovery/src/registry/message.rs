@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use quorate_core::wire::Error;
 use quorate_raft::CommandError;
+use quorate_transport::Access;
 
 use crate::Instance;
 use crate::provider::{Lease, Renewal};
@@ -41,6 +42,17 @@ pub(super) enum Command {
     Revoke(Lease),
     /// Removes the entries with these revisions. One that was written again since has another revision.
     Expire(Vec<u64>),
+}
+
+impl Request {
+    /// The least that the caller needs.
+    pub(super) fn access(&self) -> Access {
+        match self {
+            Self::List { .. } => Access::Read,
+            Self::Put(_) | Self::Revoke(_) | Self::Renew(_) => Access::Write,
+            Self::Forwarded(_) => Access::Member,
+        }
+    }
 }
 
 fn tagged(out: &mut Vec<u8>, tag: u8, value: &impl Wire) {

@@ -1,11 +1,16 @@
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use quorate_driver::handle::{Events, Handle, Observer, Stop, Task, Unhealthy, Watch};
+use bytes::Bytes;
+use quorate_driver::handle::{
+    Events, Handle, Observer, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch,
+};
 use quorate_driver::network::Network;
 use quorate_driver::simulation::in_order;
 use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
-use quorate_transport::{Body, Status, StatusCode, Transport};
+use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -63,11 +68,11 @@ impl Server {
             Arc::new(Replica { raft: raft.clone(), table: table.clone(), transport: Arc::clone(&transport) });
         // Weak, because the transport owns its callbacks.
         let weak = Arc::downgrade(&replica);
-        let network = Network::serve(
+        let network = Network::serve_clients(
             transport,
             REGISTRY_PROTOCOL,
             |_, _| Ok(()),
-            move |_, call| wire::decode(&call.body).map(|request| respond(weak.clone(), request)),
+            move |_, call| Ok::<_, Infallible>(respond(weak.clone(), call)),
         );
         let network = match network {
             Ok(network) => network,
@@ -171,6 +176,13 @@ impl Handle for Server {
     }
 }
 
+/// A server may stop if its Raft [`Node`] may.
+impl Replicated for Server {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.replica.raft.reserve_stop(time).await
+    }
+}
+
 impl fmt::Debug for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Server").field(&self.replica.raft.status()).finish()
@@ -183,8 +195,7 @@ impl Replica {
     }
 
     pub(super) async fn handle(replica: &Weak<Self>, request: Request) -> Result<Response, Error> {
-        let replica =
-            replica.upgrade().ok_or_else(|| Error::unavailable("the registry server has stopped"))?;
+        let replica = replica.upgrade().ok_or_else(|| Error::unavailable(STOPPED))?;
         if let Request::List { service, known } = &request {
             let mut table = replica.table.subscribe();
             let _ =
@@ -209,7 +220,12 @@ impl Replica {
                 let status =
                     self.raft.wait(|status| status.leader.is_some()).await.map_err(Error::unavailable)?;
                 match status.leader.filter(|leader| *leader != status.node) {
-                    Some(leader) => call(&*self.transport, leader, &Request::Forwarded(lease)).await,
+                    Some(leader) => {
+                        call(leader, &Request::Forwarded(lease), |to, message| {
+                            self.transport.call(to, message)
+                        })
+                        .await
+                    }
                     None => self.renew(&lease).await,
                 }
             }
@@ -242,12 +258,22 @@ impl Replica {
     }
 }
 
-async fn respond(replica: Weak<Replica>, request: Request) -> Result<Body, Status> {
-    match Replica::handle(&replica, request).await {
-        Ok(response) => Ok(wire::encode(&response).into()),
-        Err(Error::Unavailable(cause)) => Err(Status::new(StatusCode::Failed, cause.to_string())),
-        Err(error) => Err(Status::new(StatusCode::Failed, error.to_string())),
-    }
+async fn respond(replica: Weak<Replica>, Incoming { access, body, .. }: Incoming) -> Result<Body, Status> {
+    let raft = replica.upgrade().ok_or_else(|| Status::new(StatusCode::Failed, STOPPED))?.raft.clone();
+    let answer = |body: Bytes| async move {
+        let request: Request =
+            wire::decode(&body).map_err(|error| Status::new(StatusCode::Rejected, error))?;
+        let response = match access.require(request.access()) {
+            Ok(()) => Replica::handle(&replica, request).await,
+            Err(denied) => Ok(Response::Refused(denied.text().to_owned())),
+        };
+        match response {
+            Ok(response) => Ok(wire::encode(&response).into()),
+            Err(Error::Unavailable(cause)) => Err(Status::new(StatusCode::Failed, cause.to_string())),
+            Err(error) => Err(Status::new(StatusCode::Failed, error.to_string())),
+        }
+    };
+    raft.answer_pinned(body, answer).await
 }
 
 async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
@@ -255,11 +281,11 @@ async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
     loop {
         let latest = {
             let status = statuses.borrow_and_update();
-            (status.leader, status.availability)
+            (status.leader, status.availability, status.fault_tolerance)
         };
         publisher.update_status(|status| {
-            let changed = (status.leader, status.availability) != latest;
-            (status.leader, status.availability) = latest;
+            let changed = (status.leader, status.availability, status.fault_tolerance) != latest;
+            (status.leader, status.availability, status.fault_tolerance) = latest;
             changed
         });
         if in_order(statuses.changed()).await.is_err() {
@@ -267,3 +293,5 @@ async fn report_raft(raft: &Node<Machine>, publisher: &Publisher) {
         }
     }
 }
+
+const STOPPED: &str = "the registry server has stopped";

@@ -14,11 +14,19 @@ pub struct RegistryStatus {
     pub services: usize,
     /// The number of instances in all services.
     pub instances: usize,
+    /// On the leader: how many more voters can fail.
+    pub fault_tolerance: Option<usize>,
 }
 
 impl Default for RegistryStatus {
     fn default() -> Self {
-        Self { leader: None, availability: Availability::NoLeader, services: 0, instances: 0 }
+        Self {
+            leader: None,
+            availability: Availability::NoLeader,
+            services: 0,
+            instances: 0,
+            fault_tolerance: None,
+        }
     }
 }
 

@@ -1,0 +1,128 @@
+//! Clients' credentials, and clients that reach another cluster.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate_core::{NodeId, Outcome};
+use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
+use quorate_discovery::{Discovery, Handle};
+use quorate_transport::{
+    Access, Body, CallError, Handler, Incoming, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
+    ProtocolId, RegisterError, Registration, SendError, Status, StatusCode, Transport,
+};
+use tokio::time::Instant;
+
+use crate::support::{TTL, expect, instance, until};
+
+/// A server's transport or handler. It gives nodes 200 to 202 a client's access, and treats node 203 as release 0.1.2 would.
+struct Restricted<T>(T);
+
+#[async_trait]
+impl Transport for Restricted<MemoryTransport> {
+    fn local(&self) -> &NodeIdentity {
+        self.0.local()
+    }
+
+    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+        self.0.try_send(to, message)
+    }
+
+    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+        self.0.call(to, message).await
+    }
+
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        self.0.register(protocol, Arc::new(Restricted(handler)))
+    }
+}
+
+#[async_trait]
+impl Handler for Restricted<Arc<dyn Handler>> {
+    async fn on_call(&self, from: NodeIdentity, mut call: Incoming) -> Result<Body, Status> {
+        assert!(self.0.accepts_clients());
+        call.access = match from.node.get() {
+            200 => Access::Read,
+            201 => Access::Write,
+            202 => Access::Administer,
+            203 if call.body[0] != 1 => return Err(Status::new(StatusCode::Rejected, "invalid request")),
+            _ => Access::Member,
+        };
+        self.0.on_call(from, call).await
+    }
+}
+
+async fn start(network: &MemoryNetwork, disk: Memory) -> Server {
+    let transport = Arc::new(Restricted(network.join(1.into())));
+    let server = Server::start(Config::new(1).members([(1, "memory:1")]), disk, transport).await.unwrap();
+    until(|| server.health().is_ok()).await;
+    server
+}
+
+fn client(network: &MemoryNetwork, node: u64) -> Discovery {
+    Discovery::new(Client::from_seeds(Arc::new(network.join(node.into())), ["memory:1"]).unwrap())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_watches_a_writer_registers_and_only_a_member_forwards() {
+    let network = MemoryNetwork::new(1.into());
+    let _server = start(&network, Memory::new(1)).await;
+    let (reader, began) = (client(&network, 200), Instant::now());
+    let denied = reader.register("s", instance("a"), TTL).await.unwrap_err();
+    assert!(denied.to_string().contains("needs `write`") && began.elapsed().is_zero(), "{denied}");
+    assert_eq!(denied.outcome(), Outcome::NotDone);
+    let _registration = client(&network, 201).register("s", instance("b"), TTL).await.unwrap();
+    tokio::time::sleep(3 * TTL).await;
+    expect(&mut reader.watch("s").unwrap(), &["b"]).await;
+
+    let forwarded =
+        b"\x01\x03\x07\0\0\0\0\0\0\0\x01\0\0\0s\x01\0\0\0a\x03\0\0\0h:1\x01\x02\0\0\0\x03\0\x01\0\0\0z\
+                      \0\0\0\0\xe8\x03\0\0";
+    let answer =
+        network.join(202.into()).call(1.into(), Message::new(REGISTRY_PROTOCOL, forwarded.to_vec())).await;
+    assert!(String::from_utf8_lossy(&answer.unwrap()).contains("needs `member`"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_uses_a_server_of_an_earlier_release() {
+    let network = MemoryNetwork::new(1.into());
+    let (_server, client) = (start(&network, Memory::new(1)).await, client(&network, 203));
+    let _registration = client.register("s", instance("a"), TTL).await.unwrap();
+    expect(&mut client.watch("s").unwrap(), &["a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_refuses_another_registry_and_follows_a_restored_one() {
+    let network = MemoryNetwork::new(1.into());
+    network.set_seed("memory:registry", ["memory:1", "memory:2", "memory:3"]);
+    let client = Client::from_seeds(Arc::new(network.join(100.into())), ["memory:registry"]).unwrap();
+    let (first, client) = (start(&network, Memory::new(1)).await, Discovery::new(client));
+    let _registration = client.register("s", instance("a"), TTL).await.unwrap();
+    let restored = Memory::new(3);
+    first.raft().backup().await.unwrap().restore(restored.clone(), 1).unwrap();
+    first.shutdown().await;
+
+    let other = start(&network, Memory::new(2)).await;
+    let error = client.register("s", instance("b"), TTL).await.unwrap_err();
+    assert!(error.to_string().contains("another cluster"), "{error}");
+    assert_eq!(other.status().instances, 0);
+    other.shutdown().await;
+
+    let _successor = start(&network, restored).await;
+    let _registration = client.register("s", instance("b"), TTL).await.unwrap();
+    expect(&mut client.watch("s").unwrap(), &["a", "b"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_moves_to_a_wiped_registry_behind_its_seed() {
+    let network = MemoryNetwork::new(1.into());
+    let (first, client) = (start(&network, Memory::new(1)).await, client(&network, 100));
+    let _registration = client.register("s", instance("a"), TTL).await.unwrap();
+    first.shutdown().await;
+    let wiped = start(&network, Memory::new(2)).await;
+    until(|| wiped.status().instances == 1).await;
+}
