@@ -4,10 +4,11 @@
 //! use std::sync::Arc;
 //! use quorate_kv::sharded::{Config, Server, ShardedKv};
 //! use quorate_kv::{Log, Seed};
-//! use quorate_net::Endpoint;
+//! use quorate_net::{ClusterId, Endpoint};
 //!
 //! async fn run(id: u64) -> Result<(), Box<dyn std::error::Error>> {
-//!     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(&format!("db{id}:7000")).await?);
+//!     let cluster = ClusterId::from_name("users-prod")?;
+//!     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&format!("db{id}:7000")).await?);
 //!     let config = Config::new(id, Seed::new("db1:7000,db2:7000,db3:7000", 3));
 //!     let server = Server::start(config, Log::open("data")?, transport).await?;
 //!     let kv = ShardedKv::from(server.client());

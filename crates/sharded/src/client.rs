@@ -33,6 +33,8 @@ use crate::{Error, NodeState, RangeStatus, Shard, Status};
 ///
 /// Each call is linearizable, and retries through elections, splits, merges and moves until its
 /// [timeout](ClientConfig::timeout). It can then fail with [`Error::Unavailable`] or [`Error::Indeterminate`].
+///
+/// A remote client stays with the cluster that it first reaches.
 #[doc(alias = "router")]
 pub struct Client<S>(Arc<Shared>, PhantomData<fn() -> S>);
 
@@ -127,16 +129,15 @@ impl<S: Shard> Client<S> {
         let rng =
             Rng::from_seed(config.simulation_seed.map_or_else(|| random().map(|draws| draws.seed), Ok)?);
         Ok(Self::new(
-            Peers { transport, local: None, timeout: config.attempt_timeout },
-            Some(seeds),
+            Peers { transport, local: None, seeds: Some(Arc::new(seeds)), timeout: config.attempt_timeout },
             config,
             rng,
         ))
     }
 
-    pub(crate) fn new(peers: Peers, seeds: Option<Servers>, config: &ClientConfig, rng: Rng) -> Self {
+    pub(crate) fn new(peers: Peers, config: &ClientConfig, rng: Rng) -> Self {
         let shared = Shared {
-            nodes: Nodes::new(peers, seeds),
+            nodes: Nodes::new(peers),
             router: OnceCell::new(),
             timeout: config.timeout,
             turns: Semaphore::new(config.commands_max),
@@ -217,7 +218,8 @@ impl<S: Shard> Client<S> {
     }
 
     /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node can be stopped,
-    /// however long the moves take. Repeating it is safe. A remote client needs [`remote_admin`](crate::Config::remote_admin).
+    /// however long the moves take. Repeating it is safe. A remote client needs [`remote_admin`](crate::Config::remote_admin),
+    /// and a credential that may administer.
     ///
     /// # Errors
     ///
@@ -334,6 +336,9 @@ impl Shared {
             let request = Request::Call { target, key: key.clone(), ticket, body: body.clone() };
             let answer = self.nodes.peers.call(node, &request).await;
             let mut attempts = lock(attempts);
+            // The address of another cluster's node is removed, and that is the cause to report.
+            let keeps_cause =
+                attempts.cause.is_some() && answer.as_ref().is_err_and(|error| error.lacks_address);
             let (outcome, cause, answer) = match answer {
                 Ok(Served::Redirect(redirect)) => {
                     (Outcome::NotDone, format!("node {node}: {redirect}"), Err(redirect))
@@ -347,7 +352,7 @@ impl Shared {
                 Err(error) => (error.outcome, error.to_string(), Err(Redirect::Unavailable)),
             };
             attempts.refused += u32::from(outcome == Outcome::NotDone);
-            if answer.is_err() {
+            if answer.is_err() && !keeps_cause {
                 attempts.cause =
                     Some(format!("range {partition} did not serve it; the last to fail was {cause}"));
             }

@@ -9,7 +9,8 @@ pub mod handle {
 
     #[doc(no_inline)]
     pub use quorate_raft::handle::{
-        Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Stop, Unhealthy, Watch,
+        Checkable, Events, Handle, HasOutcome, InvalidConfig, Lagged, Outcome, Replicated, Stop, Unhealthy,
+        UnsafeToStop, Watch,
     };
 }
 pub mod manual {

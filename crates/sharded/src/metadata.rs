@@ -130,7 +130,9 @@ pub(crate) enum Rejection {
     TooFewNodes { node: u64, replicas: usize },
     #[error("`replicas` is {ours} on this node, but the cluster was formed with {theirs}")]
     OtherReplicas { ours: usize, theirs: usize },
-    #[error("this server does not let remote clients drain nodes; set `Config::remote_admin`")]
+    #[error(
+        "a remote drain needs `Config::remote_admin` on the servers, and a credential with `administer` access"
+    )]
     Forbidden,
     #[error("another change came first")]
     Stale,
@@ -224,10 +226,15 @@ impl Metadata {
     }
 
     pub(crate) fn has_majority(&self, partition: &Partition) -> bool {
+        self.spare_votes(partition).is_some()
+    }
+
+    /// How many votes a range has beyond a majority, if it has one.
+    pub(crate) fn spare_votes(&self, partition: &Partition) -> Option<usize> {
         let (group, nodes) = (self.groups[&partition.id()].id, partition.replicas());
         let votes =
             |node: &&NodeId| self.answers(**node) && !self.nodes[&node.get()].without_vote.contains(&group);
-        2 * nodes.iter().filter(votes).count() > nodes.len()
+        nodes.iter().filter(votes).count().checked_sub(nodes.len() / 2 + 1)
     }
 
     /// The address of each node that has not been removed, and whether it answers.

@@ -11,7 +11,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Delta, PartitionId, PartitionMap, Redirect};
-use quorate_transport::{Codec, CodecError, ProtocolId, Rpc, SelfDescribing, Transport};
+use quorate_raft::client::Servers;
+use quorate_transport::{
+    Access, Bincode, Codec, CodecError, Message, ProtocolId, Reason, SelfDescribing, Transport,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -22,10 +25,7 @@ use crate::range::{Handover, Page, Ticket};
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0050);
 
-/// Requests and answers are self-describing, so later versions can add fields and variants.
-pub(crate) const RPC: Rpc<Bytes, Bytes> = Rpc::new(PROTOCOL);
-
-/// Each variant names the type of its answer.
+/// Each variant names the type of its answer. Both are self-describing, so later versions can add fields and variants.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// [`Served`], for a command if there is a ticket and otherwise for a query.
@@ -42,6 +42,22 @@ pub(crate) enum Request {
     Report,
     /// [`Acted`], from the group with this ID.
     Act(u64, Action),
+    /// `bool`: whether the node is in the middle of reserving a stop.
+    IsReserving,
+}
+
+impl Request {
+    /// The least that the caller needs.
+    pub(crate) fn access(&self) -> Access {
+        match self {
+            Self::Call { ticket: None, .. } | Self::Map | Self::Delta(_) | Self::Metadata | Self::Report => {
+                Access::Read
+            }
+            Self::Call { .. } => Access::Write,
+            Self::Drain(_) => Access::Administer,
+            Self::Act(..) | Self::IsReserving => Access::Member,
+        }
+    }
 }
 
 /// The range that a call is for.
@@ -119,8 +135,12 @@ pub(crate) struct Report {
 
 /// A server in this process. A transport does not call its own node.
 pub(crate) trait Local: Send + Sync {
-    fn answer(self: Arc<Self>, from: NodeId, request: Request)
-    -> BoxFuture<'static, Result<Bytes, BoxError>>;
+    /// `from` is `None` for a client's credential, whose holder can claim any ID.
+    fn answer(
+        self: Arc<Self>,
+        from: Option<NodeId>,
+        request: Request,
+    ) -> BoxFuture<'static, Result<Bytes, BoxError>>;
 }
 
 /// Calls any node.
@@ -128,6 +148,8 @@ pub(crate) trait Local: Send + Sync {
 pub(crate) struct Peers {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) local: Option<Weak<dyn Local>>,
+    /// Only a remote client has them.
+    pub(crate) seeds: Option<Arc<Servers>>,
     pub(crate) timeout: Duration,
 }
 
@@ -137,6 +159,7 @@ pub(crate) struct CallError {
     node: NodeId,
     cause: String,
     pub(crate) outcome: Outcome,
+    pub(crate) lacks_address: bool,
 }
 
 impl Peers {
@@ -145,20 +168,35 @@ impl Peers {
         node: NodeId,
         request: &Request,
     ) -> Result<T, CallError> {
-        let failed = |outcome, cause: &dyn ToString| CallError { node, cause: cause.to_string(), outcome };
+        let failed = |outcome, cause: &dyn ToString| CallError {
+            node,
+            cause: cause.to_string(),
+            outcome,
+            lacks_address: false,
+        };
         let answer = match self.local.as_ref().filter(|_| node == self.transport.local().node) {
             Some(local) => {
                 let local =
                     local.upgrade().ok_or_else(|| failed(Outcome::NotDone, &"the server has stopped"))?;
-                let answer = timeout(self.timeout, local.answer(node, request.clone())).await;
+                let answer = timeout(self.timeout, local.answer(Some(node), request.clone())).await;
                 answer
                     .unwrap_or_else(|late| Err(late.into()))
                     .map_err(|error| failed(Outcome::Unknown, &error))?
             }
             None => {
-                let request = encode(request).map_err(|error| failed(Outcome::NotDone, &error))?;
-                let answer = RPC.within(self.timeout).call(&*self.transport, node, &request).await;
-                answer.map_err(|error| failed(error.outcome(), &without_advice(&error.to_string())))?
+                let body = encode(request)
+                    .and_then(|it| frame(&it))
+                    .map_err(|error| failed(Outcome::NotDone, &error))?;
+                let message = Message::new(PROTOCOL, body).within(self.timeout);
+                let answer = match &self.seeds {
+                    Some(seeds) => seeds.call_pinned(node, message).await,
+                    None => self.transport.call(node, message).await,
+                };
+                let answer = answer.map_err(|error| CallError {
+                    lacks_address: error == quorate_transport::CallError::NotSent(Reason::UnknownPeer),
+                    ..failed(error.outcome(), &without_advice(&error.to_string()))
+                })?;
+                unframe(&answer).map_err(|error| failed(Outcome::Unknown, &error))?
             }
         };
         decode(&answer).map_err(|error| failed(Outcome::Unknown, &error))
@@ -176,6 +214,15 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     SelfDescribing::new().decode(bytes).map_err(cause)
+}
+
+/// On the transport, an encoded request or answer is a bincode byte string.
+pub(crate) fn frame(bytes: &Bytes) -> Result<Bytes, String> {
+    Bincode::default().encode(bytes).map_err(cause)
+}
+
+pub(crate) fn unframe(bytes: &[u8]) -> Result<Bytes, String> {
+    Bincode::default().decode(bytes).map_err(cause)
 }
 
 /// Whether one attempt may be repeated says nothing about a call with several.

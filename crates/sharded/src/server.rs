@@ -4,6 +4,7 @@ mod handlers;
 mod members;
 mod replicas;
 mod reports;
+mod stop_checks;
 mod storage;
 
 use std::collections::BTreeMap;
@@ -15,11 +16,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_core::{Checkable, InvalidConfig, Rng};
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
+use quorate_driver::network::Network;
 use quorate_partition::{BoxError, PartitionId, hot_spots};
 use quorate_raft::config::Draws;
 use quorate_raft::links::TransportGroups;
 use quorate_raft::{Log, Node};
-use quorate_transport::{StatusCode, Transport};
+use quorate_transport::{NodeIdentity, Transport};
 use quorate_wal::Disk;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -27,7 +29,7 @@ use tokio::time::{sleep, timeout};
 use self::replicas::{Launcher, METADATA_REPLICA, Replica};
 use crate::machine::{Entry, Machine};
 use crate::metadata::{Command, Metadata, Rejection};
-use crate::protocol::{Local, Peers, RPC, Reports, decode};
+use crate::protocol::{PROTOCOL, Peers, Reports};
 use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coordinator};
 
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
@@ -58,6 +60,8 @@ pub(crate) struct Shared<S: Shard> {
     reports: Mutex<Reports>,
     detector: Arc<Mutex<hot_spots::Detector>>,
     publisher: Publisher<Status, Event>,
+    /// Locked while this node reserves a stop.
+    reserving: tokio::sync::Mutex<()>,
 }
 
 /// Why a server stopped.
@@ -113,32 +117,26 @@ impl<S: Shard> Server<S> {
         let metadata = launcher.start(config.of_metadata(), METADATA_REPLICA, machine).await?;
         let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| Shared {
             id: id.get(),
-            peers: Peers { transport, local: Some(this.clone()), timeout: config.call_timeout },
+            peers: Peers { transport, local: Some(this.clone()), seeds: None, timeout: config.call_timeout },
             config,
             metadata,
             view: watch::Sender::default(),
             replicas: Mutex::default(),
             reports: Mutex::default(),
+            reserving: tokio::sync::Mutex::default(),
             detector: Arc::new(Mutex::new(detector)),
             publisher: Publisher::new(Status::default()),
         });
         let this = Arc::downgrade(&shared);
-        let registration = RPC.serve(&*shared.peers.transport, move |from, request| {
-            let this = this.upgrade().ok_or_else(|| "the server has stopped".to_owned());
-            async move {
-                let (this, request) = this
-                    .and_then(|this| Ok((this, decode(&request)?)))
-                    .map_err(status(StatusCode::Rejected))?;
-                this.answer(from.node, request)
-                    .await
-                    .map_err(|error| error.to_string())
-                    .map_err(status(StatusCode::Failed))
-            }
-        })?;
+        let respond = move |from: NodeIdentity, call| {
+            Ok::<_, Infallible>(handlers::respond(this.clone(), from.node, call))
+        };
+        let network =
+            Network::serve_clients(shared.peers.transport.clone(), PROTOCOL, |_, _| Ok(()), respond)?;
         let limits =
             ClientConfig { timeout: shared.config.call_timeout.saturating_mul(5), ..ClientConfig::default() };
         let (client, observer) =
-            (Client::new(shared.peers.clone(), None, &limits, rng), shared.publisher.observer());
+            (Client::new(shared.peers.clone(), &limits, rng), shared.publisher.observer());
         let weak = Arc::downgrade(&shared);
         let task = Task::spawn(|shutdown| async move {
             let result = tokio::select! {
@@ -151,7 +149,7 @@ impl<S: Shard> Server<S> {
                 join_all(replicas.values().map(|replica| replica.node.shutdown())),
                 Handle::shutdown(&shared.metadata)
             );
-            drop(registration);
+            drop(network);
             result.map_err(|error| {
                 if matches!(stop, Stop::TransportClosed) { Failure::TransportClosed } else { error }
             })
@@ -178,10 +176,6 @@ impl<S: Shard> Server<S> {
     pub fn client(&self) -> Client<S> {
         self.client.clone()
     }
-}
-
-fn status(code: StatusCode) -> impl Fn(String) -> quorate_transport::Status {
-    move |message| quorate_transport::Status::new(code, message)
 }
 
 impl<S: Shard> Shared<S> {

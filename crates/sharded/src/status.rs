@@ -22,6 +22,9 @@ pub struct Status {
     pub steps: Vec<Step>,
     /// Whether it has ended, and no step is stuck.
     pub is_idle: bool,
+    /// How many more nodes can fail before some range could lose its majority. A silent node counts until it is
+    /// [down](NodeState::Down).
+    pub fault_tolerance: usize,
 }
 
 /// One node of the cluster.
@@ -137,6 +140,8 @@ impl Status {
             leader: None,
             bytes: None,
         }));
+        status.fault_tolerance =
+            catalog.map().iter().map(|it| metadata.spare_votes(it)).min().flatten().unwrap_or(0);
         let (plan, steps) = (Some(catalog.plan().clone()), metadata.steps().cloned().collect());
         Self { plan, progress: catalog.progress(), steps, is_idle: catalog.is_idle(), ..status }
     }
@@ -170,5 +175,7 @@ impl Status {
         let lost = self.ranges.iter().filter(|range| !range.has_majority).count();
         metrics::gauge!("quorate_sharded_ranges", "node" => node.to_string()).set(self.ranges.len() as f64);
         metrics::gauge!("quorate_sharded_unavailable_ranges", "node" => node.to_string()).set(lost as f64);
+        metrics::gauge!("quorate_sharded_fault_tolerance", "node" => node.to_string())
+            .set(self.fault_tolerance as f64);
     }
 }

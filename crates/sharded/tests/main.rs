@@ -2,7 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
+mod clients;
 mod cluster;
 mod service;
 mod simulation;
+mod stops;
 mod store;

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use quorate_core::NodeId;
 use quorate_partition::router::MapSource;
 use quorate_partition::{BoxError, Delta};
-use quorate_raft::client::Servers;
 use quorate_transport::AddressError;
 use serde::de::DeserializeOwned;
 
@@ -17,16 +16,14 @@ use crate::protocol::{Changes, Peers, Request};
 #[derive(Clone)]
 pub(super) struct Nodes {
     pub(super) peers: Peers,
-    /// A server's own client has none.
-    seeds: Option<Arc<Servers>>,
     /// The nodes that answer, as the cluster last reported.
     known: Arc<Mutex<VecDeque<NodeId>>>,
 }
 
 impl Nodes {
-    pub(super) fn new(peers: Peers, seeds: Option<Servers>) -> Self {
-        let known = VecDeque::from_iter(seeds.is_none().then(|| peers.transport.local().node));
-        Self { peers, seeds: seeds.map(Arc::new), known: Arc::new(Mutex::new(known)) }
+    pub(super) fn new(peers: Peers) -> Self {
+        let known = VecDeque::from_iter(peers.seeds.is_none().then(|| peers.transport.local().node));
+        Self { peers, known: Arc::new(Mutex::new(known)) }
     }
 
     /// Tries each known node once, and then a seed. Each attempt goes to the next node, so one that is cut off cannot keep
@@ -40,7 +37,7 @@ impl Nodes {
                 Err(error) => failure = error.to_string(),
             }
         }
-        let seeds = self.seeds.as_ref().ok_or(Error::Unavailable(failure))?;
+        let seeds = self.peers.seeds.as_ref().ok_or(Error::Unavailable(failure))?;
         let choice = seeds.current().await.map_err(|error| match error {
             AddressError::Refused { .. } if count == 0 => Error::Refused(error.to_string()),
             error => Error::Unavailable(error.to_string()),
@@ -63,7 +60,7 @@ impl Nodes {
         });
         for (node, (address, answers)) in nodes.iter().map(|(node, entry)| (NodeId::new(*node), entry)) {
             // A server's transport gets its addresses from the metadata group. A call reports a bad one.
-            if self.seeds.is_some() {
+            if self.peers.seeds.is_some() {
                 let _ = transport.set_peer_address(node, address);
             }
             if *answers && !known.contains(&node) {

@@ -1,13 +1,14 @@
 //! Answers the calls of clients and of the coordinator.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Redirect, Step};
 use quorate_raft::ProposeError;
+use quorate_transport::{Access, Body, Incoming, Status, StatusCode};
 
 use super::Shared;
 use super::replicas::RangeNode;
@@ -15,18 +16,48 @@ use crate::Shard;
 use crate::client::lock;
 use crate::machine::Entry;
 use crate::metadata::{self, Metadata, Rejection};
-use crate::protocol::{Acted, Action, Directory, Local, Request, Served, Target, decode, encode};
+use crate::protocol::{
+    Acted, Action, Directory, Local, Request, Served, Target, decode, encode, frame, unframe,
+};
 use crate::range::{Applied, Command, Handover, Ticket};
+
+/// Answers a call from another process, if it is for this cluster and the caller's credential allows it.
+pub(super) async fn respond<S: Shard>(
+    server: Weak<Shared<S>>,
+    from: NodeId,
+    Incoming { access, body, .. }: Incoming,
+) -> Result<Body, Status> {
+    let server =
+        &server.upgrade().ok_or_else(|| Status::new(StatusCode::Unsupported, "the server has stopped"))?;
+    let answer = |body: Bytes| async move {
+        let request: Request = unframe(&body)
+            .and_then(|it| decode(&it))
+            .map_err(|cause| Status::new(StatusCode::Rejected, cause))?;
+        // A client retries after a status, so it gets a denial as an answer.
+        let answer = match (access.require(request.access()), request) {
+            (Ok(()), request) => {
+                let from = (access == Access::Member).then_some(from);
+                server.clone().answer(from, request).await.map_err(|error| error.to_string())
+            }
+            (Err(denied), Request::Call { .. }) => encode(&Served::Rejected(denied.text().to_owned())),
+            (Err(_), Request::Drain(_)) => encode(&Err::<(), _>(Rejection::Forbidden)),
+            (Err(denied), _) => return Err(denied),
+        };
+        answer.and_then(|it| frame(&it)).map_err(|cause| Status::new(StatusCode::Failed, cause))
+    };
+    server.metadata.answer_pinned(body, answer).await
+}
 
 impl<S: Shard> Local for Shared<S> {
     /// An error tells the caller that the outcome is unknown.
     fn answer(
         self: Arc<Self>,
-        from: NodeId,
+        from: Option<NodeId>,
         request: Request,
     ) -> BoxFuture<'static, Result<Bytes, BoxError>> {
         Box::pin(async move {
             let view = self.view();
+            let is_node = from.is_some_and(|from| view.nodes.contains_key(&from.get()));
             let map = || {
                 view.map().ok_or_else(|| self.health().err().map(|why| why.to_string()).unwrap_or_default())
             };
@@ -39,15 +70,14 @@ impl<S: Shard> Local for Shared<S> {
                     encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
                 }
                 Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
-                Request::Drain(node) if self.config.remote_admin || view.nodes.contains_key(&from.get()) => {
+                Request::Drain(node) if self.config.remote_admin || is_node => {
                     encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
                 }
                 Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
                 Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
                 Request::Report => return Err("this node is still starting".into()),
-                Request::Act(group, action) if view.nodes.contains_key(&from.get()) => {
-                    encode(&self.act(group, action).await?)
-                }
+                Request::IsReserving => encode(&self.reserving.try_lock().is_err()),
+                Request::Act(group, action) if is_node => encode(&self.act(group, action).await?),
                 Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
             }?)
         })

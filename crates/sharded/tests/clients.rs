@@ -1,0 +1,155 @@
+//! Clients' credentials, and clients that reach another cluster.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use quorate_core::{NodeId, Outcome};
+use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server};
+use quorate_transport::{
+    Access, AddressError, Bincode, Body, CallError, Codec, Handler, Incoming, MemoryNetwork, MemoryTransport,
+    Message, NodeIdentity, ProtocolId, RegisterError, Registration, Rpc, SelfDescribing, SendError, Status,
+    StatusCode, Transport,
+};
+use quorate_wal::SimulatedDisk;
+use tokio::time::Instant;
+
+use crate::store::{Command, Store, config};
+
+/// A server's transport or handler. It gives nodes 200 to 202 a client's access, and treats node 203 as release 0.1.2 would.
+struct Restricted<T>(T);
+
+#[async_trait]
+impl Transport for Restricted<MemoryTransport> {
+    fn local(&self) -> &NodeIdentity {
+        self.0.local()
+    }
+
+    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+        self.0.try_send(to, message)
+    }
+
+    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+        self.0.call(to, message).await
+    }
+
+    fn register(
+        &self,
+        protocol: ProtocolId,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Registration, RegisterError> {
+        self.0.register(protocol, Arc::new(Restricted(handler)))
+    }
+
+    fn advertised_address(&self) -> Option<String> {
+        self.0.advertised_address()
+    }
+
+    fn body_max(&self) -> usize {
+        self.0.body_max()
+    }
+
+    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
+        self.0.dial(address).await
+    }
+}
+
+#[async_trait]
+impl Handler for Restricted<Arc<dyn Handler>> {
+    async fn on_call(&self, from: NodeIdentity, mut call: Incoming) -> Result<Body, Status> {
+        assert!(self.0.accepts_clients());
+        call.access = match from.node.get() {
+            200 => Access::Read,
+            201 => Access::Write,
+            202 => Access::Administer,
+            203 if Bincode::default().decode::<Bytes>(&call.body).is_err() => {
+                return Err(Status::new(StatusCode::Rejected, "invalid request"));
+            }
+            _ => Access::Member,
+        };
+        self.0.on_call(from, call).await
+    }
+}
+
+async fn start(network: &MemoryNetwork, disk: SimulatedDisk, seed: u64) -> Server<Store> {
+    let mut config = config(1, 1);
+    (config.replicas, config.remote_admin, config.simulation_seed) = (1, true, Some(seed));
+    let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(4 << 20)).unwrap();
+    let server = Server::start(config, log, Arc::new(Restricted(network.join(1.into())))).await.unwrap();
+    tokio::time::timeout(crate::store::ms(60_000), server.ready()).await.unwrap().unwrap();
+    server
+}
+
+fn client(network: &MemoryNetwork, node: u64) -> Client<Store> {
+    Client::connect(Arc::new(network.join(node.into())), "memory:1").unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_needs_its_access() {
+    let network = MemoryNetwork::new(1.into());
+    let _server = start(&network, SimulatedDisk::new(1), 1).await;
+    let [reader, writer, operator] = [200, 201, 202].map(|node| client(&network, node));
+    let began = Instant::now();
+    for (error, text) in [
+        (reader.propose("k", Command::Append(1)).await.unwrap_err(), "`write`"),
+        (writer.drain(77).await.unwrap_err(), "`administer`"),
+    ] {
+        assert!(error.to_string().contains(text) && error.outcome() == Outcome::NotDone, "{error}");
+    }
+    assert!(began.elapsed().is_zero());
+    assert_eq!(writer.propose("k", Command::Append(2)).await, Ok(1));
+    assert_eq!(reader.query("k", ()).await.unwrap().0["k"].history, [2]);
+    assert_eq!(reader.status().await.unwrap().ranges.len(), 1);
+    assert!(operator.drain(77).await.unwrap_err().to_string().contains("77"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_of_an_earlier_release_gets_the_map_but_cannot_act_as_a_node() {
+    #[derive(serde::Serialize)]
+    enum Request {
+        Map,
+        Act(u64, Action),
+        IsReserving,
+    }
+    #[derive(serde::Serialize)]
+    enum Action {
+        Reconfigure,
+    }
+
+    let network = MemoryNetwork::new(1.into());
+    let (_server, transport) = (start(&network, SimulatedDisk::new(1), 1).await, network.join(202.into()));
+    let call = async |request: Request| {
+        Rpc::<Bytes, Bytes>::new(PROTOCOL)
+            .call(&transport, 1.into(), &SelfDescribing::new().encode(&request).unwrap())
+            .await
+    };
+    call(Request::Map).await.unwrap();
+    for request in [Request::Act(1, Action::Reconfigure), Request::IsReserving] {
+        let error = call(request).await.unwrap_err();
+        assert!(error.to_string().contains("`member`") && error.outcome() == Outcome::NotDone, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_uses_a_server_of_an_earlier_release() {
+    let network = MemoryNetwork::new(1.into());
+    let _server = start(&network, SimulatedDisk::new(1), 1).await;
+    assert_eq!(client(&network, 203).propose("k", Command::Append(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_refuses_another_cluster_and_returns_to_its_own() {
+    let (network, disk) = (MemoryNetwork::new(1.into()), SimulatedDisk::new(1));
+    let (own, client) = (start(&network, disk.clone(), 1).await, client(&network, 100));
+    assert_eq!(client.propose("k", Command::Append(1)).await, Ok(1));
+    own.shutdown().await;
+
+    let other = start(&network, SimulatedDisk::new(2), 2).await;
+    let error = client.propose("k", Command::Append(2)).await.unwrap_err();
+    assert!(error.to_string().contains("another cluster") && error.outcome() == Outcome::NotDone, "{error}");
+    assert!(other.client().query("k", ()).await.unwrap().0.is_empty());
+    other.shutdown().await;
+
+    let _own = start(&network, disk, 3).await;
+    assert_eq!(client.propose("k", Command::Append(3)).await, Ok(2));
+}
