@@ -400,7 +400,8 @@ impl Transport for Endpoint {
     /// Connects to any node of the cluster at `address`, and returns once it is up. Over TLS or QUIC, the node needs a
     /// certificate for the ID that it claims.
     ///
-    /// A known peer keeps its address, and a working connection to it is not disturbed. The call takes at most four
+    /// A known peer keeps its address, and a working connection to it is not disturbed, unless the peer is suspended and
+    /// another process answers. The call takes at most four
     /// times [`handshake_timeout`](EndpointConfig::handshake_timeout), or six if a name leads to this node and its
     /// other addresses are tried. If it is cancelled, the peer may have been added.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {

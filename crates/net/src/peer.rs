@@ -66,6 +66,10 @@ impl Peer {
         self.location().address.clone()
     }
 
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.suspended().is_some()
+    }
+
     pub(crate) fn set_suspended(&self, is_suspended: bool) {
         let mut suspended = self.suspended();
         *suspended = is_suspended.then(Instant::now);

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
+use quorate_core::{BootId, NodeId};
 use quorate_driver::simulation::in_order;
 use quorate_transport::{AddressError, Reason, Refusal};
 use tokio::time::timeout;
@@ -33,6 +33,7 @@ impl Endpoint {
             None => AddressError::unreachable(address, error),
         })?;
         let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
+        self.drop_if_superseded(node, theirs.identity.boot);
         let is_new = self.shared.peer(node).is_none() && self.shared.address_of(node).is_none();
         let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
         let ended = in_order(
@@ -51,6 +52,17 @@ impl Endpoint {
             self.shared.remove_peer(locked, node, Reason::UnknownPeer);
         }
         Err(error)
+    }
+
+    /// Removes a suspended peer that is connected to another process, which may have taken over its address.
+    fn drop_if_superseded(&self, node: NodeId, found: BootId) {
+        let locked = self.shared.lock_peers();
+        let is_superseded = |peer: Arc<Peer>| {
+            peer.is_suspended() && matches!(*peer.attempt.borrow(), Attempt::Up(boot) if boot != found)
+        };
+        if self.shared.peer(node).is_some_and(is_superseded) {
+            self.shared.remove_peer(locked, node, Reason::Disconnected);
+        }
     }
 
     /// Hands an identified stream to its node's link, unless that is connected to the same process.
