@@ -100,7 +100,12 @@ async fn safe_to_stop(
         |error: &ClientError| error.is_transient() || matches!(error, ClientError::UnsafeToStop(_));
     let ask = async {
         loop {
-            match admin.reserve_stop(node, reserve).await {
+            // While a node asks for a reservation, it holds up the others.
+            let mut result = admin.reserve_stop(node, Duration::ZERO).await;
+            if result.is_ok() && !reserve.is_zero() {
+                result = admin.reserve_stop(node, reserve).await;
+            }
+            match result {
                 Err(error) if may_pass(&error) && start.elapsed() < wait => {
                     progress.replace(error.to_string())
                 }

@@ -95,7 +95,12 @@ async fn retry(
 ) -> Result<(), UnsafeToStop> {
     let start = Instant::now();
     loop {
-        match node.reserve_stop(time).await {
+        // While a node asks for a reservation, it holds up the others.
+        let mut result = node.safe_to_stop().await;
+        if result.is_ok() && !time.is_zero() {
+            result = node.reserve_stop(time).await;
+        }
+        match result {
             Err(_) if start.elapsed() < limit => sleep(RETRY_PAUSE).await,
             result => return result,
         }
