@@ -34,6 +34,10 @@ impl Redundancy for Node {
         current.min(next).ok_or_else(|| "some keys could lose their quorum".to_owned())
     }
 
+    fn serves_with(&self, reached: &BTreeSet<NodeId>) -> bool {
+        self.spare(reached).is_ok()
+    }
+
     fn may_stop(&self, working: &BTreeSet<NodeId>) -> Result<(), String> {
         match self.cx.view.member(self.cx.config.node) {
             Some(_) => self.spare(working).map(drop),

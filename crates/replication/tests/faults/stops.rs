@@ -130,3 +130,12 @@ async fn a_site_with_some_keys_does_not_replace_one_with_all() {
     let _three = site(&network, config(3).link(1)).await;
     assert_eq!(one.until_safe_to_stop(MINUTE).await, Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_store_stays_while_the_others_do_not_reach_each_other() {
+    let network = Network::new();
+    let stores = network.bootstrap(&[1, 2, 3].map(disk), &view(3)).await;
+    network.links.cut_one_way(2.into(), 3.into());
+    assert_refused(&stores[0], "reaches too few").await;
+    assert_eq!(stores[1].safe_to_stop().await, Ok(()));
+}

@@ -37,6 +37,11 @@ pub trait Redundancy {
     fn is_current(&self, peer: NodeId, since: Time) -> bool;
     /// How many of the `working` nodes can fail, or what does not work with them alone.
     fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String>;
+    /// Whether this node can answer calls while it reaches only these nodes, itself included.
+    fn serves_with(&self, _reached: &BTreeSet<NodeId>) -> bool {
+        true
+    }
+
     /// Whether this node may stop beside the `working` peers.
     fn may_stop(&self, working: &BTreeSet<NodeId>) -> Result<(), String> {
         self.spare(working).map(drop)
@@ -78,6 +83,8 @@ struct Asked {
     from: NodeId,
     question: Question,
     since: Time,
+    /// This node, and the other peers that have answered it since.
+    reached: BTreeSet<NodeId>,
     reply: Reply,
 }
 
@@ -203,11 +210,20 @@ impl StopChecks {
                 self.checks.insert(self.last_id, check);
             }
             Input::Asked(from, question, reply) => {
-                self.asked.insert(self.last_id, Asked { from, question, since: now, reply });
+                let reached = BTreeSet::from([self.transport.local().node]);
+                if question.purpose != Purpose::Probe && !core.serves_with(&reached) {
+                    for peer in core.peers().into_iter().filter(|peer| *peer != from) {
+                        self.ask(core, peer, Purpose::Probe, Some(self.last_id));
+                    }
+                }
+                self.asked.insert(self.last_id, Asked { from, question, since: now, reached, reply });
             }
             Input::Answered(peer, None, Ok(())) => drop(self.working.insert(peer)),
             Input::Answered(peer, None, Err(_)) => drop(self.working.remove(&peer)),
             Input::Answered(peer, Some(id), answer) => {
+                if let (Some(asked), Ok(())) = (self.asked.get_mut(&id), &answer) {
+                    asked.reached.insert(peer);
+                }
                 let Some(check) = self.checks.get_mut(&id) else { return };
                 check.awaited.remove(&peer);
                 match answer {
@@ -252,6 +268,8 @@ impl StopChecks {
         } else if id > self.synced || !core.is_current(from, since) {
             let problem = if id > self.synced { "has a stalled disk" } else { BEHIND };
             return (now.since(since) >= wait_max(core)).then_some(Err(problem));
+        } else if !core.serves_with(&asked.reached) {
+            return (now.since(since) >= wait_max(core)).then_some(Err("reaches too few of the other nodes"));
         }
         let rivals =
             Vec::from_iter(self.checks.iter().filter(|(_, it)| !it.reservation.is_zero()).map(|(id, _)| *id));

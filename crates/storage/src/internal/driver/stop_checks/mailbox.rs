@@ -27,7 +27,7 @@ pub struct Mailbox {
 pub(super) enum Input {
     Check(Duration, Reply),
     Asked(NodeId, Question, Reply),
-    /// A peer's answer to the check with this ID, or to a probe.
+    /// A peer's answer for the check or the question with this ID, or for the gauge.
     Answered(NodeId, Option<u64>, Result<(), String>),
     Synced(u64),
 }

@@ -15,7 +15,7 @@ pub(super) struct Question {
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) enum Purpose {
-    /// For the gauge. It is answered at once, without a sync.
+    /// For the gauge, or to test a link. It is answered at once, without a sync.
     Probe = 0,
     Check = 1,
     Reserve = 2,
