@@ -117,7 +117,7 @@ impl Backup {
     ///
     /// [`RecoveryError::NotEmpty`] if the storage holds a log, or the storage's error.
     pub fn restore(&self, storage: impl Storage, node: impl Into<NodeId>) -> Result<(), RecoveryError> {
-        fill(storage, node.into(), self.last, self.lineage.clone(), |_| Ok(self.data.clone()))
+        fill(storage, node.into(), |_| Ok(self.clone())).map(drop)
     }
 }
 
@@ -127,14 +127,12 @@ impl fmt::Debug for Backup {
     }
 }
 
-/// Starts a new cluster in an empty storage, from a snapshot whose data or marker `store` returns.
+/// Starts a new cluster in an empty storage, from the backup that `read` returns. Its data may be the marker of a file.
 pub(super) fn fill(
     mut storage: impl Storage,
     node: NodeId,
-    last: EntryId,
-    lineage: Vec<Instance>,
-    store: impl FnOnce(Option<&dyn SnapshotFiles>) -> Result<Bytes, RecoveryError>,
-) -> Result<(), RecoveryError> {
+    read: impl FnOnce(Option<&dyn SnapshotFiles>) -> Result<Backup, RecoveryError>,
+) -> Result<EntryId, RecoveryError> {
     let _claim = storage.claim()?;
     let recovered = storage.recover()?;
     if recovered.latest_membership().is_some() {
@@ -142,18 +140,21 @@ pub(super) fn fill(
     }
     Identity::check_owner(&recovered, node)?;
     let owner = Identity { node, restored: true, ..Identity::default() };
-    let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
     let files = storage.snapshot_files();
     let mut record = |state| {
         storage.write(&Write { hard_state: Some(state), ..Write::default() }).and_then(|()| storage.sync())
     };
     // After a crash from here on, no node starts empty. After an error, the caller decides.
-    record(hard)?;
+    record(new_cluster(owner, String::new(), recovered.store, EntryId::ZERO, Vec::new(), None)?.0)?;
     files.as_deref().map(import::clear).transpose()?;
-    let data = store(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
+    let Backup { last, lineage, data } =
+        read(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
+    let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
+    record(hard)?;
     let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data });
     storage.write(&Write { snapshot, restart_after: Some(last), ..Write::default() })?;
-    Ok(storage.sync()?)
+    storage.sync()?;
+    Ok(last)
 }
 
 pub(super) const NOT_A_BACKUP: RecoveryError =

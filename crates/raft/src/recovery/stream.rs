@@ -74,21 +74,21 @@ pub fn restore_file(
     progress: &dyn Fn(u64),
 ) -> Result<EntryId, RecoveryError> {
     let mut chunks = Chunks::open(path, progress)?;
-    let head = match Backup::decode(chunks.read()?) {
-        Ok(head) => head,
-        // Damage is the likelier cause.
-        Err(unknown) => return Err(chunks.find_map(Result::err).unwrap_or(unknown)),
-    };
-    let Backup { last, lineage, data } = head;
-    fill(storage, node, last, lineage, |files| {
+    fill(storage, node, |files| {
+        let head = match Backup::decode(chunks.read()?) {
+            Ok(head) => head,
+            // Damage is the likelier cause.
+            Err(unknown) => return Err(chunks.find_map(Result::err).unwrap_or(unknown)),
+        };
+        let Backup { last, lineage, data } = head;
         let is_whole = chunks.is_verified;
         let parts = std::iter::once(Ok(data)).chain(chunks);
-        match files {
-            Some(files) if !is_whole => import::store(files, last, parts),
-            _ => Ok(parts.collect::<Result<Vec<_>, _>>()?.concat().into()),
-        }
-    })?;
-    Ok(last)
+        let data = match files {
+            Some(files) if !is_whole => import::store(files, last, parts)?,
+            _ => parts.collect::<Result<Vec<_>, _>>()?.concat().into(),
+        };
+        Ok(Backup { last, lineage, data })
+    })
 }
 
 /// Reads a file without its checksum. The last chunk is an error if the checksum does not match.

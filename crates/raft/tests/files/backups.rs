@@ -186,7 +186,7 @@ async fn an_interrupted_restore_can_be_repeated() {
         disk.stop_after(disk.operations() + operations);
         let is_done = Backup::restore_file(&large, log, 1).is_ok();
         disk.crash(CrashFates::Random);
-        let has_begun = open().recover().unwrap().hard_state.term > 0;
+        let has_begun = !open().recover().unwrap().hard_state.stores.is_empty();
         assert!(has_begun || open().snapshot_files().unwrap().list().unwrap().is_empty());
         if has_begun && open().recover().unwrap().snapshot.is_none() {
             assert!(
