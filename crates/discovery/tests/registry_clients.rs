@@ -118,11 +118,17 @@ async fn a_client_refuses_another_registry_and_follows_a_restored_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_moves_to_a_wiped_registry_behind_its_seed() {
+async fn a_client_moves_to_a_wiped_registry_behind_its_seed_unless_it_is_pinned() {
     let network = MemoryNetwork::new(1.into());
+    let pinned = Discovery::new(
+        Client::from_seeds(Arc::new(network.join(101.into())), ["memory:1"]).unwrap().pinned(),
+    );
     let (first, client) = (start(&network, Memory::new(1)).await, client(&network, 100));
     let _registration = client.register("s", instance("a"), TTL).await.unwrap();
+    let _other = pinned.register("s", instance("b"), TTL).await.unwrap();
     first.shutdown().await;
     let wiped = start(&network, Memory::new(2)).await;
-    until(|| wiped.status().instances == 1).await;
+    tokio::time::sleep(10 * TTL).await;
+    assert_eq!(wiped.status().instances, 1);
+    expect(&mut client.watch("s").unwrap(), &["a"]).await;
 }

@@ -21,6 +21,7 @@ use crate::{Error, wire};
 ///
 /// It stays with the registry that it first reaches, or one that is restored from that. It moves to another only if its own does
 /// not answer and most of the servers that it was given are of that other, as after the loss of all their disks.
+/// [`pinned`](Self::pinned) rules that out.
 ///
 /// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
 /// that its [local server](super::Server::client) has stopped.
@@ -56,7 +57,7 @@ impl Client {
             return Err(Error::invalid("seeds", "", "must name at least one seed"));
         }
         let servers = Servers::from_seed(transport, seeds.join(",")).map_err(Error::unavailable)?;
-        Ok(Self::with(Route::Remote(servers.following_replacement().into())))
+        Ok(Self::remote(servers))
     }
 
     /// Uses the servers with these IDs and addresses. The list need not be complete.
@@ -88,9 +89,22 @@ impl Client {
         if ids.is_empty() {
             return Err(Error::invalid("servers", "", "must name at least one server"));
         }
-        Ok(Self::with(Route::Remote(
-            Servers::from_list(transport, ids).map_err(Error::unavailable)?.following_replacement().into(),
-        )))
+        Servers::from_list(transport, ids).map(Self::remote).map_err(Error::unavailable)
+    }
+
+    /// Never moves to another registry, not even to its own servers after they have lost all their disks. Use it unless each
+    /// deployment has its own cluster name, because a stale DNS answer can look the same.
+    #[must_use]
+    pub fn pinned(self) -> Self {
+        if let Route::Remote(servers) = &self.route {
+            servers.follow_replacement(false);
+        }
+        self
+    }
+
+    fn remote(servers: Servers) -> Self {
+        servers.follow_replacement(true);
+        Self::with(Route::Remote(servers.into()))
     }
 
     pub(super) fn local(replica: Weak<Replica>) -> Self {

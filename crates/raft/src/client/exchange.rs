@@ -57,7 +57,7 @@ impl Exchange {
         if let Some(cluster) = expected {
             match send(request, expected).await {
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
-                result => return receive(result, cluster.first.is_some()),
+                result => return receive(result, cluster.current.is_some()),
             }
         }
         // Another cluster knows none of the sessions, but would carry these out.
@@ -126,15 +126,19 @@ impl ClusterPin {
     }
 
     pub(super) fn replace(&self, instance: Instance) {
-        self.known().cluster = Expected { first: Some(instance), latest: Some(instance) };
+        self.known().cluster = Expected { current: Some(instance), ..Expected::default() };
     }
 
     /// Returns whether a server's instance is of this cluster. A new one is a successor if the server has checked that.
     pub(super) fn learn(&self, theirs: Option<Instance>, is_checked: bool) -> bool {
         let cluster = &mut self.known().cluster;
         let is_unknown = theirs.is_some() && !cluster.accepts(theirs);
-        if cluster.first.is_none() || (is_unknown && is_checked) {
-            *cluster = Expected { first: cluster.first.or(theirs), latest: theirs };
+        // A late reply must not lead back to a replaced cluster.
+        if cluster.current.is_none() || (is_unknown && is_checked && !cluster.replaced.contains(&theirs)) {
+            *cluster = Expected {
+                current: theirs,
+                replaced: [cluster.replaced[0].or(cluster.current), cluster.current],
+            };
         }
         is_checked || !is_unknown
     }
@@ -146,7 +150,7 @@ impl ClusterPin {
 
 pub(super) fn other_cluster(node: NodeId) -> String {
     format!(
-        "node {node} belongs to another cluster than this client first reached; to use that one, create a new client"
+        "node {node} belongs to another cluster than this client uses; to use that one, create a new client"
     )
 }
 

@@ -46,16 +46,29 @@ pub(super) enum Request {
     Admin(Bytes),
 }
 
-/// What version 2 adds to a request: the cluster that the client first reached, and its latest known successor.
+/// What version 2 adds to a request: the cluster that the client uses, and the first and the last that it has left for a successor.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct Expected {
-    pub(super) first: Option<Instance>,
-    pub(super) latest: Option<Instance>,
+    pub(super) current: Option<Instance>,
+    pub(super) replaced: [Option<Instance>; 2],
 }
 
 impl Expected {
     pub(super) fn accepts(self, instance: Option<Instance>) -> bool {
-        self.first.is_none() || [self.first, self.latest].contains(&instance)
+        self.current.is_none() || self.current == instance
+    }
+
+    pub(super) fn has_left(self, instance: Instance) -> bool {
+        self.replaced.contains(&Some(instance))
+    }
+
+    pub(super) fn to_words(self) -> [u64; 3] {
+        [self.current, self.replaced[0], self.replaced[1]].map(Instance::encode)
+    }
+
+    pub(super) fn read(reader: &mut Reader) -> Result<Self, WireError> {
+        let [current, replaced @ ..] = [reader.u64()?, reader.u64()?, reader.u64()?].map(Instance::decode);
+        Ok(Self { current, replaced })
     }
 }
 
@@ -138,9 +151,7 @@ impl Request {
     pub(super) fn encode(&self, expected: Option<Expected>) -> Body {
         let mut out = BytesMut::with_capacity(56);
         out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
-        for instance in expected.iter().flat_map(|it| [it.first, it.latest]) {
-            out.put_u64_le(Instance::encode(instance));
-        }
+        expected.into_iter().flat_map(Expected::to_words).for_each(|word| out.put_u64_le(word));
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
@@ -185,10 +196,7 @@ impl Request {
         let mut reader = Reader::new(bytes);
         let expected = match reader.u8()? {
             VERSION => None,
-            WITH_EXPECTED => Some(Expected {
-                first: Instance::decode(reader.u64()?),
-                latest: Instance::decode(reader.u64()?),
-            }),
+            WITH_EXPECTED => Some(Expected::read(&mut reader)?),
             version => return Err(WireError::Version(version)),
         };
         let request = match reader.u8()? {
@@ -348,7 +356,7 @@ mod tests {
                 Request::Poll { cursor, keys: Keys::prefix(&bytes), log: token, wait: Duration::from_secs(2) },
                 Request::Admin(bytes.clone()),
             ] {
-                for expected in [None, Some(Expected { first: token.instance, latest: Instance::decode(number) })] {
+                for expected in [None, Some(Expected { current: token.instance, replaced: [Instance::decode(number), None] })] {
                     prop_assert_eq!(Request::decode(request.encode(expected).into_bytes()), Ok((request.clone(), expected)));
                 }
             }
@@ -375,8 +383,8 @@ mod tests {
         let request = Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into() };
         let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
         assert_eq!(request.encode(None).into_bytes(), expected.concat());
-        let cluster = Expected { first: Instance::decode(5), latest: Instance::decode(7) };
-        let second = [&[2][..], &5u64.to_le_bytes(), &7u64.to_le_bytes(), &expected.concat()[1..]].concat();
+        let cluster = Expected { current: Instance::decode(5), replaced: [6, 7].map(Instance::decode) };
+        let second = [&[2][..], &[5, 6, 7].map(u64::to_le_bytes).concat(), &expected.concat()[1..]].concat();
         assert_eq!(request.encode(Some(cluster)).into_bytes(), second);
         let reply =
             Reply { leader: None, token: ReadToken::default(), result: Err(Code::Closed.because("t")) };

@@ -157,12 +157,16 @@ impl Servers {
         }
     }
 
-    /// Drops the connection to another cluster's node, which would otherwise stand in for this cluster's with the same ID.
+    /// Lets the transport replace another cluster's node by this cluster's with the same ID. The application may use it too.
     pub(super) fn forget(&self, node: NodeId) {
         self.lock().members.remove(&node);
-        // An empty address is the application's to manage.
-        if !self.listed.iter().any(|(id, address)| *id == node && address.is_empty()) {
-            self.transport.remove_peer_address(node);
+        match self.listed.iter().find(|(id, address)| *id == node && !address.is_empty()) {
+            // A new connection resolves the name again.
+            Some((_, address)) => {
+                self.transport.remove_peer_address(node);
+                let _ = self.transport.set_peer_address(node, address);
+            }
+            None => drop(self.transport.suspend_peer(node)),
         }
     }
 

@@ -54,3 +54,21 @@ async fn a_client_follows_each_restore_of_an_old_backup_or_a_new_one() {
         assert_eq!(client.propose(1u64).await, Ok(total));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_does_not_return_to_a_cluster_that_was_replaced() {
+    let mut cluster = Cluster::formed(|_, _| {}).await;
+    let (client, mut replaced) = (cluster.client(100), Vec::new());
+    client.propose(1u64).await.unwrap();
+    cluster.configure = |config, _| *config = Config::new(config.node);
+    for total in [2, 3] {
+        let disk = Memory::new(9);
+        cluster.node(1).backup().await.unwrap().restore(disk.clone(), 1).unwrap();
+        replaced.push(replace(&mut cluster, [(1, disk)].into(), 1).await);
+        assert_eq!(client.propose(1u64).await, Ok(total));
+    }
+    for (disks, size) in replaced.into_iter().zip([3, 1]) {
+        replace(&mut cluster, disks, size).await;
+        assert!(client.query(0).await.unwrap_err().to_string().contains("another cluster"));
+    }
+}

@@ -1,6 +1,6 @@
 //! Keeps the clients of a sibling crate's protocol with the cluster that they first reached, or with its successor.
 //!
-//! A request is eight bytes of `0xff`, the first and the latest instance, and the protocol's own request. A reply is a kind, the
+//! A request is eight bytes of `0xff`, the expected instances, and the protocol's own request. A reply is a kind, the
 //! server's instance, and the protocol's own reply or a reason. Release 0.1.2 rejects such a request, and gets the bare one.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use crate::driver::Request;
 use crate::identity::Instance;
 use crate::node::Node;
 use crate::state_machine::StateMachine;
+use crate::wire::reader::Reader;
 
 /// The servers of other clusters since the last answer of the own one, by address or listed ID. Each has the turn in which it
 /// was last chosen.
@@ -26,10 +27,8 @@ impl Servers {
     /// For soft state, which clients write again after all servers were wiped. The client moves to another cluster once it has
     /// tried all servers in vain, and most of those that its seeds or its list name are of that cluster.
     #[doc(hidden)]
-    #[must_use]
-    pub fn following_replacement(self) -> Self {
-        self.lock().strangers = Some(Strangers::new());
-        self
+    pub fn follow_replacement(&self, follows: bool) {
+        self.lock().strangers = follows.then(Strangers::new);
     }
 
     /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and its address is forgotten.
@@ -50,11 +49,9 @@ impl Servers {
 
     fn verify(&self, node: NodeId, reply: &Bytes, expected: Expected) -> Result<Bytes, Status> {
         let code = match unwrap_reply(reply) {
-            Some((DONE, theirs, body)) if self.pin.learn(theirs, expected.first.is_some()) => {
-                {
-                    self.lock().strangers.iter_mut().for_each(Strangers::clear);
-                    return Ok(body);
-                };
+            Some((DONE, theirs, body)) if self.pin.learn(theirs, expected.current.is_some()) => {
+                self.lock().strangers.iter_mut().for_each(Strangers::clear);
+                return Ok(body);
             }
             // A concurrent first call has reached another cluster.
             Some((DONE, ..)) => StatusCode::Failed,
@@ -120,7 +117,9 @@ impl<S: StateMachine> Node<S> {
     /// Accepts the client of a cluster from which this one was restored or recovered.
     pub(in crate::client) async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
         let lineage = self.ask(Request::Lineage).await?;
-        if lineage.iter().any(|instance| expected.accepts(Some(*instance))) {
+        let is_known =
+            |instance: &Instance| expected.accepts(Some(*instance)) || expected.has_left(*instance);
+        if lineage.iter().any(is_known) && lineage.last().is_some_and(|own| !expected.has_left(*own)) {
             return Ok(());
         }
         Err(match self.health() {
@@ -130,31 +129,23 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-fn wrap_request(Expected { first, latest }: Expected, request: Bytes) -> Body {
-    Body::with_slices(Bytes::from([MARK, encode(first), encode(latest)].concat()), [request])
+fn wrap_request(expected: Expected, request: Bytes) -> Body {
+    let words = expected.to_words().map(u64::to_le_bytes);
+    Body::with_slices(Bytes::from([&MARK, words.as_flattened()].concat()), [request])
 }
 
 fn unwrap_request(bytes: &Bytes) -> Option<(Expected, Bytes)> {
-    let (first, rest) = bytes.strip_prefix(&MARK)?.split_first_chunk()?;
-    let (latest, rest) = rest.split_first_chunk()?;
-    Some((Expected { first: decode(*first), latest: decode(*latest) }, bytes.slice_ref(rest)))
+    let mut reader = Reader::new(bytes.slice_ref(bytes.strip_prefix(&MARK)?));
+    Some((Expected::read(&mut reader).ok()?, reader.rest()))
 }
 
 fn wrap_reply(kind: u8, instance: Option<Instance>, reply: Bytes) -> Body {
-    Body::with_slices(Bytes::from([&[kind][..], &encode(instance)].concat()), [reply])
+    Body::with_slices(Bytes::from([&[kind][..], &Instance::encode(instance).to_le_bytes()].concat()), [reply])
 }
 
 fn unwrap_reply(bytes: &Bytes) -> Option<(u8, Option<Instance>, Bytes)> {
     let ([kind, instance @ ..], rest) = bytes.split_first_chunk::<9>()?;
-    Some((*kind, decode(*instance), bytes.slice_ref(rest)))
-}
-
-fn encode(instance: Option<Instance>) -> [u8; 8] {
-    Instance::encode(instance).to_le_bytes()
-}
-
-fn decode(bytes: [u8; 8]) -> Option<Instance> {
-    Instance::decode(u64::from_le_bytes(bytes))
+    Some((*kind, Instance::decode(u64::from_le_bytes(*instance)), bytes.slice_ref(rest)))
 }
 
 /// Neither a format version nor a length, so no bare request starts with it.
@@ -174,7 +165,7 @@ mod tests {
         fn envelopes_decode_to_their_own_bytes_unless_they_are_short(bytes: Vec<u8>) {
             let (request, reply) = (Bytes::from([&[0xff; 8], &bytes[..]].concat()), Bytes::from(bytes));
             let again = unwrap_request(&request).map(|(expected, body)| wrap_request(expected, body).into_bytes());
-            prop_assert_eq!(again, (request.len() >= 24).then_some(request));
+            prop_assert_eq!(again, (request.len() >= 32).then_some(request));
             let again = unwrap_reply(&reply).map(|(kind, instance, body)| wrap_reply(kind, instance, body).into_bytes());
             prop_assert_eq!(again, (reply.len() >= 9).then_some(reply));
         }
