@@ -337,7 +337,7 @@ impl Engine {
             application_version: committed.application_version(),
             has_bincode_data: self.snapshots.has_bincode_data(state),
             has_damaged_log: self.has_damaged_log(),
-            is_disputed: self.is_disputed(),
+            is_disputed: self.is_disputed() || verification::dispute::is_unmatched(state),
             fault_tolerance: self.membership.fault_tolerance,
             availability: match self.readiness.availability(
                 state,
@@ -503,6 +503,7 @@ impl Engine {
         }
         if self.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
             self.membership.measure_tolerance(&self.state, |node| self.sleep.is_up(node));
+            self.membership.transfer.begin_if_reserved(&mut self.state);
             let pulse = self.sleep_if_idle();
             self.replication.heartbeat_due(&mut self.state, pulse);
         }
@@ -511,6 +512,9 @@ impl Engine {
             self.verification.is_starting() || self.readiness.is_catching_up(state, download)
         });
         self.stop_checks.check_deadline(state);
+        if self.proposals.awaits_leader(state) || self.reads.awaits_leader(state) {
+            self.readiness.doubt_link(state);
+        }
         self.reads
             .check_deadline(state, &self.applying, |state| self.readiness.read_refusal(state, download));
         if !self.sleep.is_asleep() {
@@ -551,7 +555,7 @@ impl Core for Engine {
             }
             EngineInput::Admin { id, request } => {
                 if let AdminRequest::StepDown = request {
-                    self.stop_checks.reserve(state.now + state.config.election_timeout_max);
+                    self.stop_checks.stepping_down(state);
                 }
                 self.admin.request(state, &mut self.membership, id, request)
             }

@@ -143,10 +143,12 @@ pub(crate) enum Control {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StopCheck {
-    /// The sender asks whether the voters could do without it.
-    Request,
-    /// To all voters: the sender is ready, and has just synced its disk. It has the version of its configuration.
-    Ready { origin: NodeId, leader: NodeId, version: Index },
+    /// The sender asks whether the voters could do without it. With `reserves`, it also implies `Absent`.
+    Request { reserves: bool },
+    /// To all voters: the sender is ready, and has just synced its log up to `last`. `version` is that of its configuration.
+    Ready { origin: NodeId, leader: NodeId, version: Index, commit: Index, last: Index },
+    /// To a leader, for each heartbeat: the sender may stop, or its disk has stalled.
+    Absent,
     /// To the origin: the sender has received this node's `Ready`.
     Heard(NodeId),
     /// To the origin: the sender cannot be counted on.
@@ -184,10 +186,12 @@ pub(crate) enum Repair {
 /// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Comparison {
-    /// The sender holds its calls. It has the index of the last digest that its process gave, or zero.
+    /// The sender wants a verdict. It has the index of the last digest that its process gave, or zero.
     Request(Index),
     /// From a leader: no quorum contradicts that digest. With zero, the leader compares nothing.
     Passed(Index),
+    /// The same, but the other digests differ and are of other application versions.
+    Unmatched(Index),
     /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
     /// the leader has only received the request.
     Running(Index),

@@ -7,7 +7,7 @@ use super::handshake::{self, Sender};
 use super::replication::{self, Chunk, follower};
 use super::state::Flags;
 use super::{Engine, Event, TERM_MAX, admission, sleep};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse};
+use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse, StopCheck};
 use crate::message::{Message, Payload};
 
 impl Engine {
@@ -159,6 +159,11 @@ impl Engine {
             }
             Payload::Commit { id } => follower::commit_received(state, id),
             Payload::Heartbeat { commit, round } => {
+                if header.is_some()
+                    && (self.stop_checks.may_stop(state) || self.readiness.has_stalled_disk(state))
+                {
+                    state.send_control(from, Control::StopCheck(0, StopCheck::Absent));
+                }
                 if state.managed && header.is_none() {
                     self.rollback.check(state, commit);
                 }

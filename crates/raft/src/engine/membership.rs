@@ -40,9 +40,15 @@ impl Membership {
     pub(super) fn measure_tolerance(&mut self, state: &State, is_up: impl Fn(NodeId) -> bool) {
         let Some(leadership) = state.leadership() else { return };
         let working_store = |node| match leadership.peer(node) {
-            Some(peer) if peer.damaged_until > state.now || self.is_stalled(state, node) => None,
+            Some(peer)
+                if peer.damaged_until > state.now
+                    || peer.is_absent(state)
+                    || self.is_stalled(state, node) =>
+            {
+                None
+            }
             Some(peer) => {
-                peer.store.filter(|_| peer.counts && is_up(node) && leadership.is_caught_up(state, peer))
+                peer.store.filter(|_| peer.counts && is_up(node) && leadership.keeps_up(state, peer))
             }
             None => (node == state.node() && !state.is_quarantined()).then(|| state.store()),
         };
@@ -226,12 +232,18 @@ pub(super) fn report(state: &State) -> Report {
     }
     let version = |node| configuration.revision.and(versions::reported(state, node));
     let lag = state.is_leader().then_some(0);
-    let own = Replica { store: state.store(), lag, caught_up: true, application: version(state.node()) };
+    let own = Replica {
+        store: state.store(),
+        lag,
+        caught_up: state.reserved_until <= state.now,
+        application: version(state.node()),
+    };
     let mut replicas = BTreeMap::from([(state.node(), own)]);
     if let Some(leadership) = state.leadership() {
         for (node, peer) in leadership.peers().iter().filter(|(_, peer)| peer.counts) {
             let lag = peer.is_reachable(state).then(|| state.log.commit().saturating_sub(peer.matched));
-            let (caught_up, application) = (leadership.is_caught_up(state, peer), version(*node));
+            let (caught_up, application) =
+                (leadership.is_caught_up(state, peer) && !peer.is_absent(state), version(*node));
             replicas.extend(peer.store.map(|store| (*node, Replica { store, lag, caught_up, application })));
         }
     }

@@ -69,6 +69,14 @@ impl Proposals {
         super::earliest([self.sweep, self.paused])
     }
 
+    /// Whether the leader has left a forward unanswered for an election timeout.
+    pub(super) fn awaits_leader(&self, state: &State) -> bool {
+        let oldest = self.forwarded.values().flat_map(|forwarded| &forwarded.tickets).flatten().next();
+        oldest.is_some_and(|ticket| {
+            ticket.deadline + state.config.election_timeout_max <= state.now + state.config.proposal_timeout
+        })
+    }
+
     /// Holds proposals back for a leadership transfer.
     pub(super) fn drain(&mut self, state: &State) {
         let until = state.now + state.config.election_timeout_max;

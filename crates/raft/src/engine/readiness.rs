@@ -24,7 +24,7 @@ pub(super) struct Readiness {
     asked: Option<Time>,
     next_query: Time,
     /// Since when the leader may not hear this node, until its next report.
-    unheard: Option<Time>,
+    unheard: Option<(NodeId, Time)>,
     gap: Option<Gap>,
     /// Whether the node has recently kept up with this leader, so that a new gap is likely to be brief.
     keeps_up: bool,
@@ -67,7 +67,8 @@ impl Readiness {
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
             let Self { is_monitored, unapplied, disk, .. } = *self;
-            *self = Self { is_monitored, unapplied, disk, ..Self::default() };
+            let unheard = self.unheard.filter(|(node, _)| leader == Some(*node));
+            *self = Self { is_monitored, unapplied, disk, unheard, ..Self::default() };
         }
     }
 
@@ -77,12 +78,20 @@ impl Readiness {
 
     /// A leader greets the peers that it does not hear. It has other reasons too, for which a group must not stay awake.
     pub(super) fn greeted(&mut self, state: &State, from: NodeId, has_calls: bool) {
-        if self.is_monitored
-            && state.leader() == Some(from)
-            && (has_calls || state.config.sleep_after.is_none())
-        {
-            self.unheard.get_or_insert(state.now);
+        if state.leader() == Some(from) && (has_calls || state.config.sleep_after.is_none()) {
+            self.doubt_link(state);
         }
+    }
+
+    /// Asks the leader for reports until one arrives.
+    pub(super) fn doubt_link(&mut self, state: &State) {
+        if self.is_monitored && state.identity().instance.is_some() && !state.is_leader() {
+            self.unheard = self.unheard.or(state.leader().map(|leader| (leader, state.now)));
+        }
+    }
+
+    pub(super) fn has_stalled_disk(&self, state: &State) -> bool {
+        self.disk.has_lasted(state.config.disk_stall_max, state.now)
     }
 
     /// Tracks how long work waits for the disk, for a quorum and for the state machine.
@@ -167,11 +176,14 @@ impl Readiness {
             Availability::Quarantined
         } else if self.is_removed(state) {
             Availability::NotMember
-        } else if self.disk.has_lasted(state.config.disk_stall_max, state.now) {
+        } else if self.has_stalled_disk(state) {
             Availability::DiskStalled
         } else if state.leader().is_none() {
             Availability::NoLeader
-        } else if self.unheard.is_some_and(|since| state.now.since(since) >= state.config.proposal_timeout) {
+        } else if self
+            .unheard
+            .is_some_and(|(_, since)| state.now.since(since) >= state.config.proposal_timeout)
+        {
             Availability::LeaderUnreachable
         } else if is_loading || (!is_asleep && self.is_catching_up(state, download)) {
             Availability::CatchingUp

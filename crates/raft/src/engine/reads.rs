@@ -79,6 +79,13 @@ impl Reads {
         self.sweep
     }
 
+    /// Whether the leader has left a read unanswered for an election timeout.
+    pub(super) fn awaits_leader(&self, state: &State) -> bool {
+        self.asked.first().is_some_and(|ticket| {
+            ticket.deadline + state.config.election_timeout_max <= state.now + state.config.read_timeout
+        })
+    }
+
     /// Whether no read of this node or of a follower is pending.
     #[inline]
     pub(super) fn is_idle(&self) -> bool {

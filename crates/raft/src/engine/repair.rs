@@ -126,7 +126,7 @@ impl Engine {
         if self.state.rebuild_from.is_none() {
             self.repairs.get_or_insert_default().quarantine.begin(&mut self.state, &mut self.applying, cause);
             self.snapshots.abort();
-            self.verification.forget_digest();
+            self.verification.forget_digest(&mut self.state);
         }
     }
 
@@ -198,6 +198,7 @@ impl Engine {
         };
         self.state.attachment = Attachment { replaying: None, ..old.state.attachment };
         (self.state.clocks, self.sleep) = (old.state.clocks, old.sleep);
+        self.state.reserved_until = old.state.reserved_until;
         self.readiness.is_monitored = old.readiness.is_monitored;
         self.repairs
             .insert(old.repairs.unwrap_or_default())

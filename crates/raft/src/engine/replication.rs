@@ -221,6 +221,14 @@ pub(super) fn call_forwarded(state: &mut State, from: NodeId) {
     }
 }
 
+/// The mark outlasts the time for which a stopped peer still counts as reachable.
+pub(super) fn peer_is_absent(state: &mut State, node: NodeId) {
+    let until = state.now + state.config.election_timeout_max.saturating_mul(2);
+    if let Some(peer) = peer(state, node) {
+        peer.absent_until = until;
+    }
+}
+
 pub(super) fn peer_is_damaged(state: &mut State, node: NodeId, until: Time) {
     if let Some(peer) = peer(state, node) {
         peer.damaged_until = until;

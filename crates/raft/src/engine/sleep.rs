@@ -58,8 +58,10 @@ impl Sleep {
         // A peer's stop is the last activity, and leaves the peer reachable for a while. Only a later reply shows that it runs.
         let has_replied = |peer: &Progress| peer.heard >= Some(self.active + state.config.heartbeat_interval);
         let is_done = |(node, peer): (&NodeId, &Progress)| {
-            let is_current =
-                peer.matched == state.log.commit() && peer.is_reachable(state) && has_replied(peer);
+            let is_current = peer.matched == state.log.commit()
+                && peer.is_reachable(state)
+                && has_replied(peer)
+                && !peer.is_absent(state);
             state.is_member(*node) && (is_current || !self.is_up(*node))
         };
         // A peer that has just gone down still counts as reachable, so it must not complete the quorum.

@@ -49,6 +49,10 @@ pub(super) struct State {
     pub(super) in_quarantine: bool,
     /// The stores whose digests differ from this node's, with no quorum known on either side.
     pub(super) dissent: BTreeMap<NodeId, StoreId>,
+    /// Only replicas of other application versions were compared with this one since its start, and they differ.
+    pub(super) is_unmatched: bool,
+    /// Until when this node may stop without asking again.
+    pub(super) reserved_until: Time,
     /// Whether the snapshot is being written again under the same index.
     pub(super) is_rewriting_snapshot: bool,
     role: Role,
@@ -130,6 +134,8 @@ impl State {
             rebuild_from: None,
             in_quarantine: false,
             dissent: BTreeMap::new(),
+            is_unmatched: false,
+            reserved_until: Time::ZERO,
             is_rewriting_snapshot: false,
             role: Role::Follower,
             leader: None,
@@ -273,7 +279,7 @@ impl State {
         self.clocks.leader_changes(self.leader.is_some(), self.now);
         self.leader = leader;
         self.problems.leader_changed(leader);
-        // A mistyped name finds no leader, and so can still be corrected.
+        // A name that only this node has finds no leader among several voters, and so can still be corrected.
         if leader.is_some() && self.attachment.name.is_some() {
             self.set_identity(Identity { name: self.attachment.name, ..self.identity });
         }

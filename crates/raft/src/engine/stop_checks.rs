@@ -5,6 +5,7 @@
 //! followers that could not elect a leader because they do not reach each other.
 //!
 //! A node that wants a reservation says that it is unready from before it asks. Of two, at least one therefore sees the other.
+//! The leader hears it too, and makes no membership change that needs this node.
 
 mod survey;
 
@@ -16,9 +17,9 @@ use quorate_core::{NodeId, Time};
 use self::survey::{Survey, Voter};
 use super::admin::{CALLS_MAX, answer};
 use super::handshake::Sender;
-use super::membership;
 use super::state::State;
 use super::status::{Availability, Status};
+use super::{membership, replication};
 use crate::envelope::{Control, Obstacle, StopCheck};
 use crate::error::AdminError;
 
@@ -26,7 +27,8 @@ use crate::error::AdminError;
 pub(super) struct StopChecks {
     checks: Vec<Check>,
     next_poll: Time,
-    reserved_until: Time,
+    /// A node steps down just before it stops, whether or not it has asked.
+    stepping_down_until: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -44,18 +46,32 @@ impl StopChecks {
         (!self.checks.is_empty()).then_some(self.next_poll)
     }
 
-    pub(super) fn reserve(&mut self, until: Time) {
-        self.reserved_until = self.reserved_until.max(until);
+    pub(super) fn stepping_down(&mut self, state: &State) {
+        self.stepping_down_until = state.now + state.config.election_timeout_max;
+    }
+
+    /// Whether this node has a reservation, or is asking for one.
+    #[inline]
+    pub(super) fn may_stop(&self, state: &State) -> bool {
+        state.now < state.reserved_until || self.checks.iter().any(Check::reserves)
     }
 
     pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
         if self.checks.len() >= CALLS_MAX {
             return answer(state, id, Err(AdminError::Overloaded));
         }
-        let check =
-            Check { id, number: state.unique(), reservation, began: state.now, survey: Survey::default() };
-        if let Some(result) = if is_removed { Some(Ok(())) } else { result_by_role(state) } {
-            return self.finish(state, &check, result);
+        let check = Check {
+            id,
+            number: state.unique(),
+            reservation,
+            began: state.now,
+            survey: Survey::new(state.log.commit()),
+        };
+        match if is_removed { Some(Ok(())) } else { result_by_role(state) } {
+            // The leader could be about to promote this learner.
+            Some(Ok(())) if check.reserves() && !is_removed && state.leader().is_some() => {}
+            Some(result) => return check.finish(state, result),
+            None => {}
         }
         if self.checks.is_empty() {
             self.next_poll = state.now + state.config.election_timeout_min;
@@ -72,7 +88,7 @@ impl StopChecks {
         for check in std::mem::take(&mut self.checks) {
             let end = check.began + state.config.election_timeout_max.saturating_mul(2);
             if end <= state.now {
-                self.finish(state, &check, check.survey.result(state));
+                check.finish(state, result_by_role(state).unwrap_or_else(|| check.survey.result(state)));
             } else {
                 self.next_poll = self.next_poll.min(end);
                 check.ask(state);
@@ -92,26 +108,39 @@ impl StopChecks {
     ) {
         let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
         match (step, at.map(|at| &mut self.checks[at].survey)) {
-            (StopCheck::Request, _) => self.reply(state, own, from, number),
+            (StopCheck::Request { reserves }, _) => {
+                if reserves {
+                    replication::peer_is_absent(state, from);
+                }
+                self.reply(state, own, from, number);
+            }
+            (StopCheck::Absent, _) => replication::peer_is_absent(state, from),
             (StopCheck::Ready { origin, .. }, _) if origin != state.node() => {
                 state.send_control(origin, Control::StopCheck(number, StopCheck::Heard(from)));
             }
-            (StopCheck::Ready { leader, version, .. }, Some(survey)) => {
-                survey.answered(from, Ok(Voter { store: sender.store, term: sender.term, leader, version }));
+            (StopCheck::Ready { leader, version, commit, last, .. }, Some(survey)) => {
+                survey.require(from, commit);
+                survey.answered(
+                    from,
+                    Ok(Voter { store: sender.store, term: sender.term, leader, version, last }),
+                );
             }
             (StopCheck::Unready(obstacle), Some(survey)) => survey.answered(from, Err(obstacle)),
             (StopCheck::Heard(node), Some(survey)) => survey.delivered(node, from),
             (_, None) => {}
         }
         let Some(at) = at else { return };
-        let result = self.checks[at].survey.result(state);
+        let result = match result_by_role(state) {
+            Some(_) if !self.checks[at].survey.has_leader(state) => return,
+            Some(result) => return self.checks.remove(at).finish(state, result),
+            None => self.checks[at].survey.result(state),
+        };
         // The lower ID goes first.
         let yields = step == StopCheck::Unready(Obstacle::Reserving)
             && from < state.node()
             && self.checks[at].reserves();
         if result.is_ok() || yields {
-            let check = self.checks.remove(at);
-            self.finish(state, &check, result.map_err(|_| format!("node {from} is about to stop")));
+            self.checks.remove(at).finish(state, result.map_err(|_| format!("node {from} is about to stop")));
         }
     }
 
@@ -119,7 +148,7 @@ impl StopChecks {
         let version = state.configuration().version;
         let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log && !own.is_disputed;
         let obstacle = match own.leader.filter(|_| is_healthy) {
-            _ if state.now < self.reserved_until => Obstacle::Stopping,
+            _ if state.now < state.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
             _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,
             None => Obstacle::Unhealthy,
             Some(_) if version > own.commit => Obstacle::Changing,
@@ -127,33 +156,37 @@ impl StopChecks {
                 state.rewrite_hard_state();
                 let mut receivers = other_voters(state);
                 receivers.insert(origin);
+                let ready =
+                    StopCheck::Ready { origin, leader, version, commit: own.commit, last: own.last.index };
                 for to in receivers {
-                    let ready = Control::StopCheck(number, StopCheck::Ready { origin, leader, version });
-                    state.outbox.push_after_sync(state.control(to, ready));
+                    state.outbox.push_after_sync(state.control(to, Control::StopCheck(number, ready)));
                 }
                 return;
             }
         };
         state.send_control(origin, Control::StopCheck(number, StopCheck::Unready(obstacle)));
     }
-
-    fn finish(&mut self, state: &mut State, check: &Check, result: Result<(), String>) {
-        if result.is_ok() {
-            self.reserve(state.now + check.reservation);
-        }
-        let members = |()| membership::report(state).members(state.leader());
-        answer(state, check.id, result.map(members).map_err(AdminError::UnsafeToStop));
-    }
 }
 
 impl Check {
+    fn finish(&self, state: &mut State, result: Result<(), String>) {
+        if result.is_ok() {
+            state.reserved_until = state.reserved_until.max(state.now + self.reservation);
+        }
+        let members = |()| membership::report(state).members(state.leader());
+        answer(state, self.id, result.map(members).map_err(AdminError::UnsafeToStop));
+    }
+
     fn reserves(&self) -> bool {
         !self.reservation.is_zero()
     }
 
     fn ask(&self, state: &mut State) {
         for voter in other_voters(state) {
-            state.send_control(voter, Control::StopCheck(self.number, StopCheck::Request));
+            state.send_control(
+                voter,
+                Control::StopCheck(self.number, StopCheck::Request { reserves: self.reserves() }),
+            );
         }
     }
 }

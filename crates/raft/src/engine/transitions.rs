@@ -157,5 +157,6 @@ impl Engine {
             && !self.snapshots.is_converting(&self.state)
             && log.commit() == log.last()
             && log.stable() == log.commit()
+            && self.state.reserved_until <= self.state.now
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Verification {
     /// The index at which each node last gave a digest.
     verified: BTreeMap<NodeId, Index>,
     startup: Startup,
+    /// No quorum has had this node's digest since it started with data. It asks for a verdict in each round.
+    is_unconfirmed: bool,
     /// On a leader: the members that hold their calls, itself included, and when each last asked for a verdict.
     waiting: BTreeMap<NodeId, Time>,
     /// With quarantine: the last round, until the next begins.
@@ -73,7 +75,8 @@ impl Verification {
     }
 
     /// The state is about to be replaced.
-    pub(super) fn forget_digest(&mut self) {
+    pub(super) fn forget_digest(&mut self, state: &mut State) {
+        (self.is_unconfirmed, state.is_unmatched) = (false, false);
         (self.answered, self.target, self.round) = (None, None, None);
         (self.requested, self.startup) = (None, Startup::Done);
     }
@@ -181,13 +184,15 @@ impl Verification {
             if let Some(agreed) = agreed {
                 self.send(state, node, Comparison::Agreed(round.index, agreed));
             } else if round.verdict(state, node) == Verdict::Serve {
-                self.send(state, node, Comparison::Passed(round.index));
+                self.send(state, node, round.release(state, node));
             }
         }
+        state.is_unmatched = self.is_unconfirmed && round.is_unmatched(state, state.node());
         state
             .dissent
             .retain(|node, _| agreed.is_none() && round.digests.get(node).is_none_or(Option::is_none));
-        for node in own.filter(|_| agreed.is_none()).into_iter().flat_map(|own| round.differing_from(own)) {
+        let differing = own.into_iter().flat_map(|own| round.differing_from(own));
+        for node in differing.chain(round.outliers(state.node())).filter(|_| agreed.is_none()) {
             let store = state.leadership().and_then(|leadership| leadership.peer(node)?.store);
             state.dissent.extend(store.map(|store| (node, store)));
         }
@@ -196,6 +201,7 @@ impl Verification {
             (round.term, if is_complete { 0 } else { self.incomplete.saturating_add(1) });
         if agreed.map_or(is_complete || self.incomplete >= INCOMPLETE_MAX, |agreed| {
             round.differing_from(agreed).all(|node| node != state.node())
+                && !(self.is_unconfirmed && own.is_some_and(|own| own.1 != agreed.1))
         }) {
             dispute::state_compared(state, round.began);
         }
@@ -258,6 +264,10 @@ impl Verification {
         self.answered = digest.map(|_| (index, false));
         if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
             *answer = Some(digest);
+        }
+        let asks = self.is_unconfirmed && !self.is_starting() && digest.is_some();
+        if let Some(leader) = state.leader().filter(|_| asks) {
+            self.send(state, leader, Comparison::Request(index));
         }
         match state.leader() {
             Some(leader) if leader == state.node() => self.digest_received(state, leader, index, digest),

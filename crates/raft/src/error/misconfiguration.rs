@@ -154,7 +154,8 @@ pub enum Misconfiguration {
     RestoreInterrupted,
     /// The storage has another [cluster name](ClusterId::from_name) than the transport.
     #[error(
-        "this storage belongs to a cluster with another name (ID {stored}, not {configured}); correct the name; to make a \
+        "this storage belongs to a cluster with another name (ID {stored}, not {configured}); build the endpoint with \
+         that name, also after adopting it; to make a \
          copy into a new cluster, run `quorate-admin clone` on one node's directory and start the other nodes empty"
     )]
     #[non_exhaustive]

@@ -79,7 +79,7 @@ impl<S: StateMachine> Handle for Node<S> {
                  intact node can lead, use `quorate-admin recover` or restore a backup"
             }
             Availability::LeaderUnreachable => {
-                "the leader does not hear this node; check its outgoing connections"
+                "the leader does not answer this node in time; check the connections between them"
             }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
             Availability::CatchingUp => {
@@ -100,6 +100,7 @@ impl<S: StateMachine> Handle for Node<S> {
 
 /// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A check costs each
 /// of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may stop unless it is being promoted.
+/// A node with a reservation gives up the leadership, and a membership change that needs it waits.
 impl<S: StateMachine> Replicated for Node<S> {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         match self.admin(AdminRequest::ReserveStop(time)).await {

@@ -157,6 +157,7 @@ fn put_control(out: &mut BytesMut, control: &Control) {
                 Comparison::Passed(index) => (30, index),
                 Comparison::Running(index) => (31, index),
                 Comparison::Agreed(index, _) => (32, index),
+                Comparison::Unmatched(index) => (34, index),
             };
             out.put_u8(kind);
             out.put_u64_le(index);
@@ -269,6 +270,7 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         31 => Control::Comparison(Comparison::Running(reader.u64()?)),
         32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
         33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
+        34 => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -277,26 +279,36 @@ fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {
     out.put_u8(33);
     out.put_u64_le(number);
     match step {
-        StopCheck::Request => out.put_u8(0),
-        StopCheck::Ready { origin, leader, version } => {
+        StopCheck::Request { reserves } => out.put_slice(&[0, reserves.into()]),
+        StopCheck::Ready { origin, leader, version, commit, last } => {
             out.put_u8(1);
-            [origin.get(), leader.get(), version].into_iter().for_each(|word| out.put_u64_le(word));
+            [origin.get(), leader.get(), version, commit, last]
+                .into_iter()
+                .for_each(|word| out.put_u64_le(word));
         }
         StopCheck::Heard(node) => {
             out.put_u8(2);
             out.put_u64_le(node.get());
         }
         StopCheck::Unready(obstacle) => out.put_slice(&[3, obstacle as u8]),
+        StopCheck::Absent => out.put_u8(4),
     }
 }
 
 fn decode_stop_check(reader: &mut Reader) -> Result<StopCheck, WireError> {
     use Obstacle::{Changing, Reserving, Stopping, Unhealthy};
     Ok(match reader.u8()? {
-        0 => StopCheck::Request,
-        1 => StopCheck::Ready { origin: reader.node()?, leader: reader.node()?, version: reader.u64()? },
+        0 => StopCheck::Request { reserves: reader.one_of(&[false, true], "reserves")? },
+        1 => StopCheck::Ready {
+            origin: reader.node()?,
+            leader: reader.node()?,
+            version: reader.u64()?,
+            commit: reader.u64()?,
+            last: reader.u64()?,
+        },
         2 => StopCheck::Heard(reader.node()?),
         3 => StopCheck::Unready(reader.one_of(&[Unhealthy, Changing, Reserving, Stopping], "obstacle")?),
+        4 => StopCheck::Absent,
         _ => return Err(WireError::Field("step")),
     })
 }
@@ -312,11 +324,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 3], cut: prop::sample::Index) {
-            let ready = StopCheck::Ready { origin: words[0].into(), leader: words[1].into(), version: words[2] };
+        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 5], cut: prop::sample::Index) {
+            let [origin, leader, version, commit, last] = words;
+            let ready = StopCheck::Ready { origin: origin.into(), leader: leader.into(), version, commit, last };
             let (heard, fields) = (StopCheck::Heard(words[0].into()), words.map(u64::to_le_bytes).concat());
-            let unready = StopCheck::Unready(Obstacle::Stopping);
-            let steps = [(StopCheck::Request, &[][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3])];
+            let (request, unready) = (StopCheck::Request { reserves: true }, StopCheck::Unready(Obstacle::Stopping));
+            let steps = [(request, &[1][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3]), (StopCheck::Absent, &[])];
             for (kind, (step, fields)) in (0..).zip(steps) {
                 let mut out = BytesMut::new();
                 put_stop_check(&mut out, number, step);
@@ -342,8 +355,8 @@ mod tests {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
             let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
             let repairs = indexed.into_iter().chain(others).chain([Repair::Disputed]).map(Control::Repair);
-            let comparisons = [Comparison::Request, Comparison::Passed, Comparison::Running].map(|new| new(word));
-            for (kind, control) in (22..).zip(repairs.chain(comparisons.map(Control::Comparison))) {
+            let comparisons = [Comparison::Request, Comparison::Passed, Comparison::Running, Comparison::Unmatched].map(|new| new(word));
+            for (kind, control) in (22..32).chain([34]).zip(repairs.chain(comparisons.map(Control::Comparison))) {
                 let word = if kind == 28 { 0 } else { word };
                 let mut out = BytesMut::new();
                 put_control(&mut out, &control);

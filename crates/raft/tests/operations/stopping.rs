@@ -7,10 +7,18 @@ use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::handle::{Handle, Replicated};
 use quorate_raft::status::Availability;
 use quorate_raft::{Change, Config};
+use quorate_transport::Faults;
+use tokio::time::{sleep, timeout};
 
 use super::fleet::{Fleet, pass, three};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+fn sleeping(id: u64) -> Config {
+    let mut config = three(id);
+    config.sleep_after = Some(SECOND);
+    config
+}
 
 async fn refusal(fleet: &Fleet, id: u64) -> String {
     fleet[id].safe_to_stop().await.expect_err("it is not safe").to_string()
@@ -18,11 +26,6 @@ async fn refusal(fleet: &Fleet, id: u64) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn each_may_stop_until_another_has_also_in_a_sleeping_group() {
-    let sleeping = |id| {
-        let mut config = three(id);
-        config.sleep_after = Some(SECOND);
-        config
-    };
     for (config, role) in [three, sleeping].into_iter().flat_map(|config| [(config, 0), (config, 1)]) {
         let mut fleet = Fleet::formed(1, config).await;
         pass(5).await;
@@ -81,6 +84,8 @@ async fn only_the_node_whose_disk_has_stalled_may_stop_also_in_an_idle_cluster()
     pass(5).await;
     stall.set(true);
     assert!(refusal(&fleet, 1).await.contains("node 3"));
+    pass(5).await;
+    assert_eq!(fleet[fleet.roles()[0]].status().fault_tolerance, Some(0));
     fleet[3].safe_to_stop().await.unwrap();
     stall.set(false);
     fleet[1].safe_to_stop().await.unwrap();
@@ -106,4 +111,64 @@ async fn a_follower_that_its_leader_does_not_hear_is_unhealthy() {
     fleet.network.mend_all();
     pass(1).await;
     assert_eq!(fleet[follower].health(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn health_fails_steadily_while_calls_do_not_reach_a_sleeping_leader() {
+    let fleet = Fleet::formed(1, sleeping).await;
+    let [leader, follower, _] = fleet.roles();
+    pass(3).await;
+    fleet.network.cut_one_way(follower.into(), leader.into());
+    for tenths in 0..300 {
+        assert!(!matches!(timeout(SECOND / 10, fleet[follower].read(|_| ())).await, Ok(Ok(()))));
+        assert!(tenths < 62 || fleet[follower].health().is_err(), "{tenths}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_needs_a_reserved_node_waits() {
+    for (config, role) in [three, sleeping].into_iter().flat_map(|config| [(config, 0), (config, 1)]) {
+        let mut fleet = Fleet::formed(1, config).await;
+        let roles = fleet.roles();
+        fleet[roles[role]].reserve_stop(60 * SECOND).await.unwrap();
+        pass(5).await;
+        assert_ne!(fleet.roles()[0], roles[role]);
+        assert!(timeout(5 * SECOND, fleet[1].change_members(Change::new().remove(roles[2]))).await.is_err());
+        fleet.kill(roles[role]);
+        fleet.write(roles[1 - role]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reserved_learner_is_promoted_only_afterwards() {
+    let fleet = Fleet::formed(1, three).await;
+    fleet[3].change_members(Change::new().add_learner(3, "")).await.unwrap();
+    pass(1).await;
+    fleet[3].reserve_stop(6 * SECOND).await.unwrap();
+    assert!(timeout(5 * SECOND, fleet[1].change_members(Change::new().add_voter(3, ""))).await.is_err());
+    fleet.until_voter(3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_voter_counts_and_one_far_behind_does_not() {
+    let (fleet, mut faults) = (Fleet::formed(1, three).await, Faults::default());
+    let [leader, near, far] = fleet.roles();
+    pass(1).await;
+    faults.delay = SECOND / 10;
+    fleet.links[&leader].faulty.set_peer(far.into(), faults);
+    for _ in 0..100 {
+        fleet.write(leader).await;
+        sleep(SECOND / 50).await;
+        assert_eq!(fleet[leader].status().fault_tolerance, Some(1));
+    }
+    fleet[near].safe_to_stop().await.unwrap();
+    faults.bandwidth = Some(100_000);
+    fleet.links[&leader].faulty.set_peer(far.into(), faults);
+    for _ in 0..100 {
+        fleet[leader].propose(vec![0; 16_000]).await.unwrap();
+    }
+    assert!(refusal(&fleet, near).await.contains("catching up"));
+    assert!(fleet[far].propose("").await.is_err());
+    pass(1).await;
+    assert!(fleet[far].health().is_err());
 }

@@ -167,3 +167,33 @@ async fn a_call_that_is_cancelled_during_the_wait_holds_up_no_other() {
     assert!(matches!(first_answer(&node).await, Ok(2 | 3)));
     assert_eq!(node.waiting(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_no_other_confirms_is_unhealthy_until_a_quorum_returns() {
+    for id in [1, 3] {
+        let mut group = Group::formed(0).await;
+        [4, 5].into_iter().for_each(|id| group.network.isolate(id.into()));
+        let node = group.restart(id, Counter(WRONG, None, 1)).await;
+        sleep(10 * SECOND).await;
+        node.transfer_leadership(1).await.unwrap();
+        sleep(10 * SECOND).await;
+        assert!(node.status().is_disputed && !group.members[&2].0.status().is_disputed);
+        group.network.mend_all();
+        sleep(10 * SECOND).await;
+        assert_eq!((first_answer(&node).await, node.status().is_disputed), (Ok(1), false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_of_a_new_version_that_differ_are_a_dispute() {
+    let mut group = Group::formed(0).await;
+    for (id, start) in [(5, 0), (4, 0), (3, WRONG)] {
+        group.restart(id, Counter(start, None, 2)).await;
+        sleep(10 * SECOND).await;
+    }
+    assert!(group.members.values().all(|(node, ..)| node.status().is_disputed));
+    group.restart(2, Counter(0, None, 2)).await;
+    group.restart(1, Counter(0, None, 2)).await;
+    sleep(10 * SECOND).await;
+    assert_eq!(first_answer(&group.members[&3].0).await, Ok(1));
+}

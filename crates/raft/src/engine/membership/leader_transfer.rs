@@ -49,6 +49,13 @@ impl LeaderTransfer {
         self.begin(state, target);
     }
 
+    /// No other node may stop while the leader could.
+    pub(crate) fn begin_if_reserved(&mut self, state: &mut State) {
+        if state.now < state.reserved_until {
+            successor(state).into_iter().for_each(|target| self.begin(state, target));
+        }
+    }
+
     pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
         let Some(leadership) = state.leadership() else { return };
         let is_able = leadership.peer(target).is_some_and(|peer| can_lead(state, leadership, target, peer));
@@ -100,7 +107,7 @@ impl LeaderTransfer {
 pub(crate) fn successor(state: &State) -> Option<NodeId> {
     let leadership = state.leadership()?;
     let able = leadership.peers().iter().filter(|(node, peer)| can_lead(state, leadership, **node, peer));
-    able.max_by_key(|(_, peer)| (peer.matched, peer.heard)).map(|(node, _)| *node)
+    able.max_by_key(|(_, peer)| (!peer.is_absent(state), peer.matched, peer.heard)).map(|(node, _)| *node)
 }
 
 fn can_lead(state: &State, leadership: &Leadership, node: NodeId, peer: &Progress) -> bool {

@@ -17,6 +17,8 @@ pub(crate) struct Leadership {
     lease_from: Index,
     /// The commit index at the last quorum check. A peer that holds it has caught up.
     catch_up_index: Index,
+    /// The same at the check before.
+    keep_up_index: Index,
     /// The version of a configuration that needs no further step. It is cleared when a peer's store changes.
     pub(crate) settled: Option<Index>,
     /// When the node was elected or last took a snapshot, until the replicas have been compared after that.
@@ -33,6 +35,7 @@ impl Leadership {
             first,
             lease_from: first,
             catch_up_index: first,
+            keep_up_index: first,
             settled: None,
             uncompared_since: Some(state.now),
         }
@@ -93,7 +96,13 @@ impl Leadership {
     }
 
     pub(crate) fn raise_catch_up_index(&mut self, commit: Index) {
+        self.keep_up_index = self.catch_up_index;
         self.catch_up_index = self.catch_up_index.max(commit);
+    }
+
+    /// Unlike [`is_caught_up`](Self::is_caught_up), it holds for a distant peer also just after a quorum check.
+    pub(crate) fn keeps_up(&self, state: &State, peer: &Progress) -> bool {
+        peer.is_reachable(state) && !peer.receives_snapshot() && peer.matched >= self.keep_up_index
     }
 
     /// Whether the peer is at most one election timeout behind (Ongaro's thesis, section 4.2.1).

@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     checks: (u32, Time),
     /// Until when it is taken to be damaged, and so is not asked to lead.
     pub(crate) damaged_until: Time,
+    /// Until when it may stop or has a stalled disk, by its own report.
+    pub(super) absent_until: Time,
     /// A snapshot for a quarantined peer, and whether a loss check is unanswered. It travels beside the entries, so that the peer
     /// still counts for commits.
     pub(super) rebuild: Option<Box<(Transfer, bool)>>,
@@ -82,8 +84,13 @@ impl Progress {
             window: usize::MAX,
             checks: (0, Time::ZERO),
             damaged_until: Time::ZERO,
+            absent_until: Time::ZERO,
             rebuild: None,
         }
+    }
+
+    pub(crate) fn is_absent(&self, state: &State) -> bool {
+        state.now < self.absent_until
     }
 
     pub(crate) fn is_reachable(&self, state: &State) -> bool {

@@ -14,6 +14,8 @@ pub(super) struct Survey {
     answers: BTreeMap<NodeId, Result<Voter, Obstacle>>,
     /// The sender and the receiver of each message that has arrived.
     links: BTreeSet<(NodeId, NodeId)>,
+    /// What was committed when the check began. A voter that lacks it would hold up the next writes.
+    required: Index,
 }
 
 /// A voter that is ready.
@@ -23,9 +25,27 @@ pub(super) struct Voter {
     pub(super) term: Term,
     pub(super) leader: NodeId,
     pub(super) version: Index,
+    pub(super) last: Index,
 }
 
 impl Survey {
+    pub(super) fn new(required: Index) -> Self {
+        Self { required, ..Self::default() }
+    }
+
+    /// Notes a voter's commit index before its answer. Only the first counts, or a distant voter would never reach it.
+    pub(super) fn require(&mut self, node: NodeId, commit: Index) {
+        if !matches!(self.answers.get(&node), Some(Ok(_))) {
+            self.required = self.required.max(commit);
+        }
+    }
+
+    /// Whether the leader has answered, with this node's member list.
+    pub(super) fn has_leader(&self, state: &State) -> bool {
+        let answer = state.leader().and_then(|leader| self.answers.get(&leader));
+        matches!(answer, Some(Ok(voter)) if voter.version == state.configuration().version)
+    }
+
     pub(super) fn answered(&mut self, node: NodeId, answer: Result<Voter, Obstacle>) {
         self.answers.insert(node, answer);
     }
@@ -68,6 +88,7 @@ impl Survey {
             Some(Ok(voter)) if voter.version != current.version => "has another member list than this node",
             Some(Ok(voter)) if voter.term < term => "follows an earlier leader",
             Some(Ok(voter)) if !current.has_vote(node, voter.store) => "has no vote on its new disk",
+            Some(Ok(voter)) if voter.last < self.required => "is catching up with the log",
             Some(Ok(voter)) => return Ok(voter.store),
         })
     }

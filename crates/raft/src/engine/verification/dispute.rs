@@ -14,7 +14,12 @@ pub(crate) fn may_send_snapshot(state: &State) -> bool {
     };
     // A comparison needs a committed entry.
     let is_compared = leadership.uncompared_since.is_none() || leadership.quorum_needs_snapshot(state);
-    !super::is_enforced(state) || (is_compared && !is_open(state))
+    !super::is_enforced(state) || (is_compared && !is_open(state) && !is_unmatched(state))
+}
+
+/// Whether this node has restarted with a state that no other replica confirms. Of two voters, neither can be outvoted.
+pub(crate) fn is_unmatched(state: &State) -> bool {
+    state.is_unmatched && state.configuration().voters.len() > 2
 }
 
 /// On a leader: whether a member's state differs from its own, with no quorum known on either side.

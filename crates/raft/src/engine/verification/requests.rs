@@ -13,7 +13,7 @@ use crate::envelope::{Comparison, Control};
 impl Verification {
     pub(crate) fn start(&mut self, state: &State) {
         if state.config.quarantine && state.attachment.has_digest && state.log.last() > 0 {
-            self.startup = Startup::Leaderless(state.now);
+            (self.startup, self.is_unconfirmed) = (Startup::Leaderless(state.now), true);
         }
     }
 
@@ -37,6 +37,7 @@ impl Verification {
             // Another application version may explain a difference, but only a rebuild is sure to be right.
             let is_contradicted = own.is_some_and(|own| own.1 != agreed.1);
             self.answered = own.map(|_| (index, is_contradicted));
+            (self.is_unconfirmed, state.is_unmatched) = (own.is_none(), false);
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };
         } else if let (true, Some(leader)) = (self.startup.poll(state, applied), state.leader()) {
             self.send(state, leader, Comparison::Request(self.answered.map_or(0, |(index, _)| index)));
@@ -50,11 +51,14 @@ impl Verification {
         match message {
             Comparison::Request(index) if state.is_leader() => self.verdict_requested(state, from, index),
             _ if state.leader() != Some(from) => {}
-            Comparison::Passed(index) if index == 0 || self.gave_digest_at(index) => {
+            Comparison::Passed(index) | Comparison::Unmatched(index)
+                if index == 0 || self.gave_digest_at(index) =>
+            {
+                state.is_unmatched = self.is_unconfirmed && message == Comparison::Unmatched(index);
                 (self.startup, state.dirty) = (Startup::Done, true);
             }
             Comparison::Agreed(index, digest)
-                if self.is_starting() && self.requested.is_some_and(|(at, _)| at == index) =>
+                if self.is_unconfirmed && self.requested.is_some_and(|(at, _)| at == index) =>
             {
                 (self.startup, state.dirty) = (Startup::Computing(index, digest), true);
             }
@@ -84,12 +88,12 @@ impl Verification {
         let decided = running
             .or(self.ended.as_ref())
             .filter(|round| (round.term, round.index) == (state.term(), index));
-        match decided.map(|round| round.verdict(state, node)) {
-            Some(Verdict::Serve) => return self.send(state, node, Comparison::Passed(index)),
-            Some(Verdict::Compare(agreed)) => {
+        match decided.map(|round| (round.verdict(state, node), round)) {
+            Some((Verdict::Serve, round)) => return self.send(state, node, round.release(state, node)),
+            Some((Verdict::Compare(agreed), _)) => {
                 return self.send(state, node, Comparison::Agreed(index, agreed));
             }
-            Some(Verdict::Wait) => return self.send(state, node, Comparison::Running(0)),
+            Some((Verdict::Wait, _)) => return self.send(state, node, Comparison::Running(0)),
             _ => self.waiting.insert(node, state.now),
         };
         let Some(round) = self.round.as_mut().filter(|round| round.term == state.term()) else {

@@ -8,6 +8,7 @@ use quorate_core::{NodeId, Time};
 use super::startup::patience;
 use crate::engine::state::State;
 use crate::entry::{Index, Term};
+use crate::envelope::Comparison;
 
 /// An application version and a digest. Equal states of different versions may have different digests.
 pub(crate) type Digest = (u32, u64);
@@ -46,13 +47,30 @@ impl Round {
                     .peer(*voter)
                     .is_some_and(|peer| peer.is_reachable(state) && !peer.receives_snapshot())
         };
+        let is_in_doubt = !self.outliers(state.node()).is_empty() || self.is_unmatched(state, node);
         match self.agreed(state) {
             Some(agreed) => Verdict::Compare(agreed),
-            None if self.digests().count() > 1 && self.outliers(state.node()).is_empty() => Verdict::Serve,
+            None if self.digests().count() > 1 && !is_in_doubt => Verdict::Serve,
             None if state.configuration().voters.keys().any(could_decide) => Verdict::Repeat,
             None if state.now.since(leadership.elected()) < patience(state) => Verdict::Wait,
             None => Verdict::Serve,
         }
+    }
+
+    /// The message for [`Verdict::Serve`].
+    pub(super) fn release(&self, state: &State, node: NodeId) -> Comparison {
+        match self.is_unmatched(state, node) {
+            true => Comparison::Unmatched(self.index),
+            false => Comparison::Passed(self.index),
+        }
+    }
+
+    /// Whether all other digests differ from this node's and are of other versions, so that only a quorum could decide.
+    pub(super) fn is_unmatched(&self, state: &State, node: NodeId) -> bool {
+        let Some(Some(own)) = self.digests.get(&node) else { return false };
+        self.digests().count() > 1
+            && self.agreed(state).is_none()
+            && self.digests().all(|(from, other)| from == node || (other.0 != own.0 && other.1 != own.1))
     }
 
     pub(super) fn awaits_voter(&self, state: &State) -> bool {
