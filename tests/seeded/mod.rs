@@ -9,6 +9,7 @@ mod simulation;
 
 use std::time::Duration;
 
+use quorate_raft::client::Queryable;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use quorate_transport::{MemoryConfig, MemoryNetwork};
 use tokio::time::{Instant, sleep};
@@ -26,6 +27,15 @@ impl SerdeStateMachine for List {
     fn apply(&mut self, value: u64, _: &ApplyContext) -> usize {
         self.0.push(value);
         self.0.len() - 1
+    }
+}
+
+impl Queryable for List {
+    type Query = ();
+    type Answer = Option<u64>;
+
+    fn query(&self, (): ()) -> Option<u64> {
+        self.0.last().copied()
     }
 }
 

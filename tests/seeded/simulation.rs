@@ -1,8 +1,8 @@
 //! Gossip, two Raft groups with the autopilot, and a quorum store, on one transport for each process.
-//!
-//! A seed fixes the faults. The nodes draw their own timeouts, so a failure may need several runs to recur.
 
 mod host;
+mod subnet;
+mod two_clusters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -21,7 +21,8 @@ use super::{SECOND, SEED, network};
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn one_cluster_forms_and_always_recovers() {
-    run_seeds(async |world| {
+    run_seeds(async |seed| {
+        let mut world = World::new(seed).await;
         for _ in 0..2 {
             let mut losses = 1;
             for _ in 0..5 {
@@ -29,13 +30,15 @@ fn one_cluster_forms_and_always_recovers() {
             }
             world.recover().await;
         }
+        world.trace()
     });
 }
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn lost_majorities_form_no_second_cluster() {
-    run_seeds(async |world| {
+    run_seeds(async |seed| {
+        let mut world = World::new(seed).await;
         world.is_reckless = true;
         for _ in 0..16 {
             world.inject(&mut 9).await;
@@ -43,18 +46,29 @@ fn lost_majorities_form_no_second_cluster() {
         world.repair().await;
         sleep(3 * RETENTION).await;
         world.write().await;
+        world.trace()
     });
 }
 
-fn run_seeds(scenario: impl AsyncFn(&mut World) + Sync) {
+/// The scenario returns a trace. Each tenth seed runs twice, and must give the same one.
+fn run_seeds(scenario: impl AsyncFn(u64) -> Vec<String> + Sync) {
+    let run = |seed: u64| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.unwrap().block_on(async {
+            let _seeded = quorate_driver::simulation::enter(!seed);
+            scenario(seed).await
+        })
+    };
     let seeds = Seeds::from_env(0..40, "").unwrap().range();
     let next = AtomicU64::new(seeds.start);
     let work = || {
         for seed in std::iter::repeat_with(|| next.fetch_add(1, Relaxed)).take_while(|seed| *seed < seeds.end)
         {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-            runtime.unwrap().block_on(async { scenario(&mut World::new(seed).await).await });
+            let trace = run(seed);
+            if seed % 10 == 0 {
+                let difference = trace.into_iter().zip(run(seed)).find(|(first, second)| first != second);
+                assert_eq!(difference, None, "QUORATE_SEED={seed} does not replay");
+            }
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -105,6 +119,17 @@ impl World {
             sleep(world.rng.duration(Duration::ZERO..SECOND)).await;
         }
         world
+    }
+
+    fn trace(mut self) -> Vec<String> {
+        self.story.push(format!(
+            "{:?} {:?} {:?} {:?}",
+            self.wall.0.elapsed(),
+            self.list,
+            self.stored,
+            self.hosts
+        ));
+        self.story
     }
 
     fn add_host(&mut self) {

@@ -43,7 +43,7 @@ pub(super) struct Process {
     pub(super) gossip: Membership,
     pub(super) raft: Node<List>,
     pub(super) registry: Server,
-    store: Option<Store>,
+    pub(super) store: Option<Store>,
     watch: Watch,
     _registration: Registration,
 }
@@ -71,9 +71,13 @@ impl Host {
     }
 
     pub(super) async fn crash(&mut self, network: &MemoryNetwork) {
+        network.crash(self.id);
+        self.halt().await;
+    }
+
+    pub(super) async fn halt(&mut self) {
         self.had_log = [0, 1].map(|group| self.has_log(group));
         let Some(process) = self.process.take() else { return };
-        network.crash(self.id);
         self.logs = self.logs.each_ref().map(Memory::crash);
         let records = self.records.0.lock().unwrap().clone();
         self.records = Records(Arc::new(Mutex::new(records)));
@@ -81,7 +85,10 @@ impl Host {
     }
 
     pub(super) async fn start(&mut self, network: &MemoryNetwork) {
-        let mut transport: Arc<dyn Transport> = Arc::new(network.join_at(self.id, &self.name.to_string()));
+        self.start_on(Arc::new(network.join_at(self.id, &self.name.to_string()))).await;
+    }
+
+    pub(super) async fn start_on(&mut self, mut transport: Arc<dyn Transport>) {
         if self.rng.index(4) == 0 {
             let (slow, mut faults) = (Faulty::new(transport, self.rng.next_u64()), Faults::default());
             (faults.delay, faults.jitter) = (SECOND / 50, SECOND / 20);
