@@ -357,7 +357,7 @@ async fn an_adopting_node_meets_the_steps_before_and_after_it_and_no_other_name(
 #[tokio::test(start_paused = true)]
 async fn a_dial_replaces_a_suspended_peer_that_is_connected_to_another_process() {
     let lines = Lines::default();
-    let [one, _stranger, two] = [(ONE, "one"), (TWO, "reused"), (TWO, "two")]
+    let [one, two, _newer] = [(ONE, "one"), (TWO, "two"), (TWO, "reused")]
         .map(|(id, at)| start(builder(id).boot((at.len() as u64).into()), &lines, at));
     let _echoing = Echo::register(&two);
     one.dial("reused").await.unwrap();

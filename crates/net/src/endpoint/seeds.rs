@@ -4,10 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_core::{BootId, NodeId};
+use quorate_core::NodeId;
 use quorate_driver::simulation::in_order;
 use quorate_transport::{AddressError, Reason, Refusal};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Endpoint, Shared};
 use crate::Stream;
@@ -33,7 +33,7 @@ impl Endpoint {
             None => AddressError::unreachable(address, error),
         })?;
         let (node, up) = (theirs.identity.node, Attempt::Up(theirs.identity.boot));
-        self.drop_if_superseded(node, theirs.identity.boot);
+
         let is_new = self.shared.peer(node).is_none() && self.shared.address_of(node).is_none();
         let mut attempts = self.adopt(&theirs, address, stream)?.attempt.subscribe();
         let ended = in_order(
@@ -52,17 +52,6 @@ impl Endpoint {
             self.shared.remove_peer(locked, node, Reason::UnknownPeer);
         }
         Err(error)
-    }
-
-    /// Removes a suspended peer that is connected to another process, which may have taken over its address.
-    fn drop_if_superseded(&self, node: NodeId, found: BootId) {
-        let locked = self.shared.lock_peers();
-        let is_superseded = |peer: Arc<Peer>| {
-            peer.is_suspended() && matches!(*peer.attempt.borrow(), Attempt::Up(boot) if boot != found)
-        };
-        if self.shared.peer(node).is_some_and(is_superseded) {
-            self.shared.remove_peer(locked, node, Reason::Disconnected);
-        }
     }
 
     /// Hands an identified stream to its node's link, unless that is connected to the same process.
@@ -105,12 +94,35 @@ async fn identify(
     let connected = within(limit, "connecting", shared.connector.connect_seed(address)).await;
     let mut stream = connected.map_err(|error| (error.into(), None))?;
     let (mut reader, ours) = (FrameReader::new(0), shared.hello(shared.local.node, Class::Main));
-    match within(limit, "the handshake", handshake::identify(&mut stream, &mut reader, &ours)).await {
+    let identified =
+        within(limit, "the handshake", handshake::identify(&mut stream, &mut reader, &ours)).await;
+    if let Ok(theirs) = &identified {
+        let _ = timeout(limit / 2, drop_if_superseded(shared, theirs)).await;
+    }
+    match identified {
         Ok(theirs) if shared.boots.is_old(&theirs.met(shared.boots.arrival())) => {
             Err((Refusal::Replaced { theirs: theirs.identity.boot }.into(), stream.resolved))
         }
         Ok(theirs) => Ok((stream, theirs)),
         Err(error) => Err((error, stream.resolved)),
+    }
+}
+
+/// Removes a suspended peer that is connected to another process, which may have taken over its address.
+async fn drop_if_superseded(shared: &Shared, found: &Hello) {
+    let (node, boot) = (found.identity.node, found.identity.boot);
+    let is_superseded = |peer: Arc<Peer>| {
+        peer.is_suspended() && matches!(*peer.attempt.borrow(), Attempt::Up(other) if other != boot)
+    };
+    match shared.lock_peers() {
+        locked if shared.peer(node).is_some_and(is_superseded) => {
+            shared.remove_peer(locked, node, Reason::Disconnected)
+        }
+        _ => return,
+    }
+    // A newer process keeps an older one out until its connections have closed.
+    while shared.boots.is_old(&found.met(shared.boots.arrival())) {
+        sleep(shared.config.handshake_timeout / 100).await;
     }
 }
 
