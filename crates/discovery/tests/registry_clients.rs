@@ -112,9 +112,15 @@ async fn a_client_refuses_another_registry_and_follows_a_restored_one() {
     assert_eq!(other.status().instances, 0);
     other.shutdown().await;
 
-    let _successor = start(&network, restored).await;
+    let successor = start(&network, restored).await;
     let _registration = client.register("s", instance("b"), TTL).await.unwrap();
     expect(&mut client.watch("s").unwrap(), &["a", "b"]).await;
+
+    // Its other seeds never answer, so only time shows that this is a wiped registry.
+    successor.shutdown().await;
+    let wiped = start(&network, Memory::new(4)).await;
+    tokio::time::sleep(std::time::Duration::from_secs(90)).await;
+    assert_eq!(wiped.status().instances, 2);
 }
 
 #[tokio::test(start_paused = true)]

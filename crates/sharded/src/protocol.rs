@@ -189,7 +189,7 @@ impl Peers {
                     .map_err(|error| failed(Outcome::NotDone, &error))?;
                 let message = Message::new(PROTOCOL, body).within(self.timeout);
                 let answer = match &self.seeds {
-                    Some(seeds) => seeds.call_pinned(node, message).await,
+                    Some(seeds) => seeds.call_pinned(node, message, true).await,
                     None => self.transport.call(node, message).await,
                 };
                 let answer = answer.map_err(|error| CallError {

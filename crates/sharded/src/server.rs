@@ -24,6 +24,7 @@ use quorate_raft::{Log, Node};
 use quorate_transport::{NodeIdentity, Transport};
 use quorate_wal::Disk;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
 use self::replicas::{Launcher, METADATA_REPLICA, Replica};
@@ -62,6 +63,8 @@ pub(crate) struct Shared<S: Shard> {
     publisher: Publisher<Status, Event>,
     /// Locked while this node reserves a stop.
     reserving: tokio::sync::Mutex<()>,
+    /// Until then it may stop, and so starts no new replica.
+    reserved_until: Mutex<Instant>,
 }
 
 /// Why a server stopped.
@@ -124,6 +127,7 @@ impl<S: Shard> Server<S> {
             replicas: Mutex::default(),
             reports: Mutex::default(),
             reserving: tokio::sync::Mutex::default(),
+            reserved_until: Mutex::new(Instant::now()),
             detector: Arc::new(Mutex::new(detector)),
             publisher: Publisher::new(Status::default()),
         });

@@ -34,3 +34,13 @@ async fn servers_that_all_try_to_stop_leave_each_range_its_majority() {
         cluster.client.propose(format!("{key:02}"), Command::Append(1)).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reserved_server_gets_its_new_replicas_afterwards() {
+    let cluster = Cluster::new(3, |_| {}).await;
+    cluster.servers[&3].until_safe_to_stop(ms(10_000)).await.unwrap();
+    cluster.servers[&3].reserve_stop(ms(5000)).await.unwrap();
+    let began = tokio::time::Instant::now();
+    cluster.split(2).await;
+    assert!(began.elapsed() >= ms(5000));
+}

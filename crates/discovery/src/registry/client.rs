@@ -20,8 +20,8 @@ use crate::{Error, wire};
 /// most a quarter of its TTL.
 ///
 /// It stays with the registry that it first reaches, or one that is restored from that. It moves to another only if its own does
-/// not answer and most of the servers that it was given are of that other, as after the loss of all their disks.
-/// [`pinned`](Self::pinned) rules that out.
+/// not answer and most of the servers that it was given are of that other, as after the loss of all their disks. After a minute,
+/// one is enough. [`pinned`](Self::pinned) rules that out.
 ///
 /// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
 /// that its [local server](super::Server::client) has stopped.
@@ -119,9 +119,11 @@ impl Client {
         let response = match &self.route {
             Route::Local(replica) => Replica::handle(replica, request).await,
             Route::Remote(servers) => match servers.current().await {
-                Ok(server) => call(server.node(), &request, |to, message| servers.call_pinned(to, message))
-                    .await
-                    .inspect_err(|_| servers.failed(server)),
+                Ok(server) => {
+                    call(server.node(), &request, |to, message| servers.call_pinned(to, message, false))
+                        .await
+                        .inspect_err(|_| servers.failed(server))
+                }
                 Err(error) => Err(Error::unavailable(error)),
             },
         };

@@ -11,7 +11,7 @@ use quorate_raft::links::TransportGroups;
 use quorate_raft::status::{RoleKind, StopReason};
 use quorate_raft::{Config, Node, StateMachine};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Shared;
 use super::storage::Store;
@@ -76,8 +76,12 @@ pub(super) async fn follow_metadata<S: Shard>(
                 store.remove(id)?
             }
         }
-        for (partition, node) in server.start_replicas(&metadata, &mut launcher).await? {
-            stops.spawn(async move { (partition, node.stopped().await) });
+        let reserved_until = *lock(&server.reserved_until);
+        let is_reserved = Instant::now() < reserved_until;
+        if !is_reserved {
+            for (partition, node) in server.start_replicas(&metadata, &mut launcher).await? {
+                stops.spawn(async move { (partition, node.stopped().await) });
+            }
         }
         stored = assigned.into_iter().collect();
         server.publish(metadata);
@@ -88,6 +92,7 @@ pub(super) async fn follow_metadata<S: Shard>(
                 (partition, reason) => return Err(format!("the replica of {partition} stopped: {reason}").into()),
             },
             status = server.metadata.wait(|status| status.applied > applied) => drop(status?),
+            () = sleep_until(reserved_until), if is_reserved => {}
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::protocol::Request;
 /// A server may stop if the metadata group and each of its ranges keep a working majority. A check asks 256 ranges at a time,
 /// and ends at the first refusal or after ten times [`call_timeout`](crate::Config::call_timeout).
 ///
-/// A reservation covers the replicas that the server has when it is made. If a peer fails during the call, some of them can stay
+/// A server with a reservation starts no new replica. If a peer fails during the call, some replicas can stay
 /// reserved in spite of the error.
 impl<S: Shard> Replicated for Server<S> {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
@@ -48,7 +48,10 @@ impl<S: Shard> Shared<S> {
         let start = Instant::now();
         self.ask_groups(Duration::ZERO).await?;
         // The first group's time runs while the others are asked.
-        self.ask_groups(time.saturating_add(2 * start.elapsed())).await
+        self.ask_groups(time.saturating_add(2 * start.elapsed())).await?;
+        let mut until = lock(&self.reserved_until);
+        *until = until.max(sleep(time).deadline());
+        Ok(())
     }
 
     /// The lower ID goes first, unless the other node has already begun.

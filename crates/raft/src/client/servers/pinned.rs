@@ -4,11 +4,13 @@
 //! server's instance, and the protocol's own reply or a reason. Release 0.1.2 rejects such a request, and gets the bare one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
+use tokio::time::Instant;
 
 use super::Servers;
 use crate::client::exchange::other_cluster;
@@ -20,26 +22,34 @@ use crate::state_machine::StateMachine;
 use crate::wire::reader::Reader;
 
 /// The servers of other clusters since the last answer of the own one, by address or listed ID. Each has the turn in which it
-/// was last chosen.
-pub(super) type Strangers = BTreeMap<String, (Instance, u64)>;
+/// was last chosen, and the time at which it was first met.
+pub(super) type Strangers = BTreeMap<String, (Instance, u64, Instant)>;
 
 impl Servers {
     /// For soft state, which clients write again after all servers were wiped. The client moves to another cluster once it has
-    /// tried all servers in vain, and most of those that its seeds or its list name are of that cluster.
+    /// tried all servers in vain, and most of those that its seeds or its list name are of that cluster, or a minute has passed.
     #[doc(hidden)]
     pub fn follow_replacement(&self, follows: bool) {
         self.lock().strangers = follows.then(Strangers::new);
     }
 
-    /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and its address is forgotten.
+    /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and is suspended.
+    /// With `owns_address`, the caller sets its address again, so it is removed.
     #[doc(hidden)]
-    pub async fn call_pinned(&self, node: NodeId, message: Message) -> Result<Bytes, CallError> {
+    pub async fn call_pinned(
+        &self,
+        node: NodeId,
+        message: Message,
+        owns_address: bool,
+    ) -> Result<Bytes, CallError> {
         if let Some(expected) = self.pin.expected_of(node) {
             let mut wrapped = message.clone();
             wrapped.body = wrap_request(expected, wrapped.body.into_bytes());
             match self.transport.call(node, wrapped).await {
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
-                reply => return self.verify(node, &reply?, expected).map_err(CallError::Remote),
+                reply => {
+                    return self.verify(node, &reply?, expected, owns_address).map_err(CallError::Remote);
+                }
             }
         }
         let reply = self.transport.call(node, message).await;
@@ -47,7 +57,13 @@ impl Servers {
         reply
     }
 
-    fn verify(&self, node: NodeId, reply: &Bytes, expected: Expected) -> Result<Bytes, Status> {
+    fn verify(
+        &self,
+        node: NodeId,
+        reply: &Bytes,
+        expected: Expected,
+        owns_address: bool,
+    ) -> Result<Bytes, Status> {
         let code = match unwrap_reply(reply) {
             Some((DONE, theirs, body)) if self.pin.learn(theirs, expected.current.is_some()) => {
                 self.lock().strangers.iter_mut().for_each(Strangers::clear);
@@ -69,6 +85,9 @@ impl Servers {
             _ => return Err(Status::new(StatusCode::Failed, "the reply cannot be decoded")),
         };
         self.forget(node);
+        if owns_address {
+            self.transport.remove_peer_address(node);
+        }
         Err(Status::new(code, other_cluster(node)))
     }
 
@@ -81,8 +100,13 @@ impl Servers {
         let server = state.address.clone().unwrap_or_else(|| node.to_string());
         let strangers = state.strangers.as_mut()?;
         strangers.retain(|server, _| named.contains(server));
-        let (_, earlier) = strangers.insert(server, (theirs, turn))?;
-        Some(earlier < turn && 2 * strangers.values().filter(|(it, _)| *it == theirs).count() > named.len())
+        let since = strangers
+            .get(&server)
+            .filter(|(it, ..)| *it == theirs)
+            .map_or_else(Instant::now, |(.., since)| *since);
+        let (_, earlier, _) = strangers.insert(server, (theirs, turn, since))?;
+        let is_majority = 2 * strangers.values().filter(|(it, ..)| *it == theirs).count() > named.len();
+        Some(earlier < turn && (is_majority || since.elapsed() >= REPLACED_AFTER))
     }
 }
 
@@ -148,6 +172,8 @@ fn unwrap_reply(bytes: &Bytes) -> Option<(u8, Option<Instance>, Bytes)> {
     Some((*kind, Instance::decode(u64::from_le_bytes(*instance)), bytes.slice_ref(rest)))
 }
 
+/// Longer than a usual DNS cache lasts.
+const REPLACED_AFTER: Duration = Duration::from_secs(60);
 /// Neither a format version nor a length, so no bare request starts with it.
 const MARK: [u8; 8] = [0xff; 8];
 const DONE: u8 = 0;
