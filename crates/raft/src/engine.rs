@@ -503,7 +503,10 @@ impl Engine {
         }
         if self.replication.deadline(&self.state).is_some_and(|deadline| deadline <= now) {
             self.membership.measure_tolerance(&self.state, |node| self.sleep.is_up(node));
-            self.membership.transfer.begin_if_reserved(&mut self.state);
+            // No other node may stop while the leader has a reservation.
+            if now < self.state.reserved_until || verification::dispute::needs_other_leader(&self.state) {
+                self.membership.transfer.begin_to_any(&mut self.state);
+            }
             let pulse = self.sleep_if_idle();
             self.replication.heartbeat_due(&mut self.state, pulse);
         }

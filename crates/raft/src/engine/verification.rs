@@ -95,6 +95,8 @@ impl Verification {
         let is_urgent = state.config.quarantine
             && (self.judged != state.term()
                 || !self.waiting.is_empty()
+                || (self.affordable <= state.now
+                    && self.ended.as_ref().is_some_and(|round| round.needs_repeat(state)))
                 || dispute::holds_back_snapshot(state, leadership));
         let Some(round) = self.round.as_ref().filter(|round| round.term == state.term()) else {
             let index = state.log.last();
@@ -187,7 +189,10 @@ impl Verification {
                 self.send(state, node, round.release(state, node));
             }
         }
-        state.is_unmatched = self.is_unconfirmed && round.is_unmatched(state, state.node());
+        // The replica that differed may only be down.
+        if round.digests().count() > 1 {
+            state.is_unmatched = self.is_unconfirmed && round.is_unmatched(state, state.node());
+        }
         state
             .dissent
             .retain(|node, _| agreed.is_none() && round.digests.get(node).is_none_or(Option::is_none));

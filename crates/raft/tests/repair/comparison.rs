@@ -72,6 +72,7 @@ impl Group {
         let mut config = Config::new(id).bootstrap(1..=5);
         (config.quarantine, config.apply_on_thread, config.snapshot_on_thread) =
             (true, counter.1.is_some(), false);
+        config.snapshot_keep_entries = 0;
         let transport = Arc::new(Faulty::new(Arc::new(self.network.join(id.into())), self.seed));
         let links = Arc::new(TransportGroups::new(transport.clone()).unwrap().links(0));
         let draws = Draws { boot: self.seed.into(), seed: self.seed };
@@ -196,4 +197,23 @@ async fn followers_of_a_new_version_that_differ_are_a_dispute() {
     group.restart(1, Counter(0, None, 2)).await;
     sleep(10 * SECOND).await;
     assert_eq!(first_answer(&group.members[&3].0).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unconfirmed_leader_leaves_the_snapshots_to_another() {
+    let mut group = Group::formed(0).await;
+    [4, 5].into_iter().for_each(|id| group.network.isolate(id.into()));
+    let node = group.restart(3, Counter(WRONG, None, 1)).await;
+    sleep(10 * SECOND).await;
+    node.transfer_leadership(3).await.unwrap();
+    node.propose("").await.unwrap();
+    node.snapshot().await.unwrap();
+    group.network.mend_all();
+    [1, 2].into_iter().for_each(|id| group.network.isolate(id.into()));
+    sleep(20 * SECOND).await;
+    group.network.mend_all();
+    sleep(20 * SECOND).await;
+    for (node, ..) in group.members.values() {
+        assert_eq!(first_answer(node).await, Ok(2));
+    }
 }

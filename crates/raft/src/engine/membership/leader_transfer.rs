@@ -46,17 +46,21 @@ impl LeaderTransfer {
     /// Begins even if an attempt has just failed.
     pub(crate) fn begin_now(&mut self, state: &mut State, target: NodeId) {
         self.next_attempt = Time::ZERO;
-        self.begin(state, target);
+        self.attempt(state, target);
     }
 
-    /// No other node may stop while the leader could.
-    pub(crate) fn begin_if_reserved(&mut self, state: &mut State) {
-        if state.now < state.reserved_until {
-            successor(state).into_iter().for_each(|target| self.begin(state, target));
+    pub(crate) fn begin_to_any(&mut self, state: &mut State) {
+        successor(state).into_iter().for_each(|target| self.begin(state, target));
+    }
+
+    /// A target that may stop would hand the leadership back.
+    pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
+        if state.leadership().and_then(|it| it.peer(target)).is_some_and(|peer| !peer.is_absent(state)) {
+            self.attempt(state, target);
         }
     }
 
-    pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
+    fn attempt(&mut self, state: &mut State, target: NodeId) {
         let Some(leadership) = state.leadership() else { return };
         let is_able = leadership.peer(target).is_some_and(|peer| can_lead(state, leadership, target, peer));
         if self.is_active() || state.now < self.next_attempt || !is_able {

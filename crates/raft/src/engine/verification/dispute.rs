@@ -32,11 +32,22 @@ pub(crate) fn is_open(state: &State) -> bool {
     })
 }
 
+/// On a leader: whether a peer needs a snapshot that only another leader could send. That one may be unmatched too, hence the pause.
+pub(crate) fn needs_other_leader(state: &State) -> bool {
+    let Some(leadership) = state.leadership().filter(|_| is_unmatched(state)) else { return false };
+    state.now.since(leadership.elected()) >= state.config.proposal_timeout
+        && awaits_snapshot(state, leadership)
+}
+
 /// Whether a peer waits for the next comparison.
 pub(super) fn holds_back_snapshot(state: &State, leadership: &Leadership) -> bool {
+    leadership.uncompared_since.is_some() && awaits_snapshot(state, leadership)
+}
+
+fn awaits_snapshot(state: &State, leadership: &Leadership) -> bool {
     let waits =
         |peer: &Progress| (peer.receives_snapshot() || peer.is_being_rebuilt()) && peer.is_reachable(state);
-    leadership.uncompared_since.is_some() && leadership.peers().values().any(waits)
+    leadership.peers().values().any(waits)
 }
 
 /// A round that began at this time has heard from the replicas that could object.

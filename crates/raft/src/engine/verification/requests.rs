@@ -54,7 +54,8 @@ impl Verification {
             Comparison::Passed(index) | Comparison::Unmatched(index)
                 if index == 0 || self.gave_digest_at(index) =>
             {
-                state.is_unmatched = self.is_unconfirmed && message == Comparison::Unmatched(index);
+                state.is_unmatched &= from == state.node();
+                state.is_unmatched |= self.is_unconfirmed && message == Comparison::Unmatched(index);
                 (self.startup, state.dirty) = (Startup::Done, true);
             }
             Comparison::Agreed(index, digest)

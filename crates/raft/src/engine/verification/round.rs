@@ -69,8 +69,14 @@ impl Round {
     pub(super) fn is_unmatched(&self, state: &State, node: NodeId) -> bool {
         let Some(Some(own)) = self.digests.get(&node) else { return false };
         self.digests().count() > 1
-            && self.agreed(state).is_none()
             && self.digests().all(|(from, other)| from == node || (other.0 != own.0 && other.1 != own.1))
+            && self.agreed(state).is_none()
+    }
+
+    /// An unmatched node is unhealthy, so it must not wait for a long interval.
+    pub(super) fn needs_repeat(&self, state: &State) -> bool {
+        state.now.since(self.began) >= state.config.proposal_timeout
+            && self.digests().any(|(node, _)| self.is_unmatched(state, node))
     }
 
     pub(super) fn awaits_voter(&self, state: &State) -> bool {
