@@ -58,6 +58,8 @@ pub struct Node {
     dirty: bool,
     /// When the timers last ran.
     woken: Time,
+    /// Whether the node has reserved its stop.
+    pub(crate) may_stop: bool,
 }
 
 /// A snapshot of a node's state.

@@ -11,6 +11,7 @@ mod keyspaces;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod outage;
 #[cfg(feature = "procedures")]
 mod procedures;
 #[cfg(feature = "scan")]
@@ -277,7 +278,7 @@ impl quorate_driver::Handle for Store {
 
 /// A member may stop if each key keeps a majority of its replicas, among both the old and the new ones during a change. The check
 /// assumes that any members can share a key, so with three replicas all other members must work. It costs each of them a sync,
-/// and a refusal takes up to 4 s.
+/// and a refusal takes up to 4 s. A membership change or repair that needs a member waits while that has a reservation.
 impl Replicated for Store {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.0.stop_checks.reserve_stop(self, time).await

@@ -69,8 +69,8 @@ pub(crate) enum Restore {
 /// The settings that decide which nodes hold an acknowledged write.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Settings {
-    acknowledge: Acknowledge,
-    members: BTreeSet<NodeId>,
+    pub(crate) acknowledge: Acknowledge,
+    pub(crate) members: BTreeSet<NodeId>,
 }
 
 impl Metadata {

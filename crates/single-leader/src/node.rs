@@ -184,10 +184,13 @@ impl Node {
             Err("this node has not caught up")
         } else if cx.is_leader() {
             let heard = followers.iter().filter(|(_, follower)| is_recent(follower.last_pull)).count();
-            if heard >= cx.config.replicas() {
-                Ok(())
-            } else {
+            let oldest = cx.log.written_after(followers.acknowledged(cx, cx.config.replicas()));
+            if heard < cx.config.replicas() {
                 Err("too few followers are reachable for writes")
+            } else if cx.config.replicas() > 0 && !oldest.is_none_or(is_recent) {
+                Err("too few followers store the writes; check their disks and connections")
+            } else {
+                Ok(())
             }
         } else if cx.other_leader().is_some() && puller.fresh().is_some_and(is_recent) {
             Ok(())

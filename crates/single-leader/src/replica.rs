@@ -198,9 +198,15 @@ impl Replica {
     ///
     /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`] or [`Error::Filling`], the leader is
     /// unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
-    /// leader.
+    /// leader. A lossless promotion is [`Error::Invalid`] while this node has [reserved its stop](Replicated::reserve_stop).
     #[doc(alias = "failover")]
     pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
+        if promotion == Promotion::Lossless && self.host.stop_checks.may_stop() {
+            return Err(Error::Invalid {
+                field: "promotion",
+                reason: "this node has reserved its stop; promote another",
+            });
+        }
         match self.ask(Request::Promote(promotion)).await? {
             Reply::Leads(epoch) => Ok(epoch),
             Reply::Written(_) | Reply::Read { .. } => Err(Error::Stopped),
@@ -287,7 +293,8 @@ impl Handle for Replica {
 
     /// Fails until the node has [caught up](Status::is_full). A follower also fails it if its data is staler than five
     /// times the sum of [`Config::idle`] and [`Config::resend_after`]. The leader fails it if, for that long, it has
-    /// heard from fewer followers than a write needs. Any node fails it while its storage has not responded for 5 s.
+    /// heard from fewer followers than a write needs, or they have not stored one.
+    /// Any node fails it while its storage has not responded for 5 s.
     /// The result can be 100 ms old.
     ///
     /// So the loss of the leader makes all nodes unready. To keep serving stale reads then, check

@@ -1,6 +1,6 @@
 //! The sites that can serve this site's keys.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
@@ -27,12 +27,20 @@ impl Redundancy for Node {
 
     fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String> {
         let links = &self.cx.config.links;
+        let incoming = BTreeMap::from_iter(
+            self.puller.places().filter_map(|(site, place)| Some((site, &place.as_ref()?.scope))),
+        );
         // This site has no link to itself, and holds all keys.
-        let holders = |prefix: &[u8]| {
-            working.iter().filter(|site| links.get(site).is_none_or(|it| it.contains(prefix))).count()
+        let receives = |site, prefix: &[u8]| links.get(site).is_none_or(|scope| scope.contains(prefix));
+        let holds = |site, prefix: &[u8]| {
+            receives(site, prefix) || incoming.get(site).is_some_and(|scope| scope.contains(prefix))
         };
-        let prefixes = BTreeSet::from_iter(links.values().flat_map(|scope| scope.iter()));
-        let fewest = prefixes.into_iter().map(|prefix| holders(prefix)).min().unwrap_or(working.len());
+        let sent = BTreeSet::from_iter(links.values().flat_map(|scope| scope.iter()));
+        let received = BTreeSet::from_iter(incoming.values().flat_map(|scope| scope.iter()));
+        let sent = sent.iter().map(|prefix| working.iter().filter(|site| receives(*site, prefix)).count());
+        let received =
+            received.iter().map(|prefix| working.iter().filter(|site| holds(*site, prefix)).count());
+        let fewest = sent.chain(received).min().unwrap_or(working.len());
         fewest.checked_sub(1).ok_or_else(|| "some keys would be on no working site".to_owned())
     }
 }

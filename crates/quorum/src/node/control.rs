@@ -65,6 +65,9 @@ impl Node {
                 membership.agreement.voted(cx, peers, from, ballot, votes);
                 self.complete_views();
             }
+            // No change that needs this node begins without its report.
+            Control::Poll { .. }
+                if self.may_stop && cx.view.next.is_none() && cx.view.member(cx.config.node).is_some() => {}
             Control::Poll { token, repairs } => self.report(from, token, repairs),
             #[cfg(feature = "procedures")]
             Control::Report(report) => self.procedures.reported(cx, from, report),

@@ -152,6 +152,7 @@ impl Node {
             scans: Default::default(),
             #[cfg(feature = "procedures")]
             procedures: Default::default(),
+            may_stop: false,
             forsaken_early: Vec::new(),
             dirty: true,
             woken: Time::ZERO,

@@ -23,6 +23,7 @@ use tokio::sync::{oneshot, watch};
 use super::Detector;
 use super::commands::{Command, Commands};
 use super::disk::{Job, SharedHintCounts};
+use super::outage::Outage;
 use super::seeds::AddressBook;
 use crate::io::{Event, Input, Output};
 use crate::node::{Node, Status};
@@ -58,6 +59,7 @@ pub(crate) struct StoreHost {
     operations: u64,
     commands: Commands,
     health: HealthChecks,
+    outage: Outage,
     hints: SharedHintCounts,
     /// When the hint queue was last given the time.
     hints_timed: Option<Time>,
@@ -106,6 +108,7 @@ impl StoreHost {
             operations: 0,
             commands: Commands::default(),
             health: HealthChecks::default(),
+            outage: Outage::default(),
             hints_timed: None,
             published: (status.epoch, status.is_full, status.filled, false),
             is_ready: watch::Sender::new(false),
@@ -206,6 +209,7 @@ impl Host for StoreHost {
             Output::Reply { id, result } => {
                 #[cfg(feature = "metrics")]
                 self.metrics.finished(id, cx.now(), &result);
+                self.outage.finished(result.as_ref().err(), cx.now());
                 if let Some(reply) = self.waiting.remove(&id) {
                     let _ = reply.send(result);
                 }
@@ -254,6 +258,7 @@ impl Host for StoreHost {
         if let Some(write) = self.stop_checks.turn(cx.core(), cx.now(), is_healthy) {
             cx.submit(Job::Write(write));
         }
+        cx.core_mut().may_stop = self.stop_checks.mailbox().may_stop();
         let (now, status, ticked) = (cx.now(), cx.core().status(), std::mem::take(&mut self.ticked));
         let awaited = (status.epoch, status.is_full, status.filled, cx.core().is_ready());
         // A caller that sees a new view must also see the work that it has caused.
@@ -277,6 +282,8 @@ impl Host for StoreHost {
         if awaited != self.published || ticked {
             self.published = awaited;
             let unfit = self.health.responsive(cx.now()).err().or(cx.core().unfit());
+            let unfit =
+                unfit.or(self.outage.reason(now).filter(|_| !self.stop_checks.reaches_enough(cx.core())));
             // A change of health wakes the watchers too.
             let has_health_changed = self.unfit.send_replace(unfit) != unfit;
             self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);

@@ -79,3 +79,26 @@ async fn a_cluster_adopts_a_name_with_its_hints_after_a_mistyped_one() {
     one.shutdown().await;
     assert_eq!(invalid_field(start(&Network::new()).await), Some("cluster"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_site_from_a_backup_before_the_name_rejoins_by_a_merge() {
+    let (directory, mut disks) = (tempfile::tempdir().unwrap(), [1, 2].map(disk));
+    let start = async |network: &Network, node: u64, disk: &SimulatedStorage| {
+        let config = multi_leader::Config::new(node).link(3 - node);
+        Site::start(Arc::new(network.links.join(node.into())), disk.clone(), config).await.unwrap()
+    };
+    let (file, network) = (directory.path().join("backup"), Network::new());
+    let (one, two) = (start(&network, 1, &disks[0]).await, start(&network, 2, &disks[1]).await);
+    one.put("key", "old").await.unwrap();
+    settle().await;
+    one.backup(&file).await.unwrap();
+    two.put("key", "new").await.unwrap();
+    two.shutdown().await;
+    disks[0] = disk(3);
+    quorate_replication::restore(&file, &mut disks[0]).unwrap();
+    let network = named("orders");
+    let (one, _two) = (start(&network, 1, &disks[0]).await, start(&network, 2, &disks[1]).await);
+    one.merge_with(2).await.unwrap();
+    settle().await;
+    assert_eq!(one.get("key").await, Ok(Some("new".into())));
+}

@@ -1,8 +1,8 @@
 //! Whether a node may stop, in all three styles.
 
 use quorate_replication::multi_leader::{self, Scope, Site};
-use quorate_replication::quorum::handle::Replicated;
-use quorate_replication::single_leader::{self, Promotion, Replica};
+use quorate_replication::quorum::handle::{Handle, Replicated};
+use quorate_replication::single_leader::{self, Acknowledge, Promotion, Replica};
 use quorate_transport::{Handler, Transport};
 
 use super::*;
@@ -21,6 +21,21 @@ async fn assert_one_reservation_wins(low: &impl Replicated, high: &impl Replicat
     assert!(won.is_ok() && lost.is_err(), "{won:?} {lost:?}");
     assert_refused(high, "is about to stop").await;
     assert_eq!(high.until_safe_to_stop(2 * MINUTE).await, Ok(()));
+}
+
+async fn replicas(of_followers: Acknowledge) -> (Network, Vec<Replica>) {
+    let (network, mut nodes) = (Network::new(), Vec::new());
+    for node in 1..=3u64 {
+        let config = single_leader::Config::new(node, [1, 2, 3]).founded_by(1);
+        let config = if node == 1 { config } else { config.acknowledge(of_followers) };
+        nodes.push(
+            Replica::start(Arc::new(network.links.join(node.into())), disk(node.into()), config)
+                .await
+                .expect("it starts"),
+        );
+    }
+    settle().await;
+    (network, nodes)
 }
 
 async fn site(network: &Network, config: multi_leader::Config) -> Site {
@@ -80,16 +95,7 @@ async fn a_peer_that_cannot_sync_is_unhealthy_or_is_of_an_earlier_release_does_n
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_must_hand_over_and_keep_a_follower() {
-    let (network, mut nodes) = (Network::new(), Vec::new());
-    for node in 1..=3u64 {
-        let config = single_leader::Config::new(node, [1, 2, 3]).founded_by(1);
-        nodes.push(
-            Replica::start(Arc::new(network.links.join(node.into())), disk(node.into()), config)
-                .await
-                .unwrap(),
-        );
-    }
-    settle().await;
+    let (network, nodes) = replicas(Acknowledge::SemiSynchronous(1)).await;
     assert!(nodes.iter().all(|node| node.fault_tolerance() == 1));
     assert_refused(&nodes[0], "promote another").await;
     assert_one_reservation_wins(&nodes[1], &nodes[2]).await;
@@ -138,4 +144,68 @@ async fn a_store_stays_while_the_others_do_not_reach_each_other() {
     network.links.cut_one_way(2.into(), 3.into());
     assert_refused(&stores[0], "reaches too few").await;
     assert_eq!(stores[1].safe_to_stop().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_that_needs_a_reserved_store_waits() {
+    let stores = Network::new().bootstrap(&[1, 2, 3].map(disk), &view(3)).await;
+    stores[2].reserve_stop(MINUTE / 2).await.unwrap();
+    assert!(tokio::time::timeout(MINUTE / 3, stores[0].remove_node(2)).await.is_err());
+    stores[0].remove_node(2).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_is_unhealthy_only_while_all_its_operations_fail() {
+    let network = Network::new();
+    let stores = network.bootstrap(&[1, 2, 3].map(disk), &view(3)).await;
+    network.links.isolate(1.into());
+    for mends in [false, true] {
+        for _ in 0..7 {
+            stores[0].last_writer(NAMES).unwrap().put("key", "value").await.unwrap_err();
+            tokio::time::sleep(MINUTE / 60).await;
+        }
+        assert!(stores[0].health().is_err());
+        if mends {
+            network.links.mend_all()
+        } else {
+            write_keys(&stores[0], Level::ONE).await
+        }
+        settle().await;
+        assert_eq!(stores[0].health(), Ok(()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_goes_by_its_leaders_settings_and_is_not_promoted_while_reserved() {
+    let (_network, nodes) = replicas(Acknowledge::Asynchronous).await;
+    nodes[1].reserve_stop(MINUTE).await.unwrap();
+    assert_refused(&nodes[2], "too few followers").await;
+    assert!(nodes[1].promote(Promotion::Lossless).await.unwrap_err().to_string().contains("reserved"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_writes_reach_no_follower_is_unhealthy() {
+    let (network, nodes) = replicas(Acknowledge::SemiSynchronous(1)).await;
+    [2, 3].into_iter().for_each(|to| network.links.cut_one_way(1.into(), to.into()));
+    nodes[0].put("key", "value").await.unwrap_err();
+    settle().await;
+    for _ in 0..60 {
+        assert!(nodes[0].health().is_err());
+        tokio::time::sleep(MINUTE / 120).await;
+    }
+    network.links.mend_all();
+    settle().await;
+    assert_eq!(nodes[0].health(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hub_stays_while_it_has_the_last_copy_of_received_keys() {
+    let (network, config, scope) =
+        (Network::new(), multi_leader::Config::new, |prefix| Scope::prefixes([prefix]));
+    let hub = site(&network, config(1).filtered_link(2, scope("all/")).filtered_link(3, scope("all/"))).await;
+    let europe = site(&network, config(2).filtered_link(1, scope("eu/"))).await;
+    let _america = site(&network, config(3).filtered_link(1, scope("us/"))).await;
+    hub.until_safe_to_stop(MINUTE).await.unwrap();
+    europe.shutdown_when_safe(MINUTE).await.unwrap();
+    assert_refused(&hub, "no working site").await;
 }

@@ -26,11 +26,13 @@ impl Redundancy for Node {
     }
 
     fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String> {
-        let config = &self.cx.config;
-        let needed = match config.replicas() {
+        // During a rolling change, the leader's settings differ from this node's.
+        let (config, settings) = (&self.cx.config, &self.cx.group.settings);
+        let (others, working) = (settings.members.len().saturating_sub(1), working & &settings.members);
+        let needed = match settings.acknowledge.replicas(others) {
             0 => usize::from(config.exposed_max < u64::MAX),
             // A fresh read needs the followers that confirm the leadership.
-            replicas => replicas.max(config.others() - replicas),
+            replicas => replicas.max(others.saturating_sub(replicas)),
         };
         match self.cx.state.leader {
             Some(leader) if working.contains(&leader) => {

@@ -62,7 +62,7 @@ const CORRUPT: ConfigError = ConfigError {
 };
 const OTHER_CLUSTER: ConfigError = ConfigError {
     field: "cluster",
-    reason: "the storage belongs to a cluster with another name and was not changed; use that name, or copy the data \
+    reason: "the storage belongs to a cluster with another name and was not changed; use that name or empty storage, or copy the data \
              into a new cluster: take a backup, `restore` it into empty storage and start that under the new name",
 };
 

@@ -124,6 +124,11 @@ impl StopChecks {
         self.working.is_empty() && !core.peers().is_empty()
     }
 
+    /// Whether the peers that last answered are enough for this node's calls.
+    pub fn reaches_enough(&self, core: &impl Redundancy) -> bool {
+        core.serves_with(&(&self.working | &[self.transport.local().node].into()))
+    }
+
     /// Updates the fault tolerance, for which it asks the peers in turn.
     pub fn tick(&mut self, core: &impl Redundancy, now: Time, is_healthy: bool) {
         while self.calls.try_join_next().is_some() {}
@@ -151,6 +156,8 @@ impl StopChecks {
         while let Ok(input) = self.inputs.try_recv() {
             self.handle(core, now, input);
         }
+        let is_reserving = self.checks.values().any(|check| !check.reservation.is_zero());
+        self.mailbox.may_stop.store(is_reserving || now < self.reserved_until, Relaxed);
         if self.checks.is_empty() && self.asked.is_empty() {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ pub struct Mailbox {
     inputs: mpsc::UnboundedSender<Input>,
     wake: Arc<AssertUnwindSafe<Box<dyn Fn() + Send + Sync>>>,
     pub(super) fault_tolerance: Arc<AtomicUsize>,
+    pub(super) may_stop: Arc<AtomicBool>,
 }
 
 pub(super) enum Input {
@@ -40,9 +41,15 @@ impl Mailbox {
                 inputs,
                 wake: Arc::new(AssertUnwindSafe(Box::new(wake))),
                 fault_tolerance: Arc::default(),
+                may_stop: Arc::default(),
             },
             receiver,
         )
+    }
+
+    /// Whether the node has a reservation, or is asking for one.
+    pub fn may_stop(&self) -> bool {
+        self.may_stop.load(Relaxed)
     }
 
     pub fn fault_tolerance(&self) -> usize {
