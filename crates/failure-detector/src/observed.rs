@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{NodeId, Time};
+use quorate_core::{ClusterId, NodeId, Time};
 use quorate_transport::{
     AddressError, Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvents, ProtocolId,
     RegisterError, Registration, SendError, Status, Transport,
@@ -88,6 +88,10 @@ impl Transport for Observed {
 
     fn events(&self) -> PeerEvents {
         self.inner.events()
+    }
+
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.inner.adopted_cluster()
     }
 
     fn advertised_address(&self) -> Option<String> {

@@ -87,9 +87,9 @@ impl Site {
         let (node, requests_max) = (config.node, config.requests_max);
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let cluster = transport.local().cluster;
+        let (cluster, adopting) = (transport.local().cluster, transport.adopted_cluster());
         let new = |mut recovered: Recovered, boot| {
-            let name = ClusterName::check(&recovered.states, cluster)?;
+            let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
             Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
         };

@@ -354,6 +354,10 @@ impl Transport for Endpoint {
         self.shared.config.body_max
     }
 
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.shared.adopted
+    }
+
     /// The address from [`Builder::advertise`], or else the listening address. `None` without a listener, and for a
     /// wildcard such as `0.0.0.0`.
     fn advertised_address(&self) -> Option<String> {

@@ -11,7 +11,6 @@ mod verify;
 mod wrap;
 
 use std::fmt;
-
 use std::sync::Arc;
 
 use quorate_core::NodeId;

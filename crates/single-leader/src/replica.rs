@@ -91,9 +91,9 @@ impl Replica {
         let (node, requests_max) = (config.node, config.writes_max.saturating_add(config.reads_max));
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
-        let cluster = transport.local().cluster;
+        let (cluster, adopting) = (transport.local().cluster, transport.adopted_cluster());
         let new = |mut recovered: Recovered, boot| {
-            let name = ClusterName::check(&recovered.states, cluster)?;
+            let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
             Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
         };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 
 pub use self::faults::{Cut, FaultCounts, Faults, FaultyConfig, LinkQueue};
 use self::inbound::Inbound;
@@ -171,6 +171,10 @@ impl Transport for Faulty {
 
     fn body_max(&self) -> usize {
         self.shared.inner.body_max()
+    }
+
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.shared.inner.adopted_cluster()
     }
 
     fn advertised_address(&self) -> Option<String> {

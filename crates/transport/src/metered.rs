@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use async_trait::async_trait;
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -112,6 +112,10 @@ impl Transport for Metered {
 
     fn body_max(&self) -> usize {
         self.inner.body_max()
+    }
+
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.inner.adopted_cluster()
     }
 
     fn advertised_address(&self) -> Option<String> {

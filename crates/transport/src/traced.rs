@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 use tracing::{Instrument, Span, debug, debug_span, field, trace};
 
 use crate::{
@@ -98,6 +98,10 @@ impl Transport for Traced {
 
     fn body_max(&self) -> usize {
         self.inner.body_max()
+    }
+
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.inner.adopted_cluster()
     }
 
     fn advertised_address(&self) -> Option<String> {

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 
 use crate::{
     AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
@@ -204,6 +204,12 @@ pub trait Transport: Send + Sync + 'static {
     #[doc(alias = "max_message_size")]
     fn body_max(&self) -> usize {
         BODY_MAX_LEAST
+    }
+
+    /// Returns the [named ID](ClusterId::is_named) under which this node also meets peers, while its cluster changes to that name.
+    /// The default returns `None`.
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        None
     }
 
     /// Returns the address at which peers can reach this node. It is `None` by default, and for a node without a

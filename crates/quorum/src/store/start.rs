@@ -222,22 +222,23 @@ impl Builder {
         let (local, limits) = (*transport.local(), config.hints);
         let blocks = shared.blocks() || hints.as_ref().is_some_and(|log| log.blocks());
         let (founds, has_keyspace) = (config.start == Start::Found, !config.keyspaces.contains_key(&HINTS));
+        let adopting = transport.adopted_cluster();
         let read = move || {
             let recovered = shared.recover()?;
             Tenant::Quorums.check(&recovered.states)?;
-            let name = match ClusterName::check(&recovered.states, local.cluster) {
+            let name = match ClusterName::check(&recovered.states, local.cluster, adopting) {
                 Ok(name) => name,
                 Err(error) => return Ok(Err(error)),
             };
             if let Some(log) = &mut hints {
                 let is_new_cluster = founds && matches!(restored::source(&recovered.states), Ok(Some(_)));
                 let is_own =
-                    |cluster: ClusterId| cluster == local.cluster || (name.is_adopted && !cluster.is_named());
+                    |cluster: ClusterId| cluster == name.id || (name.is_adopted && !cluster.is_named());
                 if log.cluster()?.is_some_and(|cluster| !is_own(cluster) || is_new_cluster) {
                     return Ok(Err(FOREIGN_HINTS));
                 }
                 if !name.is_tentative() {
-                    log.set_cluster(local.cluster)?;
+                    log.set_cluster(name.id)?;
                 }
             }
             let (hints, weak) = hints::shared::open(hints, has_keyspace.then(|| shared.clone()));

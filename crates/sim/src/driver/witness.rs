@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{BootId, Fingerprint, NodeId, Time};
+use quorate_core::{BootId, ClusterId, Fingerprint, NodeId, Time};
 use quorate_transport::{
     AddressError, Body, CallError, Faulty, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
     RegisterError, Registration, SendError, Status, Transport,
@@ -201,6 +201,10 @@ impl Watched {
 impl Transport for Watched {
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
+    }
+
+    fn adopted_cluster(&self) -> Option<ClusterId> {
+        self.inner.adopted_cluster()
     }
 
     fn advertised_address(&self) -> Option<String> {

@@ -14,6 +14,8 @@ use crate::internal::restored;
 
 /// How the storage relates to the transport's cluster ID.
 pub struct ClusterName {
+    /// The stored name, or else the transport's ID.
+    pub id: ClusterId,
     /// Whether the cluster has a name, and had none when the storage was first used.
     pub is_adopted: bool,
     /// The entry, until it is written.
@@ -22,7 +24,11 @@ pub struct ClusterName {
 
 impl ClusterName {
     /// Refuses the storage of another named cluster, unless it has just been restored from a backup.
-    pub fn check(states: &[(StateName, Bytes)], cluster: ClusterId) -> Result<Self, ConfigError> {
+    pub fn check(
+        states: &[(StateName, Bytes)],
+        cluster: ClusterId,
+        adopting: Option<ClusterId>,
+    ) -> Result<Self, ConfigError> {
         let location = Location::from(STATE_NAME);
         let is_new = states.is_empty() || !matches!(restored::source(states), Ok(None));
         let entry = states.iter().find(|(name, value)| *name == STATE_NAME && !value.is_empty());
@@ -31,12 +37,14 @@ impl ClusterName {
             let value = location.protect(&[&cluster.get().to_le_bytes()[..], &[is_adopted.into()]].concat());
             // A restore by an earlier release keeps the backup's entry.
             let unstored = if cluster.is_named() { Some(value) } else { entry.map(|_| Bytes::new()) };
-            return Ok(Self { is_adopted, unstored });
+            return Ok(Self { id: cluster, is_adopted, unstored });
         };
         let [id @ .., adopted]: [u8; 9] =
             location.verify(stored).and_then(|it| it.first_chunk().copied()).ok_or(CORRUPT)?;
         match ClusterId::new(u64::from_le_bytes(id)) {
-            stored if stored == cluster => Ok(Self { is_adopted: adopted == 1, unstored: None }),
+            id if id == adopting.unwrap_or(cluster) => {
+                Ok(Self { id, is_adopted: adopted == 1, unstored: None })
+            }
             stored => {
                 Err(OTHER_CLUSTER.logged(format_args!("got cluster ID {cluster}, the storage's is {stored}")))
             }
@@ -76,10 +84,12 @@ mod tests {
         #[test]
         fn only_an_intact_entry_of_the_same_name_passes(name in "[a-z]{1,9}", bit in 0..14 * 8usize, other: Vec<u8>) {
             let cluster = ClusterId::from_name(name).unwrap();
-            let passes = |entry: &[u8]| ClusterName::check(&[(STATE_NAME, entry.to_vec().into())], cluster).is_ok();
-            let mut entry = ClusterName::check(&[], cluster).unwrap().unstored.unwrap().to_vec();
+            let passes = |entry: &[u8]| ClusterName::check(&[(STATE_NAME, entry.to_vec().into())], cluster, None).is_ok();
+            let mut entry = ClusterName::check(&[], cluster, None).unwrap().unstored.unwrap().to_vec();
             prop_assert_eq!(&entry[..9], [&cluster.get().to_le_bytes()[..], &[0]].concat());
             prop_assert!(passes(&entry));
+            let adopting = ClusterName::check(&[(STATE_NAME, entry.clone().into())], 1.into(), Some(cluster));
+            prop_assert_eq!(adopting.map(|name| name.id).ok(), Some(cluster));
             entry[bit / 8] ^= 1 << (bit % 8);
             prop_assert!(!passes(&entry) && !passes(&Location::from(STATE_NAME).protect(&other)));
         }
