@@ -107,7 +107,7 @@ pub(crate) fn start<S: StateMachine>(
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
     core.run_in_node(healer.is_some());
-    links.transport_links().map_or(Ok(()), |links| core.bind_cluster(links.transport().local().cluster))?;
+    links.transport_links().map_or(Ok(()), |links| core.bind_cluster(&**links.transport()))?;
     if let Some(damage) = damage {
         core.handle(Time::ZERO, damage.into());
     }
@@ -208,7 +208,9 @@ impl<S: StateMachine> Host for RaftHost<S> {
             }
             Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
             #[cfg(feature = "typed")]
-            Request::Lineage(reply) => drop(reply.send(cx.core().lineage())),
+            Request::Lineage(reply) => {
+                drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
+            }
             Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
@@ -216,6 +218,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Seed(SeedRequest::ClusterMissing(processes)) => {
                 cx.core_mut().cluster_is_missing(processes)
             }
+            Request::Seed(SeedRequest::Unsettled(is_unsettled)) => cx.core_mut().set_unsettled(is_unsettled),
             Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
         }
     }

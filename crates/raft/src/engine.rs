@@ -383,15 +383,23 @@ impl Engine {
         (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
     }
 
-    /// Compares the transport's cluster ID with the stored name, and has a new name recorded.
+    /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.
     #[cfg(feature = "driver")]
     pub(crate) fn bind_cluster(
         &mut self,
-        configured: quorate_core::ClusterId,
+        transport: &dyn quorate_transport::Transport,
     ) -> Result<(), Misconfiguration> {
+        let configured = transport.local().cluster;
         self.state.attachment.name = configured.is_named().then_some(configured);
+        let configured = transport.adopted_cluster().unwrap_or(configured);
         let other = self.state.identity().name.filter(|stored| *stored != configured);
         other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
+    }
+
+    /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.
+    #[cfg(feature = "driver")]
+    pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
+        self.stop_checks.is_unsettled = is_unsettled;
     }
 
     #[cfg(feature = "driver")]
@@ -421,6 +429,12 @@ impl Engine {
             .copied()
             .chain(self.state.identity().instance)
             .collect()
+    }
+
+    /// Whether this process has won its cluster's first election.
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn has_formed_cluster(&self) -> bool {
+        self.state.has_formed_cluster
     }
 
     fn input(&mut self, input: Input) {

@@ -146,7 +146,7 @@ pub(crate) enum StopCheck {
     /// The sender asks whether the voters could do without it. With `reserves`, it also implies `Absent`.
     Request { reserves: bool },
     /// To all voters: the sender is ready, and has just synced its log up to `last`. `version` is that of its configuration.
-    Ready { origin: NodeId, leader: NodeId, version: Index, commit: Index, last: Index },
+    Ready { origin: NodeId, leader: NodeId, version: Index, commit: Index, last: Index, applied: Index },
     /// To a leader, for each heartbeat: the sender may stop, or its disk has stalled.
     Absent,
     /// To the origin: the sender has received this node's `Ready`.

@@ -94,7 +94,6 @@ fn restart_alone(
     let id = EntryId::new(recovered.hard_state.term + 1, last.index + 1);
 
     // A node that is still catching up belongs to a newer instance than its last configuration names.
-
     let lineage = old.predecessors.iter().copied().chain(old.instance).chain(joined).collect();
     let address = old
         .members

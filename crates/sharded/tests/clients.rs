@@ -1,5 +1,6 @@
 //! Clients' credentials, and clients that reach another cluster.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -16,8 +17,13 @@ use tokio::time::Instant;
 
 use crate::store::{Command, Store, config};
 
-/// A server's transport or handler. It gives nodes 200 to 202 a client's access, and treats node 203 as release 0.1.2 would.
+/// A server's transport or handler. It gives nodes 200 to 202 a client's access.
 struct Restricted<T>(T);
+
+thread_local! {
+    /// The client that is treated as by release 0.1.2.
+    static AS_RELEASED: Cell<u64> = const { Cell::new(203) };
+}
 
 #[async_trait]
 impl Transport for Restricted<MemoryTransport> {
@@ -62,7 +68,7 @@ impl Handler for Restricted<Arc<dyn Handler>> {
             200 => Access::Read,
             201 => Access::Write,
             202 => Access::Administer,
-            203 if Bincode::default().decode::<Bytes>(&call.body).is_err() => {
+            node if node == AS_RELEASED.get() && Bincode::default().decode::<Bytes>(&call.body).is_err() => {
                 return Err(Status::new(StatusCode::Rejected, "invalid request"));
             }
             _ => Access::Member,
@@ -152,4 +158,24 @@ async fn a_client_refuses_another_cluster_and_returns_to_its_own() {
 
     let _own = start(&network, disk, 3).await;
     assert_eq!(client.propose("k", Command::Append(3)).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_asks_its_seed_before_it_trusts_an_earlier_release() {
+    let network = MemoryNetwork::new(1.into());
+    network.set_seed("memory:db", ["memory:1"]);
+    let own = start(&network, SimulatedDisk::new(1), 1).await;
+    let client = Client::<Store>::connect(Arc::new(network.join(100.into())), "memory:db").unwrap();
+    for count in 1..=12 {
+        tokio::time::sleep(crate::store::ms(1000)).await;
+        assert_eq!(client.propose("k", Command::Append(1)).await, Ok(count));
+    }
+    own.shutdown().await;
+    network.set_seed("memory:db", ["memory:9"]);
+
+    AS_RELEASED.set(100);
+    let other = start(&network, SimulatedDisk::new(2), 2).await;
+    assert_eq!(client.propose("k", Command::Append(2)).await.unwrap_err().outcome(), Outcome::NotDone);
+    assert!(other.client().query("k", ()).await.unwrap().0.is_empty());
+    other.shutdown().await;
 }

@@ -20,8 +20,8 @@ use crate::{Error, wire};
 /// most a quarter of its TTL.
 ///
 /// It stays with the registry that it first reaches, or one that is restored from that. It moves to another only if its own does
-/// not answer and most of the servers that it was given are of that other, as after the loss of all their disks. After a minute,
-/// one is enough. [`pinned`](Self::pinned) rules that out.
+/// not answer and that other has [replaced its servers](crate::manual::operations#clients), as after the loss of all their disks.
+/// [`pinned`](Self::pinned) rules that out.
 ///
 /// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
 /// that its [local server](super::Server::client) has stopped.
@@ -92,8 +92,8 @@ impl Client {
         Servers::from_list(transport, ids).map(Self::remote).map_err(Error::unavailable)
     }
 
-    /// Never moves to another registry, not even to its own servers after they have lost all their disks. Use it unless each
-    /// deployment has its own cluster name, because a stale DNS answer can look the same.
+    /// Does not move to another registry, not even to its own servers after they have lost all their disks. Use it unless each
+    /// deployment has its own cluster name, because a new deployment at the same addresses looks the same.
     #[must_use]
     pub fn pinned(self) -> Self {
         if let Route::Remote(servers) = &self.route {

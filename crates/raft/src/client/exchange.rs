@@ -2,6 +2,9 @@
 //!
 //! An address can pass to another cluster, whose node may even have the same ID. So each request names the cluster, and the server
 //! compares that before it acts. Release 0.1.2 cannot, and the client compares its replies instead.
+//!
+//! A restored cluster may replace the client's or be a copy beside it. So the client follows one only after it has tried the
+//! other servers for a while, and none of its own has had a leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -46,6 +49,7 @@ impl Exchange {
         transport: &dyn Transport,
         node: NodeId,
         request: &Request,
+        follows: bool,
         limit: Duration,
     ) -> Result<Reply, Failure> {
         let send =
@@ -53,7 +57,7 @@ impl Exchange {
         let receive = |result: Result<Bytes, CallError>, is_checked| {
             self.verify(node, result.map_err(|error| self.failure(node, &error, limit))?, is_checked)
         };
-        let expected = self.pin.expected_of(node);
+        let expected = self.pin.expected_of(node, follows);
         if let Some(cluster) = expected {
             match send(request, expected).await {
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
@@ -75,10 +79,11 @@ impl Exchange {
     fn verify(&self, node: NodeId, reply: Bytes, is_checked: bool) -> Result<Reply, Failure> {
         let reply = Reply::decode(reply)
             .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))?;
-        // An instance that has committed nothing may not last.
+        // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
         let theirs = reply.token.instance.filter(|_| reply.token.index > 0);
         let is_own = match &reply.result {
             Err(failure) if is_checked => failure.code != Code::OtherCluster,
+            _ if reply.leader.is_none() => is_checked || !self.pin.is_other(theirs),
             _ => self.pin.learn(theirs, is_checked),
         };
         if !is_own {
@@ -111,10 +116,10 @@ impl Exchange {
 
 impl ClusterPin {
     /// What to tell the server, unless it is known not to understand that.
-    pub(super) fn expected_of(&self, node: NodeId) -> Option<Expected> {
+    pub(super) fn expected_of(&self, node: NodeId, follows: bool) -> Option<Expected> {
         let mut known = self.known();
         known.old.retain(|_, since| since.elapsed() < OLD_FOR);
-        (!known.old.contains_key(&node)).then_some(known.cluster)
+        (!known.old.contains_key(&node)).then_some(Expected { follows, ..known.cluster })
     }
 
     pub(super) fn set_old(&self, node: NodeId, is_old: bool) {
@@ -129,16 +134,22 @@ impl ClusterPin {
         self.known().cluster = Expected { current: Some(instance), ..Expected::default() };
     }
 
+    pub(super) fn is_set(&self) -> bool {
+        self.known().cluster.current.is_some()
+    }
+
+    fn is_other(&self, theirs: Option<Instance>) -> bool {
+        theirs.is_some() && !self.known().cluster.accepts(theirs)
+    }
+
     /// Returns whether a server's instance is of this cluster. A new one is a successor if the server has checked that.
     pub(super) fn learn(&self, theirs: Option<Instance>, is_checked: bool) -> bool {
         let cluster = &mut self.known().cluster;
         let is_unknown = theirs.is_some() && !cluster.accepts(theirs);
         // A late reply must not lead back to a replaced cluster.
         if cluster.current.is_none() || (is_unknown && is_checked && !cluster.replaced.contains(&theirs)) {
-            *cluster = Expected {
-                current: theirs,
-                replaced: [cluster.replaced[0].or(cluster.current), cluster.current],
-            };
+            cluster.replaced = [cluster.replaced[0].or(cluster.current), cluster.current];
+            cluster.current = theirs;
         }
         is_checked || !is_unknown
     }

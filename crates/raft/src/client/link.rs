@@ -73,9 +73,12 @@ impl Attempts {
             Code::ResponseLost => ClientError::ResponseLost(text),
             Code::Indeterminate => ClientError::Indeterminate(text),
             _ if self.is_in_doubt => ClientError::Indeterminate(text),
-            Code::Elsewhere | Code::OtherCluster | Code::Busy | Code::InDoubt | Code::SessionExpired => {
-                ClientError::Unavailable(text)
-            }
+            Code::Elsewhere
+            | Code::OtherCluster
+            | Code::Successor
+            | Code::Busy
+            | Code::InDoubt
+            | Code::SessionExpired => ClientError::Unavailable(text),
             Code::Refused => ClientError::Refused(text),
             Code::TooLarge => ClientError::TooLarge(text),
             Code::VersionRequired => ClientError::VersionRequired(text),
@@ -173,8 +176,7 @@ impl Link {
             };
             attempts.is_in_doubt |= failure.code == Code::InDoubt && effect != Effect::None;
             let may_repeat = !(attempts.is_in_doubt && matches!(effect, Effect::Once(_)));
-            let is_transient =
-                matches!(failure.code, Code::Elsewhere | Code::OtherCluster | Code::Busy | Code::InDoubt);
+            let is_transient = failure.code.leaves_server() || failure.code == Code::Busy;
             if !(is_transient && may_repeat) {
                 return Err(failure);
             }
@@ -236,7 +238,7 @@ impl Link {
                 self.is_failing.store(false, Relaxed);
             }
             Err(_) if start.elapsed() >= limit && self.answers.load(Relaxed) != answers => {}
-            Err(Failure { code: Code::Elsewhere | Code::OtherCluster | Code::InDoubt, text }) => {
+            Err(Failure { code, text }) if code.leaves_server() => {
                 if !self.is_failing.swap(true, Relaxed) {
                     tracing::warn!(
                         group = self.config.group,
@@ -276,11 +278,21 @@ impl Link {
         request: &Request,
         limit: Duration,
     ) -> Result<Reply, Failure> {
-        self.exchange.call(&**transport, node, request, limit).await.inspect_err(|failure| {
-            if let (Code::OtherCluster, Route::Remote(servers)) = (failure.code, &self.route) {
-                servers.forget(node);
+        let Route::Remote(servers) = &self.route else {
+            return self.exchange.call(&**transport, node, request, false, limit).await;
+        };
+        let reply = self.exchange.call(&**transport, node, request, servers.may_follow(node), limit).await;
+        match &reply {
+            Err(Failure { code: Code::OtherCluster, .. }) => servers.forget(node),
+            // Its leader is not this cluster's.
+            Ok(Reply { result: Err(failure @ Failure { code: Code::Successor, .. }), .. }) => {
+                servers.met_successor(node);
+                return Err(failure.clone());
             }
-        })
+            Ok(Reply { leader: Some(_), .. }) => servers.met_own_cluster(),
+            _ => {}
+        }
+        reply
     }
 
     /// Learns the members from time to time, and moves to the leader once that has answered. Both run in the background.

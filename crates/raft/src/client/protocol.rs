@@ -51,6 +51,8 @@ pub(super) enum Request {
 pub(super) struct Expected {
     pub(super) current: Option<Instance>,
     pub(super) replaced: [Option<Instance>; 2],
+    /// Whether a successor may carry out the request.
+    pub(super) follows: bool,
 }
 
 impl Expected {
@@ -62,13 +64,16 @@ impl Expected {
         self.replaced.contains(&Some(instance))
     }
 
-    pub(super) fn to_words(self) -> [u64; 3] {
-        [self.current, self.replaced[0], self.replaced[1]].map(Instance::encode)
+    pub(super) fn write(self, out: &mut BytesMut) {
+        for instance in [self.current, self.replaced[0], self.replaced[1]] {
+            out.put_u64_le(Instance::encode(instance));
+        }
+        out.put_u8(self.follows.into());
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, WireError> {
         let [current, replaced @ ..] = [reader.u64()?, reader.u64()?, reader.u64()?].map(Instance::decode);
-        Ok(Self { current, replaced })
+        Ok(Self { current, replaced, follows: reader.u8()? != 0 })
     }
 }
 
@@ -85,8 +90,8 @@ pub(super) struct Failure {
     pub(super) text: String,
 }
 
-/// Each is a `ClientError` of the same name, except for the first four and the last. Only a request of version 2 gets
-/// the last two.
+/// Each is a `ClientError` of the same name, except for the first four and the last two. Only a request of version 2 gets
+/// the last three.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     /// Not done. Retry on another server.
@@ -108,10 +113,12 @@ pub(super) enum Code {
     Denied,
     /// Not done. The server is not of the expected cluster.
     OtherCluster,
+    /// Not done. The server's cluster was restored or recovered from the expected one, which may still run.
+    Successor,
 }
 
 impl Code {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Elsewhere,
         Self::Busy,
         Self::InDoubt,
@@ -127,7 +134,13 @@ impl Code {
         Self::Closed,
         Self::Denied,
         Self::OtherCluster,
+        Self::Successor,
     ];
+
+    /// Whether the client tries another server.
+    pub(super) fn leaves_server(self) -> bool {
+        matches!(self, Self::Elsewhere | Self::OtherCluster | Self::Successor | Self::InDoubt)
+    }
 
     /// Drops the text's statement of the outcome, which the client's error makes for all attempts together.
     pub(super) fn because(self, cause: impl ToString) -> Failure {
@@ -149,9 +162,9 @@ impl Request {
 
     /// Without `expected`, it is in version 1.
     pub(super) fn encode(&self, expected: Option<Expected>) -> Body {
-        let mut out = BytesMut::with_capacity(56);
+        let mut out = BytesMut::with_capacity(64);
         out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
-        expected.into_iter().flat_map(Expected::to_words).for_each(|word| out.put_u64_le(word));
+        expected.into_iter().for_each(|expected| expected.write(&mut out));
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
@@ -344,7 +357,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..15usize) {
+        fn calls_decode_to_themselves(number: u64, bytes: Vec<u8>, text in "[a-z ]{0,9}", code in 0..16usize) {
             let (token, bytes) = (ReadToken { instance: Instance::decode(3), index: number }, Bytes::from(bytes));
             let (session, cursor) = (SessionId::from(u128::from(number)), Cursor { index: number, skip: 2 });
             for request in [
@@ -356,7 +369,7 @@ mod tests {
                 Request::Poll { cursor, keys: Keys::prefix(&bytes), log: token, wait: Duration::from_secs(2) },
                 Request::Admin(bytes.clone()),
             ] {
-                for expected in [None, Some(Expected { current: token.instance, replaced: [Instance::decode(number), None] })] {
+                for expected in [None, Some(Expected { current: token.instance, replaced: [Instance::decode(number), None], follows: code > 7 })] {
                     prop_assert_eq!(Request::decode(request.encode(expected).into_bytes()), Ok((request.clone(), expected)));
                 }
             }
@@ -383,8 +396,10 @@ mod tests {
         let request = Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into() };
         let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
         assert_eq!(request.encode(None).into_bytes(), expected.concat());
-        let cluster = Expected { current: Instance::decode(5), replaced: [6, 7].map(Instance::decode) };
-        let second = [&[2][..], &[5, 6, 7].map(u64::to_le_bytes).concat(), &expected.concat()[1..]].concat();
+        let cluster =
+            Expected { current: Instance::decode(5), replaced: [6, 7].map(Instance::decode), follows: true };
+        let second =
+            [&[2][..], &[5, 6, 7].map(u64::to_le_bytes).concat(), &[1], &expected.concat()[1..]].concat();
         assert_eq!(request.encode(Some(cluster)).into_bytes(), second);
         let reply =
             Reply { leader: None, token: ReadToken::default(), result: Err(Code::Closed.because("t")) };

@@ -2,7 +2,7 @@
 
 mod pinned;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -34,12 +34,18 @@ pub struct Servers {
 struct State {
     current: Option<Choice>,
     turn: u64,
+    chosen: Option<Instant>,
+    /// For pinned calls: when the addresses were last known to be right, and the servers that can check the cluster.
+    trusted: Option<Instant>,
+    upgraded: BTreeSet<NodeId>,
     /// The address of the latest choice. The next search starts after it.
     address: Option<String>,
     /// The members, as a server last reported them.
     members: BTreeMap<NodeId, String>,
     failed: Option<(NodeId, Instant)>,
     strangers: Option<pinned::Strangers>,
+    /// When a restored or recovered cluster was first met, and its addresses. An answer from a working own cluster clears it.
+    successor: Option<(Instant, BTreeSet<String>)>,
 }
 
 /// The server to call, from [`Servers::current`].
@@ -157,9 +163,36 @@ impl Servers {
         }
     }
 
-    /// Lets the transport replace another cluster's node by this cluster's with the same ID. The application may use it too.
+    /// Whether the client has looked for its own cluster for long enough to let a successor at the chosen server replace it.
+    pub(super) fn may_follow(&self, node: NodeId) -> bool {
+        let state = self.lock();
+        state.successor.as_ref().is_some_and(|(since, _)| since.elapsed() >= FOLLOW_AFTER)
+            && state.current.is_some_and(|choice| choice.node == node)
+    }
+
+    pub(super) fn met_successor(&self, node: NodeId) {
+        let mut state = self.lock();
+        let address =
+            state.address.clone().filter(|_| state.current.is_some_and(|choice| choice.node == node));
+        state.successor.get_or_insert_with(|| (Instant::now(), BTreeSet::new())).1.extend(address);
+        drop(state);
+        self.disconnect(node);
+    }
+
+    pub(super) fn met_own_cluster(&self) {
+        let state = &mut *self.lock();
+        state.successor = None;
+        state.strangers.iter_mut().for_each(pinned::Strangers::clear);
+    }
+
+    /// Drops a server of another cluster.
     pub(super) fn forget(&self, node: NodeId) {
         self.lock().members.remove(&node);
+        self.disconnect(node);
+    }
+
+    /// Lets the transport replace another cluster's node by this cluster's with the same ID. The application may use it too.
+    fn disconnect(&self, node: NodeId) {
         match self.listed.iter().find(|(id, address)| *id == node && !address.is_empty()) {
             // A new connection resolves the name again.
             Some((_, address)) => {
@@ -191,7 +224,7 @@ impl Servers {
 
     pub(super) fn choose(&self, node: NodeId, address: Option<String>) -> Choice {
         let mut state = self.lock();
-        state.turn += 1;
+        (state.turn, state.chosen) = (state.turn + 1, Some(Instant::now()));
         state.address = address.or_else(|| state.members.get(&node).cloned());
         let turn = state.turn;
         *state.current.insert(Choice { node, turn })
@@ -240,6 +273,14 @@ impl Servers {
         let mut addresses = [resolved.clone(), members].concat();
         addresses.sort();
         addresses.dedup();
+        // A successor would win the race against a slow server of this cluster.
+        if let Some((_, theirs)) =
+            self.lock().successor.as_ref().filter(|(since, _)| since.elapsed() < FOLLOW_AFTER)
+        {
+            if addresses.iter().any(|address| !theirs.contains(address)) {
+                addresses.retain(|address| !theirs.contains(address));
+            }
+        }
         let next = previous.map(|previous| addresses.partition_point(|address| *address <= previous));
         let start = self.start(addresses.len(), next);
         addresses.rotate_left(start);
@@ -292,6 +333,8 @@ fn undialable(field: &'static str, address: &str, error: &AddressError) -> Inval
 
 /// How long the names may take to resolve while there is an earlier answer.
 const RESOLVE_MAX: Duration = Duration::from_millis(500);
+/// How long a client looks for its own cluster after it has met a successor.
+const FOLLOW_AFTER: Duration = Duration::from_secs(3);
 const STAGGER: Duration = Duration::from_millis(250);
 /// How long a client does not return to a leader that has failed it.
 const FAILURE_MEMORY: Duration = Duration::from_secs(3);

@@ -38,6 +38,8 @@ pub(crate) enum SeedRequest {
     Form(Formation),
     /// All expected processes have answered, and none has a log. It has their number.
     ClusterMissing(usize),
+    /// Whether a step is [pending](Seeding::pending).
+    Unsettled(bool),
     Emit(Event),
 }
 
@@ -68,6 +70,8 @@ struct Board {
     /// Whether the leader has no seed, and so records no address.
     has_unseeded_leader: bool,
     is_leaving: bool,
+    /// What the engine last got in [`SeedRequest::Unsettled`].
+    reported_unsettled: bool,
 }
 
 struct Task<S: StateMachine> {
@@ -135,18 +139,7 @@ impl Seeding {
 
     /// What a node that can answer calls still waits for, before the cluster can rely on it.
     pub(crate) fn pending(&self, status: &Status) -> Option<&'static str> {
-        let board = self.lock();
-        if board.has_moved && !board.has_unseeded_leader {
-            return Some(match board.own.address.is_empty() {
-                true => {
-                    "this node does not know its own address; wait until the seed lists it, or have the transport advertise one"
-                }
-                false => "the leader has yet to record this node's new address",
-            });
-        }
-        let is_settled = !self.has_autopilot || board.is_settled || (board.was_voter && status.voter);
-        (!is_settled)
-            .then_some("the autopilot has yet to give this node a vote, or to find that it needs none")
+        self.lock().pending(status, self.has_autopilot)
     }
 
     /// Stops or resumes asking to be added. Returns the previous setting.
@@ -168,6 +161,20 @@ impl Seeding {
 }
 
 impl Board {
+    fn pending(&self, status: &Status, has_autopilot: bool) -> Option<&'static str> {
+        if self.has_moved && !self.has_unseeded_leader {
+            return Some(match self.own.address.is_empty() {
+                true => {
+                    "this node does not know its own address; wait until the seed lists it, or have the transport advertise one"
+                }
+                false => "the leader has yet to record this node's new address",
+            });
+        }
+        let is_settled = !has_autopilot || self.is_settled || (self.was_voter && status.voter);
+        (!is_settled)
+            .then_some("the autopilot has yet to give this node a vote, or to find that it needs none")
+    }
+
     /// A node of another cluster is kept apart, because it must not redirect a member's traffic.
     fn hear(&mut self, node: NodeId, theirs: Introduction) {
         self.foreign.remove(&node);
@@ -216,7 +223,18 @@ impl<S: StateMachine> Task<S> {
             let own = (leader == self.config.node).then_some(&board.own.address);
             Some((leader, own.or(heard)?.clone()))
         });
+        self.report_pending(board, &overview.status);
         Some(overview)
+    }
+
+    /// Tells the engine what the node's health check sees.
+    fn report_pending(&self, board: &mut Board, status: &Status) {
+        let is_unsettled = board.pending(status, self.shared.has_autopilot).is_some();
+        if is_unsettled != board.reported_unsettled
+            && self.driver.send(Request::Seed(SeedRequest::Unsettled(is_unsettled))).is_ok()
+        {
+            board.reported_unsettled = is_unsettled;
+        }
     }
 
     /// A request that is refused is an event that is lost, or is repeated after the next search.

@@ -101,8 +101,9 @@ pub(crate) enum Request<S: StateMachine> {
     Local(ReadJob<S>),
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
+    /// Also whether this process has formed the cluster.
     #[cfg(feature = "typed")]
-    Lineage(oneshot::Sender<Vec<Instance>>),
+    Lineage(oneshot::Sender<(Vec<Instance>, bool)>),
     Backup(BackupJob),
     Seed(SeedRequest),
 }

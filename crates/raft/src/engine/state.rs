@@ -51,6 +51,8 @@ pub(super) struct State {
     pub(super) dissent: BTreeMap<NodeId, StoreId>,
     /// Only replicas of other application versions were compared with this one since its start, and they differ.
     pub(super) is_unmatched: bool,
+    #[cfg_attr(not(all(feature = "driver", feature = "typed")), allow(dead_code))]
+    pub(super) has_formed_cluster: bool,
     /// Until when this node may stop without asking again.
     pub(super) reserved_until: Time,
     /// Whether the snapshot is being written again under the same index.
@@ -135,6 +137,7 @@ impl State {
             in_quarantine: false,
             dissent: BTreeMap::new(),
             is_unmatched: false,
+            has_formed_cluster: false,
             reserved_until: Time::ZERO,
             is_rewriting_snapshot: false,
             role: Role::Follower,

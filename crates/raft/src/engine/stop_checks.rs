@@ -29,6 +29,8 @@ pub(super) struct StopChecks {
     next_poll: Time,
     /// A node steps down just before it stops, whether or not it has asked.
     stepping_down_until: Time,
+    /// Whether the node waits for its address to be recorded, or for its role.
+    pub(super) is_unsettled: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -118,11 +120,11 @@ impl StopChecks {
             (StopCheck::Ready { origin, .. }, _) if origin != state.node() => {
                 state.send_control(origin, Control::StopCheck(number, StopCheck::Heard(from)));
             }
-            (StopCheck::Ready { leader, version, commit, last, .. }, Some(survey)) => {
-                survey.require(from, commit);
+            (StopCheck::Ready { leader, version, commit, last, applied, .. }, Some(survey)) => {
+                survey.require(from, commit, applied);
                 survey.answered(
                     from,
-                    Ok(Voter { store: sender.store, term: sender.term, leader, version, last }),
+                    Ok(Voter { store: sender.store, term: sender.term, leader, version, last, applied }),
                 );
             }
             (StopCheck::Unready(obstacle), Some(survey)) => survey.answered(from, Err(obstacle)),
@@ -147,7 +149,7 @@ impl StopChecks {
     fn reply(&self, state: &mut State, own: &Status, origin: NodeId, number: u64) {
         let version = state.configuration().version;
         let is_healthy = own.availability == Availability::Ready && !own.has_damaged_log && !own.is_disputed;
-        let obstacle = match own.leader.filter(|_| is_healthy) {
+        let obstacle = match own.leader.filter(|_| is_healthy && !self.is_unsettled) {
             _ if state.now < state.reserved_until.max(self.stepping_down_until) => Obstacle::Stopping,
             _ if self.checks.iter().any(Check::reserves) => Obstacle::Reserving,
             None => Obstacle::Unhealthy,
@@ -156,8 +158,14 @@ impl StopChecks {
                 state.rewrite_hard_state();
                 let mut receivers = other_voters(state);
                 receivers.insert(origin);
-                let ready =
-                    StopCheck::Ready { origin, leader, version, commit: own.commit, last: own.last.index };
+                let ready = StopCheck::Ready {
+                    origin,
+                    leader,
+                    version,
+                    commit: own.commit,
+                    last: own.last.index,
+                    applied: own.applied,
+                };
                 for to in receivers {
                     state.outbox.push_after_sync(state.control(to, Control::StopCheck(number, ready)));
                 }

@@ -52,7 +52,7 @@ impl<S: StateMachine> Handle for Node<S> {
         if status.is_disputed {
             return Err(Unhealthy::new(
                 "the replicas' states differ and no majority agrees with either, so answers may be wrong; start the missing \
-                 voters, and finish any upgrade that changes the digest; \
+                 voters; in an upgrade that changes the digest, restart one node on another's version; \
                  if they need a snapshot, they cannot decide, so back up both sides, remove the wrong one and those \
                  voters in one change, and add them again with empty directories",
             ));

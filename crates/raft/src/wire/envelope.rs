@@ -280,9 +280,9 @@ fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {
     out.put_u64_le(number);
     match step {
         StopCheck::Request { reserves } => out.put_slice(&[0, reserves.into()]),
-        StopCheck::Ready { origin, leader, version, commit, last } => {
+        StopCheck::Ready { origin, leader, version, commit, last, applied } => {
             out.put_u8(1);
-            [origin.get(), leader.get(), version, commit, last]
+            [origin.get(), leader.get(), version, commit, last, applied]
                 .into_iter()
                 .for_each(|word| out.put_u64_le(word));
         }
@@ -305,6 +305,7 @@ fn decode_stop_check(reader: &mut Reader) -> Result<StopCheck, WireError> {
             version: reader.u64()?,
             commit: reader.u64()?,
             last: reader.u64()?,
+            applied: reader.u64()?,
         },
         2 => StopCheck::Heard(reader.node()?),
         3 => StopCheck::Unready(reader.one_of(&[Unhealthy, Changing, Reserving, Stopping], "obstacle")?),
@@ -324,9 +325,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 5], cut: prop::sample::Index) {
-            let [origin, leader, version, commit, last] = words;
-            let ready = StopCheck::Ready { origin: origin.into(), leader: leader.into(), version, commit, last };
+        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 6], cut: prop::sample::Index) {
+            let [origin, leader, version, commit, last, applied] = words;
+            let ready = StopCheck::Ready { origin: origin.into(), leader: leader.into(), version, commit, last, applied };
             let (heard, fields) = (StopCheck::Heard(words[0].into()), words.map(u64::to_le_bytes).concat());
             let (request, unready) = (StopCheck::Request { reserves: true }, StopCheck::Unready(Obstacle::Stopping));
             let steps = [(request, &[1][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3]), (StopCheck::Absent, &[])];

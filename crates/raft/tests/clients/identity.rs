@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use quorate_raft::client::ClientError;
+use quorate_raft::recovery::force_recover;
 use quorate_raft::{Config, Memory};
+use tokio::time::{sleep, timeout};
 
-use super::Cluster;
+use super::{Cluster, SECOND};
 
 /// Returns the previous disks.
 async fn replace(cluster: &mut Cluster, disks: BTreeMap<u64, Memory>, size: u64) -> BTreeMap<u64, Memory> {
@@ -71,4 +73,53 @@ async fn a_client_does_not_return_to_a_cluster_that_was_replaced() {
         replace(&mut cluster, disks, size).await;
         assert!(client.query(0).await.unwrap_err().to_string().contains("another cluster"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_stays_with_its_running_cluster_beside_a_restored_copy() {
+    for id in 1..=3 {
+        let mut cluster = Cluster::formed(|_, _| {}).await;
+        let client = cluster.client(100);
+        cluster.node(id).transfer_leadership(id).await.unwrap();
+        client.propose(5u64).await.unwrap();
+        sleep(5 * SECOND).await;
+        let disk = Memory::new(9);
+        cluster.node(id).backup().await.unwrap().restore(disk.clone(), id).unwrap();
+        cluster.crash(id);
+        sleep(5 * SECOND).await;
+        // The copy has the leader's ID and address, but no member reaches it.
+        (1..=3).filter(|other| *other != id).for_each(|other| cluster.network.cut(id.into(), other.into()));
+        cluster.configure = |config, _| *config = Config::new(config.node);
+        cluster.disks.insert(id, disk);
+        cluster.start(id).await;
+        cluster.node(id).propose(100u64).await.unwrap();
+        // For a while, the copy is all that the client reaches.
+        (1..=3).filter(|other| *other != id).for_each(|other| cluster.network.cut(100.into(), other.into()));
+        let mend = async {
+            sleep(SECOND).await;
+            (1..=3).for_each(|other| cluster.network.mend(100.into(), other.into()));
+        };
+        assert_eq!(tokio::join!(client.propose(1u64), mend).0, Ok(6));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mistaken_recovery_keeps_no_client_from_the_working_cluster() {
+    let mut cluster = Cluster::formed(|_, server| server.admin = true).await;
+    let old = cluster.client(100);
+    old.propose(5u64).await.unwrap();
+    cluster.node(1).snapshot().await.unwrap();
+    cluster.crash(1);
+    sleep(5 * SECOND).await;
+    force_recover(cluster.disks[&1].clone(), 1).unwrap();
+    [2, 3].into_iter().for_each(|other| cluster.network.cut(1.into(), other.into()));
+    cluster.start(1).await;
+    // Its ID makes it start at node 1.
+    let new = cluster.client(102);
+    for client in [&old, &new] {
+        let _ = timeout(SECOND / 10, client.admin().health()).await;
+    }
+    cluster.network.mend_all();
+    cluster.node(1).stopped().await;
+    assert_eq!((old.propose(1u64).await, new.propose(1u64).await), (Ok(6), Ok(7)));
 }

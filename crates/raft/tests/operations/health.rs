@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::Endpoint;
+use quorate_raft::handle::Replicated;
 use quorate_raft::seed::Autopilot;
 use quorate_raft::status::Availability;
 use quorate_raft::{Config, Draws, Event, Handle, Memory, Node, Seed, Storage, TransportGroups};
@@ -152,7 +153,7 @@ async fn a_member_on_all_interfaces_is_unhealthy_while_the_seed_has_only_its_old
         let config = Config::new(at as u64 + 1).seed(Seed::new(addresses[..listed].join(" "), 3));
         Node::start(config, disks[at].clone(), Machine, endpoint.clone()).await.unwrap()
     };
-    let _others = (start(0, &endpoints[0], 3).await, start(1, &endpoints[1], 3).await);
+    let others = (start(0, &endpoints[0], 3).await, start(1, &endpoints[1], 3).await);
     // The second time, only its recorded address tells it where it is.
     for listed in [3, 2] {
         let node = start(2, &endpoints[2], listed).await;
@@ -163,6 +164,8 @@ async fn a_member_on_all_interfaces_is_unhealthy_while_the_seed_has_only_its_old
     let node = start(2, &moved, 3).await;
     soon(node.wait(|status| status.availability == Availability::Ready)).await.unwrap();
     assert!(node.health().unwrap_err().to_string().contains("its own address"));
+    soon(async { while others.0.safe_to_stop().await.is_ok() {} }).await;
+    assert!(others.0.safe_to_stop().await.unwrap_err().reason().contains("node 3"));
 }
 
 #[tokio::test(start_paused = true)]

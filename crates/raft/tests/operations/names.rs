@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use quorate_net::Endpoint;
 use quorate_raft::error::Misconfiguration;
 use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
 use quorate_raft::{Config, Memory, Node, StartError};
@@ -45,4 +46,23 @@ async fn the_first_name_with_a_leader_stays_until_a_clone() {
     clone_as(disk.clone(), 1, named("staging")).unwrap();
     assert!(is_refused(&disk, named("production")).await);
     assert_eq!(run(&disk, named("staging")).await.unwrap(), Some(1));
+}
+
+#[tokio::test]
+async fn a_named_node_can_go_back_to_adopting_that_name_only() {
+    let (disk, name) = (Memory::new(1), named("production"));
+    let adopting = |name| Endpoint::builder(1.into(), 1.into()).adopting(name);
+    let steps =
+        [adopting(name), Endpoint::builder(name, 1.into()), adopting(name), adopting(named("staging"))];
+    for (step, builder) in steps.into_iter().enumerate() {
+        let (config, endpoint) = (Config::new(1).bootstrap([1]), builder.bind("127.0.0.1:0").await.unwrap());
+        match Node::start(config, disk.clone(), Journal::default(), Arc::new(endpoint)).await {
+            Ok(node) if step < 3 => {
+                node.read(|_| ()).await.unwrap();
+                node.shutdown().await;
+            }
+            Err(StartError::Misconfigured(Misconfiguration::WrongCluster { .. })) if step == 3 => {}
+            result => panic!("step {step}: {result:?}"),
+        }
+    }
 }

@@ -1,14 +1,16 @@
 //! Whether a node says that it may stop.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::handle::{Handle, Replicated};
 use quorate_raft::status::Availability;
-use quorate_raft::{Change, Config};
-use quorate_transport::Faults;
-use tokio::time::{sleep, timeout};
+use quorate_raft::{Change, Config, Memory, Node, RestoreError, StateMachine};
+use quorate_transport::{Faults, MemoryNetwork};
+use tokio::time::{advance, sleep, timeout};
 
 use super::fleet::{Fleet, pass, three};
 
@@ -171,4 +173,52 @@ async fn a_distant_voter_counts_and_one_far_behind_does_not() {
     assert!(fleet[far].propose("").await.is_err());
     pass(1).await;
     assert!(fleet[far].health().is_err());
+}
+
+/// Each command waits for the lock.
+struct Gated(Arc<Mutex<()>>);
+
+impl StateMachine for Gated {
+    type Command = Bytes;
+    type Response = ();
+
+    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
+        batch.iter().map(|_| drop(self.0.lock())).collect()
+    }
+
+    fn snapshot(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(clippy::await_holding_lock, reason = "the lock stalls the state machine's thread")]
+async fn a_voter_whose_state_machine_has_stalled_does_not_count() {
+    let (network, gate, mut nodes) = (MemoryNetwork::new(1.into()), Arc::new(Mutex::new(())), Vec::new());
+    for id in 1..=3u64 {
+        let (mut config, machine) = (three(id), Gated(if id == 3 { gate.clone() } else { Arc::default() }));
+        config.apply_on_thread = id == 3;
+        let transport = Arc::new(network.join(id.into()));
+        nodes.push(Node::start(config, Memory::new(u128::from(id)), machine, transport).await.unwrap());
+    }
+    pass(5).await;
+    nodes[0].transfer_leadership(1).await.unwrap();
+    let stall = gate.lock().unwrap();
+    // A blocked thread keeps a paused clock from advancing by itself.
+    let clock = tokio::spawn(async {
+        loop {
+            advance(SECOND / 200).await;
+        }
+    });
+    nodes[0].propose("").await.unwrap();
+    pass(1).await;
+    let reason = nodes[0].safe_to_stop().await.unwrap_err().to_string();
+    assert!(reason.contains("node 3 has not applied"), "{reason}");
+    clock.abort();
+    drop(stall);
+    nodes[0].until_safe_to_stop(10 * SECOND).await.unwrap();
 }

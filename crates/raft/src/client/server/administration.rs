@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_core::Outcome;
 use quorate_driver::handle::{Handle, Replicated};
 use quorate_transport::Access;
+use tokio::sync::Semaphore;
 
 use super::Caller;
 use super::backup::Downloads;
@@ -17,9 +18,16 @@ use crate::error::AdminError;
 use crate::node::Node;
 use crate::state_machine::StateMachine;
 
-#[derive(Default)]
 pub(super) struct Administration {
     downloads: Downloads,
+    /// For callers that may only ask, so that they cannot use up the node's own checks.
+    stop_checks: Semaphore,
+}
+
+impl Default for Administration {
+    fn default() -> Self {
+        Self { downloads: Downloads::default(), stop_checks: Semaphore::new(STOP_CHECKS_MAX) }
+    }
 }
 
 impl Administration {
@@ -46,14 +54,13 @@ impl Administration {
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
             AdminRequest::Health => health(node),
-            AdminRequest::ReserveStop { millis } => encode(
-                &node
-                    .reserve_stop(Duration::from_millis(millis))
-                    .await
-                    .as_ref()
-                    .err()
-                    .map(|why| why.reason()),
-            ),
+            AdminRequest::ReserveStop { millis } => {
+                let permit = (caller.access < Access::Administer).then(|| self.stop_checks.try_acquire());
+                let _permit =
+                    permit.transpose().map_err(|_| Code::Busy.because("too many stop checks are running"))?;
+                let answer = node.reserve_stop(Duration::from_millis(millis)).await;
+                encode(&answer.as_ref().err().map(|why| why.reason()))
+            }
             AdminRequest::StartBackup => {
                 let (download, last) = self.downloads.start(node).await?;
                 encode(&(download, last.term, last.index))
@@ -87,3 +94,5 @@ impl From<AdminError> for Failure {
         code.because(error)
     }
 }
+
+const STOP_CHECKS_MAX: usize = 16;

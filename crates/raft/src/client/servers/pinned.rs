@@ -1,12 +1,13 @@
 //! Keeps the clients of a sibling crate's protocol with the cluster that they first reached, or with its successor.
 //!
 //! A request is eight bytes of `0xff`, the expected instances, and the protocol's own request. A reply is a kind, the
-//! server's instance, and the protocol's own reply or a reason. Release 0.1.2 rejects such a request, and gets the bare one.
+//! server's instance, and the protocol's own reply or a reason. From another cluster, that is a byte which says whether the server's
+//! process has formed it. Release 0.1.2 rejects such a request, and gets the bare one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
@@ -21,13 +22,20 @@ use crate::node::Node;
 use crate::state_machine::StateMachine;
 use crate::wire::reader::Reader;
 
-/// The servers of other clusters since the last answer of the own one, by address or listed ID. Each has the turn in which it
-/// was last chosen, and the time at which it was first met.
-pub(super) type Strangers = BTreeMap<String, (Instance, u64, Instant)>;
+/// The servers of other clusters since the last answer of the own one, by address or listed ID.
+pub(super) type Strangers = BTreeMap<String, Stranger>;
+
+pub(super) struct Stranger {
+    instance: Instance,
+    has_formed: bool,
+    /// The turn in which it was last chosen.
+    turn: u64,
+    first_met: Instant,
+}
 
 impl Servers {
-    /// For soft state, which clients write again after all servers were wiped. The client moves to another cluster once it has
-    /// tried all servers in vain, and most of those that its seeds or its list name are of that cluster, or a minute has passed.
+    /// For soft state, which clients write again after all servers were wiped. The client then moves to a cluster that has
+    /// replaced its own.
     #[doc(hidden)]
     pub fn follow_replacement(&self, follows: bool) {
         self.lock().strangers = follows.then(Strangers::new);
@@ -42,19 +50,50 @@ impl Servers {
         message: Message,
         owns_address: bool,
     ) -> Result<Bytes, CallError> {
-        if let Some(expected) = self.pin.expected_of(node) {
+        if let Some(expected) = self.pin.expected_of(node, self.may_follow(node)) {
             let mut wrapped = message.clone();
             wrapped.body = wrap_request(expected, wrapped.body.into_bytes());
             match self.transport.call(node, wrapped).await {
-                Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {}
+                Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {
+                    // It was rolled back, or its address has changed hands.
+                    let state = &mut *self.lock();
+                    state.trusted.take_if(|_| state.upgraded.remove(&node));
+                }
+                // Only a server of this cluster gets as far as to fail.
+                Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
+                    self.lock().strangers.iter_mut().for_each(Strangers::clear);
+                    return Err(CallError::Remote(status));
+                }
                 reply => {
                     return self.verify(node, &reply?, expected, owns_address).map_err(CallError::Remote);
                 }
             }
         }
+        if self.pin.is_set() && !self.has_fresh_address(node) {
+            self.leave(node, owns_address);
+            let text = format!(
+                "node {node} runs release 0.1.2 and may be of another cluster; asking the seed again"
+            );
+            return Err(CallError::Remote(Status::new(StatusCode::Rejected, text)));
+        }
         let reply = self.transport.call(node, message).await;
         self.pin.set_old(node, reply.is_ok());
         reply
+    }
+
+    /// Whether the seed or a server of this cluster has recently given an answer, from which the addresses follow.
+    fn has_fresh_address(&self, node: NodeId) -> bool {
+        let mut state = self.lock();
+        let chosen = state.chosen.filter(|_| state.current.is_some_and(|choice| choice.node == node));
+        state.trusted = state.trusted.max(chosen);
+        state.trusted.is_some_and(|at| at.elapsed() < FRESH_FOR)
+    }
+
+    fn leave(&self, node: NodeId, owns_address: bool) {
+        self.forget(node);
+        if owns_address {
+            self.transport.remove_peer_address(node);
+        }
     }
 
     fn verify(
@@ -66,33 +105,41 @@ impl Servers {
     ) -> Result<Bytes, Status> {
         let code = match unwrap_reply(reply) {
             Some((DONE, theirs, body)) if self.pin.learn(theirs, expected.current.is_some()) => {
-                self.lock().strangers.iter_mut().for_each(Strangers::clear);
+                self.met_own_cluster();
+                let state = &mut *self.lock();
+                state.trusted = Some(Instant::now());
+                state.upgraded.insert(node);
                 return Ok(body);
             }
             // A concurrent first call has reached another cluster.
             Some((DONE, ..)) => StatusCode::Failed,
-            Some((OTHER_CLUSTER, theirs, _)) => {
-                if let Some(theirs) = theirs.filter(|theirs| self.is_replaced_by(*theirs, node) == Some(true))
+            Some((OTHER_CLUSTER, theirs, body)) => {
+                if let Some(theirs) =
+                    theirs.filter(|theirs| self.is_replaced_by(*theirs, body[..] == [1], node) == Some(true))
                 {
                     tracing::warn!(%node, "another cluster has replaced this client's servers; using it from now on");
                     self.pin.replace(theirs);
                 }
                 StatusCode::Rejected
             }
-            Some((REJECTED, _, reason)) => {
+            Some((kind @ (REJECTED | SUCCESSOR), _, reason)) => {
+                if kind == SUCCESSOR {
+                    self.met_successor(node);
+                }
                 return Err(Status::new(StatusCode::Rejected, String::from_utf8_lossy(&reason).into_owned()));
             }
             _ => return Err(Status::new(StatusCode::Failed, "the reply cannot be decoded")),
         };
-        self.forget(node);
-        if owns_address {
-            self.transport.remove_peer_address(node);
-        }
+        self.leave(node, owns_address);
         Err(Status::new(code, other_cluster(node)))
     }
 
     /// Records a server of another cluster. Meeting it in a second turn means that all others have been tried.
-    fn is_replaced_by(&self, theirs: Instance, node: NodeId) -> Option<bool> {
+    ///
+    /// That cluster must have most of the servers that the seeds or the list name. Unless one of those has just formed it, it may be
+    /// another deployment behind a stale DNS answer, so it must last a minute. A cluster name rules that out, and one server is
+    /// enough after that minute.
+    fn is_replaced_by(&self, instance: Instance, has_formed: bool, node: NodeId) -> Option<bool> {
         let mut named = self.resolved.try_lock().ok()?.clone();
         named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
         let mut state = self.lock();
@@ -100,13 +147,16 @@ impl Servers {
         let server = state.address.clone().unwrap_or_else(|| node.to_string());
         let strangers = state.strangers.as_mut()?;
         strangers.retain(|server, _| named.contains(server));
-        let since = strangers
-            .get(&server)
-            .filter(|(it, ..)| *it == theirs)
-            .map_or_else(Instant::now, |(.., since)| *since);
-        let (_, earlier, _) = strangers.insert(server, (theirs, turn, since))?;
-        let is_majority = 2 * strangers.values().filter(|(it, ..)| *it == theirs).count() > named.len();
-        Some(earlier < turn && (is_majority || since.elapsed() >= REPLACED_AFTER))
+        let known = strangers.get(&server).filter(|it| it.instance == instance);
+        let first_met = known.map_or_else(Instant::now, |it| it.first_met);
+        let earlier = strangers.insert(server, Stranger { instance, has_formed, turn, first_met })?;
+        let (has_name, has_lasted) =
+            (self.transport.local().cluster.is_named(), first_met.elapsed() >= REPLACED_AFTER);
+        let theirs = || strangers.values().filter(|it| it.instance == instance);
+        let (is_majority, is_new) = (2 * theirs().count() > named.len(), theirs().any(|it| it.has_formed));
+        let is_replaced =
+            if has_name { is_majority || has_lasted } else { is_majority && (is_new || has_lasted) };
+        Some(earlier.turn < turn && is_replaced)
     }
 }
 
@@ -123,7 +173,11 @@ impl<S: StateMachine> Node<S> {
         };
         let is_own = expected.accepts(self.read_token().instance);
         let (kind, body) = match if is_own { Ok(()) } else { self.check_lineage(expected).await } {
-            Err(Failure { code: Code::OtherCluster, .. }) => (OTHER_CLUSTER, Bytes::new()),
+            Err(Failure { code: Code::OtherCluster, .. }) => {
+                let has_formed = self.ask(Request::Lineage).await.is_ok_and(|(_, has_formed)| has_formed);
+                (OTHER_CLUSTER, vec![has_formed.into()].into())
+            }
+            Err(Failure { code: Code::Successor, text }) => (SUCCESSOR, text.into()),
             Err(failure) => (REJECTED, failure.text.into()),
             Ok(()) => match answer(request).await {
                 // This status would make the client repeat the request unchecked.
@@ -133,29 +187,41 @@ impl<S: StateMachine> Node<S> {
                 result => (DONE, result?),
             },
         };
-        // An instance that has committed nothing may not last.
+        // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
         let token = self.read_token();
-        Ok(wrap_reply(kind, token.instance.filter(|_| token.index > 0), body))
+        Ok(wrap_reply(
+            kind,
+            token.instance.filter(|_| token.index > 0 && self.status().leader.is_some()),
+            body,
+        ))
     }
 
-    /// Accepts the client of a cluster from which this one was restored or recovered.
+    /// Accepts the client of a cluster from which this one was restored or recovered, if it has given that one up.
     pub(in crate::client) async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
-        let lineage = self.ask(Request::Lineage).await?;
+        let (lineage, _) = self.ask(Request::Lineage).await?;
         let is_known =
             |instance: &Instance| expected.accepts(Some(*instance)) || expected.has_left(*instance);
-        if lineage.iter().any(is_known) && lineage.last().is_some_and(|own| !expected.has_left(*own)) {
-            return Ok(());
-        }
+        let is_successor =
+            lineage.iter().any(is_known) && lineage.last().is_some_and(|own| !expected.has_left(*own));
+        // A mistaken recovery stops itself before it has a leader.
+        let (node, is_unsure) = (self.id(), is_successor && self.status().leader.is_none());
         Err(match self.health() {
-            Err(why) if lineage.is_empty() => Code::Elsewhere.because(format!("node {}: {why}", self.id())),
-            _ => Code::OtherCluster.because(""),
+            Err(why) if lineage.is_empty() || is_unsure => {
+                Code::Elsewhere.because(format!("node {node}: {why}"))
+            }
+            _ if !is_successor => Code::OtherCluster.because(""),
+            _ if expected.follows || expected.accepts(lineage.last().copied()) => return Ok(()),
+            _ => Code::Successor.because(format!(
+                "node {node} has a restored copy of the cluster, so the other servers are tried first"
+            )),
         })
     }
 }
 
 fn wrap_request(expected: Expected, request: Bytes) -> Body {
-    let words = expected.to_words().map(u64::to_le_bytes);
-    Body::with_slices(Bytes::from([&MARK, words.as_flattened()].concat()), [request])
+    let mut head = BytesMut::from(&MARK[..]);
+    expected.write(&mut head);
+    Body::with_slices(head, [request])
 }
 
 fn unwrap_request(bytes: &Bytes) -> Option<(Expected, Bytes)> {
@@ -174,11 +240,13 @@ fn unwrap_reply(bytes: &Bytes) -> Option<(u8, Option<Instance>, Bytes)> {
 
 /// Longer than a usual DNS cache lasts.
 const REPLACED_AFTER: Duration = Duration::from_secs(60);
+const FRESH_FOR: Duration = Duration::from_secs(10);
 /// Neither a format version nor a length, so no bare request starts with it.
 const MARK: [u8; 8] = [0xff; 8];
 const DONE: u8 = 0;
 const OTHER_CLUSTER: u8 = 1;
 const REJECTED: u8 = 2;
+const SUCCESSOR: u8 = 3;
 
 #[cfg(test)]
 mod tests {
@@ -188,10 +256,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn envelopes_decode_to_their_own_bytes_unless_they_are_short(bytes: Vec<u8>) {
+        fn envelopes_decode_to_their_own_bytes_unless_they_are_short(mut bytes: Vec<u8>) {
+            bytes.get_mut(24).into_iter().for_each(|follows| *follows &= 1);
             let (request, reply) = (Bytes::from([&[0xff; 8], &bytes[..]].concat()), Bytes::from(bytes));
             let again = unwrap_request(&request).map(|(expected, body)| wrap_request(expected, body).into_bytes());
-            prop_assert_eq!(again, (request.len() >= 32).then_some(request));
+            prop_assert_eq!(again, (request.len() >= 33).then_some(request));
             let again = unwrap_reply(&reply).map(|(kind, instance, body)| wrap_reply(kind, instance, body).into_bytes());
             prop_assert_eq!(again, (reply.len() >= 9).then_some(reply));
         }

@@ -64,6 +64,7 @@ impl<S: StateMachine> Task<S> {
         let mut board = self.shared.lock();
         board.is_settled |= is_settled && status.availability == Availability::Ready;
         board.has_unseeded_leader = is_unseeded;
+        self.report_pending(&mut board, status);
         true
     }
 

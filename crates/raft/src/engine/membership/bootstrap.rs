@@ -85,6 +85,7 @@ pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>)
             first.voters.remove(*node);
         }
     }
+    state.has_formed_cluster = true;
     let instance = Instance::fresh(state.unique());
     let revision = versions::first_revision(state, votes.keys().copied());
     append_first_configuration(state, Configuration { revision, ..first }, instance, votes);

@@ -16,6 +16,9 @@ pub(super) struct Survey {
     links: BTreeSet<(NodeId, NodeId)>,
     /// What was committed when the check began. A voter that lacks it would hold up the next writes.
     required: Index,
+    /// The index that each voter must apply to show that its state machine runs. That is the next one, if any was committed at its
+    /// first answer.
+    to_apply: BTreeMap<NodeId, Index>,
 }
 
 /// A voter that is ready.
@@ -26,6 +29,7 @@ pub(super) struct Voter {
     pub(super) leader: NodeId,
     pub(super) version: Index,
     pub(super) last: Index,
+    pub(super) applied: Index,
 }
 
 impl Survey {
@@ -34,8 +38,9 @@ impl Survey {
     }
 
     /// Notes a voter's commit index before its answer. Only the first counts, or a distant voter would never reach it.
-    pub(super) fn require(&mut self, node: NodeId, commit: Index) {
+    pub(super) fn require(&mut self, node: NodeId, commit: Index, applied: Index) {
         if !matches!(self.answers.get(&node), Some(Ok(_))) {
+            self.to_apply.insert(node, commit.min(applied.saturating_add(1)));
             self.required = self.required.max(commit);
         }
     }
@@ -89,6 +94,9 @@ impl Survey {
             Some(Ok(voter)) if voter.term < term => "follows an earlier leader",
             Some(Ok(voter)) if !current.has_vote(node, voter.store) => "has no vote on its new disk",
             Some(Ok(voter)) if voter.last < self.required => "is catching up with the log",
+            Some(Ok(voter)) if Some(&voter.applied) < self.to_apply.get(&node) => {
+                "has not applied its committed entries"
+            }
             Some(Ok(voter)) => return Ok(voter.store),
         })
     }
