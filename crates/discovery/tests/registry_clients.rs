@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{ClusterId, NodeId, Outcome};
+use quorate_core::{NodeId, Outcome};
 use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
 use quorate_discovery::{Discovery, Handle};
 use quorate_transport::{
@@ -97,7 +97,7 @@ async fn a_client_uses_a_server_of_an_earlier_release() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_refuses_another_registry_and_follows_a_restored_one() {
-    let network = MemoryNetwork::new(ClusterId::from_name("registry").unwrap());
+    let network = MemoryNetwork::new(1.into());
     network.set_seed("memory:registry", ["memory:1", "memory:2", "memory:3"]);
     let client = Client::from_seeds(Arc::new(network.join(100.into())), ["memory:registry"]).unwrap();
     let (first, client) = (start(&network, Memory::new(1)).await, Discovery::new(client));
@@ -140,21 +140,36 @@ async fn a_client_moves_to_a_wiped_registry_behind_its_seed_unless_it_is_pinned(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_without_a_name_outlasts_a_stale_answer_and_a_minority_of_strangers() {
-    let cases: [(&[&str], _); 2] = [(&["memory:1"], 45), (&["memory:1", "memory:2", "memory:3"], 300)];
-    for (addresses, seconds) in cases {
-        let (network, own, other) = (MemoryNetwork::new(1.into()), Memory::new(1), Memory::new(2));
-        start(&network, other.clone()).await.shutdown().await;
-        network.set_seed("memory:registry", addresses.iter().copied());
-        let client = Client::from_seeds(Arc::new(network.join(100.into())), ["memory:registry"]).unwrap();
-        let (first, client) = (start(&network, own.clone()).await, Discovery::new(client));
-        let _registration = client.register("s", instance("a"), TTL).await.unwrap();
-        first.shutdown().await;
-        let other = start(&network, other).await;
-        tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;
-        assert_eq!(other.status().instances, 0);
-        other.shutdown().await;
-        let _own = start(&network, own).await;
-        expect(&mut client.watch("s").unwrap(), &["a"]).await;
+async fn a_client_without_a_name_outlasts_a_stale_answer() {
+    let (network, own, other) = (MemoryNetwork::new(1.into()), Memory::new(1), Memory::new(2));
+    start(&network, other.clone()).await.shutdown().await;
+    let (first, client) = (start(&network, own.clone()).await, client(&network, 100));
+    let _registration = client.register("s", instance("a"), TTL).await.unwrap();
+    first.shutdown().await;
+    let other = start(&network, other).await;
+    tokio::time::sleep(20 * TTL).await;
+    assert_eq!(other.status().instances, 0);
+    other.shutdown().await;
+    let _own = start(&network, own).await;
+    expect(&mut client.watch("s").unwrap(), &["a"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_stays_while_a_server_of_its_own_answers_without_a_majority() {
+    let (network, mut own) = (MemoryNetwork::new(1.into()), Vec::new());
+    for id in [2u64, 3] {
+        let config = Config::new(id).members([(2, "memory:2"), (3, "memory:3")]);
+        own.push(
+            Server::start(config, Memory::new(u128::from(id)), Arc::new(network.join(id.into())))
+                .await
+                .unwrap(),
+        );
     }
+    until(|| own[0].health().is_ok()).await;
+    let client = Client::from_seeds(Arc::new(network.join(100.into())), ["memory:1", "memory:2"]).unwrap();
+    let _registration = Discovery::new(client).register("s", instance("a"), 10 * TTL).await.unwrap();
+    own.remove(1).shutdown().await;
+    let other = start(&network, Memory::new(1)).await;
+    tokio::time::sleep(100 * TTL).await;
+    assert_eq!(other.status().instances, 0);
 }

@@ -431,7 +431,7 @@ impl Engine {
             .collect()
     }
 
-    /// Whether this process has won its cluster's first election.
+    /// Whether this process has voted in its cluster's first election.
     #[cfg(all(feature = "driver", feature = "typed"))]
     pub(crate) fn has_formed_cluster(&self) -> bool {
         self.state.has_formed_cluster

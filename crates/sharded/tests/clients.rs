@@ -179,3 +179,18 @@ async fn a_client_asks_its_seed_before_it_trusts_an_earlier_release() {
     assert!(other.client().query("k", ()).await.unwrap().0.is_empty());
     other.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_keeps_working_after_a_rollback() {
+    let network = MemoryNetwork::new(1.into());
+    let (_server, client) = (start(&network, SimulatedDisk::new(1), 1).await, client(&network, 100));
+    for count in 1..=8 {
+        let began = Instant::now();
+        assert_eq!(
+            (client.propose("k", Command::Append(1)).await, began.elapsed().as_millis()),
+            (Ok(count), 0)
+        );
+        AS_RELEASED.set(100);
+        tokio::time::sleep(crate::store::ms(12_000)).await;
+    }
+}

@@ -134,10 +134,6 @@ impl ClusterPin {
         self.known().cluster = Expected { current: Some(instance), ..Expected::default() };
     }
 
-    pub(super) fn is_set(&self) -> bool {
-        self.known().cluster.current.is_some()
-    }
-
     fn is_other(&self, theirs: Option<Instance>) -> bool {
         theirs.is_some() && !self.known().cluster.accepts(theirs)
     }

@@ -1,6 +1,7 @@
 //! Which server a client calls.
 
 mod pinned;
+mod successor;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,6 +14,7 @@ use quorate_core::{InvalidConfig, NodeId};
 use quorate_transport::{AddressError, Transport};
 use tokio::time::{Instant, timeout};
 
+use self::successor::Successor;
 use super::exchange::ClusterPin;
 use crate::seed::Seed;
 
@@ -35,17 +37,14 @@ struct State {
     current: Option<Choice>,
     turn: u64,
     chosen: Option<Instant>,
-    /// For pinned calls: when the addresses were last known to be right, and the servers that can check the cluster.
-    trusted: Option<Instant>,
-    upgraded: BTreeSet<NodeId>,
     /// The address of the latest choice. The next search starts after it.
     address: Option<String>,
     /// The members, as a server last reported them.
     members: BTreeMap<NodeId, String>,
     failed: Option<(NodeId, Instant)>,
     strangers: Option<pinned::Strangers>,
-    /// When a restored or recovered cluster was first met, and its addresses. An answer from a working own cluster clears it.
-    successor: Option<(Instant, BTreeSet<String>)>,
+    /// An answer from a working own cluster clears it.
+    successor: Option<Successor>,
 }
 
 /// The server to call, from [`Servers::current`].
@@ -166,7 +165,7 @@ impl Servers {
     /// Whether the client has looked for its own cluster for long enough to let a successor at the chosen server replace it.
     pub(super) fn may_follow(&self, node: NodeId) -> bool {
         let state = self.lock();
-        state.successor.as_ref().is_some_and(|(since, _)| since.elapsed() >= FOLLOW_AFTER)
+        state.successor.as_ref().is_some_and(Successor::may_replace)
             && state.current.is_some_and(|choice| choice.node == node)
     }
 
@@ -174,7 +173,7 @@ impl Servers {
         let mut state = self.lock();
         let address =
             state.address.clone().filter(|_| state.current.is_some_and(|choice| choice.node == node));
-        state.successor.get_or_insert_with(|| (Instant::now(), BTreeSet::new())).1.extend(address);
+        state.successor = Some(Successor::met(state.successor.take(), address));
         drop(state);
         self.disconnect(node);
     }
@@ -260,12 +259,7 @@ impl Servers {
             )
         };
         let limit = if resolved.is_empty() { Duration::MAX } else { RESOLVE_MAX };
-        let answers =
-            timeout(limit, join_all(self.seeds.iter().map(|seed| self.transport.resolve_seed(seed)))).await;
-        let (mut new, mut failure) = (Vec::new(), None);
-        for answer in answers.unwrap_or_default() {
-            answer.map_or_else(|error| failure = Some(error), |answer| new.extend(answer));
-        }
+        let (new, failure) = self.resolve(limit).await;
         if !new.is_empty() {
             *resolved = new;
         }
@@ -274,17 +268,26 @@ impl Servers {
         addresses.sort();
         addresses.dedup();
         // A successor would win the race against a slow server of this cluster.
-        if let Some((_, theirs)) =
-            self.lock().successor.as_ref().filter(|(since, _)| since.elapsed() < FOLLOW_AFTER)
-        {
-            if addresses.iter().any(|address| !theirs.contains(address)) {
-                addresses.retain(|address| !theirs.contains(address));
+        if let Some(successor) = self.lock().successor.as_ref().filter(|it| it.is_new()) {
+            if addresses.iter().any(|address| !successor.addresses.contains(address)) {
+                addresses.retain(|address| !successor.addresses.contains(address));
             }
         }
         let next = previous.map(|previous| addresses.partition_point(|address| *address <= previous));
         let start = self.start(addresses.len(), next);
         addresses.rotate_left(start);
         self.dial(addresses, failure).await
+    }
+
+    /// The seeds' distinct addresses, in order.
+    async fn resolve(&self, limit: Duration) -> (Vec<String>, Option<AddressError>) {
+        let answers =
+            timeout(limit, join_all(self.seeds.iter().map(|seed| self.transport.resolve_seed(seed)))).await;
+        let (mut addresses, mut failure) = (BTreeSet::new(), None);
+        for answer in answers.unwrap_or_default() {
+            answer.map_or_else(|error| failure = Some(error), |answer| addresses.extend(answer));
+        }
+        (Vec::from_iter(addresses), failure)
     }
 
     /// Dials in order. An attempt that is slow continues beside the next.
@@ -333,8 +336,6 @@ fn undialable(field: &'static str, address: &str, error: &AddressError) -> Inval
 
 /// How long the names may take to resolve while there is an earlier answer.
 const RESOLVE_MAX: Duration = Duration::from_millis(500);
-/// How long a client looks for its own cluster after it has met a successor.
-const FOLLOW_AFTER: Duration = Duration::from_secs(3);
 const STAGGER: Duration = Duration::from_millis(250);
 /// How long a client does not return to a leader that has failed it.
 const FAILURE_MEMORY: Duration = Duration::from_secs(3);

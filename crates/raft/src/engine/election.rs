@@ -199,6 +199,7 @@ impl Election {
             if state.hard().vote.is_none() {
                 state.vote_for(request.candidate);
             }
+            state.has_formed_cluster |= request.last.index == 0;
             self.reset_timer(state);
         }
         granted

@@ -95,6 +95,8 @@ async fn a_client_stays_with_its_running_cluster_beside_a_restored_copy() {
         cluster.node(id).propose(100u64).await.unwrap();
         // For a while, the copy is all that the client reaches.
         (1..=3).filter(|other| *other != id).for_each(|other| cluster.network.cut(100.into(), other.into()));
+        assert!(timeout(SECOND / 2, client.query(0)).await.is_err());
+        sleep(60 * SECOND).await;
         let mend = async {
             sleep(SECOND).await;
             (1..=3).for_each(|other| cluster.network.mend(100.into(), other.into()));

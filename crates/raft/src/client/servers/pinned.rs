@@ -13,7 +13,7 @@ use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
 use tokio::time::Instant;
 
-use super::Servers;
+use super::{RESOLVE_MAX, Servers};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
 use crate::driver::Request;
@@ -55,9 +55,13 @@ impl Servers {
             wrapped.body = wrap_request(expected, wrapped.body.into_bytes());
             match self.transport.call(node, wrapped).await {
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {
-                    // It was rolled back, or its address has changed hands.
-                    let state = &mut *self.lock();
-                    state.trusted.take_if(|_| state.upgraded.remove(&node));
+                    if expected.current.is_some() && self.has_seed_changed().await {
+                        self.leave(node, owns_address);
+                        let text = format!(
+                            "node {node} runs release 0.1.2, and the seed has changed, so it may be another cluster's"
+                        );
+                        return Err(CallError::Remote(Status::new(StatusCode::Rejected, text)));
+                    }
                 }
                 // Only a server of this cluster gets as far as to fail.
                 Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
@@ -69,24 +73,21 @@ impl Servers {
                 }
             }
         }
-        if self.pin.is_set() && !self.has_fresh_address(node) {
-            self.leave(node, owns_address);
-            let text = format!(
-                "node {node} runs release 0.1.2 and may be of another cluster; asking the seed again"
-            );
-            return Err(CallError::Remote(Status::new(StatusCode::Rejected, text)));
-        }
         let reply = self.transport.call(node, message).await;
         self.pin.set_old(node, reply.is_ok());
         reply
     }
 
-    /// Whether the seed or a server of this cluster has recently given an answer, from which the addresses follow.
-    fn has_fresh_address(&self, node: NodeId) -> bool {
-        let mut state = self.lock();
-        let chosen = state.chosen.filter(|_| state.current.is_some_and(|choice| choice.node == node));
-        state.trusted = state.trusted.max(chosen);
-        state.trusted.is_some_and(|at| at.elapsed() < FRESH_FOR)
+    /// Whether the servers may have moved since the last search. A recent one counts as current, because some name servers vary
+    /// their answers.
+    async fn has_seed_changed(&self) -> bool {
+        if self.lock().chosen.is_some_and(|at| at.elapsed() < FRESH_FOR) {
+            return false;
+        }
+        let (addresses, failure) = self.resolve(RESOLVE_MAX).await;
+        failure.is_none()
+            && !addresses.is_empty()
+            && self.resolved.try_lock().is_ok_and(|known| *known != addresses)
     }
 
     fn leave(&self, node: NodeId, owns_address: bool) {
@@ -106,9 +107,6 @@ impl Servers {
         let code = match unwrap_reply(reply) {
             Some((DONE, theirs, body)) if self.pin.learn(theirs, expected.current.is_some()) => {
                 self.met_own_cluster();
-                let state = &mut *self.lock();
-                state.trusted = Some(Instant::now());
-                state.upgraded.insert(node);
                 return Ok(body);
             }
             // A concurrent first call has reached another cluster.
@@ -136,9 +134,8 @@ impl Servers {
 
     /// Records a server of another cluster. Meeting it in a second turn means that all others have been tried.
     ///
-    /// That cluster must have most of the servers that the seeds or the list name. Unless one of those has just formed it, it may be
-    /// another deployment behind a stale DNS answer, so it must last a minute. A cluster name rules that out, and one server is
-    /// enough after that minute.
+    /// That cluster must last a minute, because it may be another deployment behind a stale DNS answer. A cluster name rules that
+    /// out, and so does a server that has just formed it. Then most of the servers that the seeds or the list name are enough.
     fn is_replaced_by(&self, instance: Instance, has_formed: bool, node: NodeId) -> Option<bool> {
         let mut named = self.resolved.try_lock().ok()?.clone();
         named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
@@ -154,9 +151,7 @@ impl Servers {
             (self.transport.local().cluster.is_named(), first_met.elapsed() >= REPLACED_AFTER);
         let theirs = || strangers.values().filter(|it| it.instance == instance);
         let (is_majority, is_new) = (2 * theirs().count() > named.len(), theirs().any(|it| it.has_formed));
-        let is_replaced =
-            if has_name { is_majority || has_lasted } else { is_majority && (is_new || has_lasted) };
-        Some(earlier.turn < turn && is_replaced)
+        Some(earlier.turn < turn && (has_lasted || (is_majority && (has_name || is_new))))
     }
 }
 
@@ -240,7 +235,7 @@ fn unwrap_reply(bytes: &Bytes) -> Option<(u8, Option<Instance>, Bytes)> {
 
 /// Longer than a usual DNS cache lasts.
 const REPLACED_AFTER: Duration = Duration::from_secs(60);
-const FRESH_FOR: Duration = Duration::from_secs(10);
+const FRESH_FOR: Duration = Duration::from_secs(2);
 /// Neither a format version nor a length, so no bare request starts with it.
 const MARK: [u8; 8] = [0xff; 8];
 const DONE: u8 = 0;
