@@ -143,7 +143,9 @@ async fn a_store_stays_while_the_others_do_not_reach_each_other() {
     let stores = network.bootstrap(&[1, 2, 3].map(disk), &view(3)).await;
     network.links.cut_one_way(2.into(), 3.into());
     assert_refused(&stores[0], "reaches too few").await;
-    assert_eq!(stores[1].safe_to_stop().await, Ok(()));
+    assert_refused(&stores[1], "node 3 does not answer").await;
+    network.links.mend_all();
+    assert_eq!(stores[0].until_safe_to_stop(MINUTE).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
