@@ -1,3 +1,4 @@
+use quorate_raft::handle::Replicated;
 use quorate_raft::seed::{Action, Doubt, Reason};
 use quorate_raft::{Handle, Outcome};
 use tokio::time::{sleep, timeout};
@@ -80,6 +81,23 @@ async fn voters_spread_over_zones_and_the_highest_priority_leads() {
     assert!(cluster.decisions().iter().any(|decision| decision.1 == Reason::Zones));
     sleep(600 * SECOND).await;
     assert_eq!(cluster.decisions(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed() {
+    for (quarters, follower) in (40..52).flat_map(|quarters| [(quarters, 0), (quarters, 1)]) {
+        let mut cluster = Cluster::formed().await;
+        let leader = cluster.leader().unwrap();
+        cluster.list(1..=4);
+        cluster.start_at(4, "4", cluster.seed.clone().with_leader_priority(1)).await;
+        sleep(quarters * SECOND / 4).await;
+        cluster.crash((1..=3).filter(|node| *node != leader).nth(follower).unwrap());
+        if cluster.nodes[&4].safe_to_stop().await.is_ok() {
+            sleep(2 * SECOND).await;
+            cluster.crash(4);
+        }
+        until(10, async || cluster.nodes[&leader].propose(7u64).await.is_ok()).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

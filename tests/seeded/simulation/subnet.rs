@@ -56,7 +56,7 @@ impl Subnet {
         self.lock().records[cluster].push((Instant::now(), addresses));
     }
 
-    /// The connections that `from` has opened to `to` go silent for good.
+    /// The connections that `from` has opened to `to` stay silent, also after an unblock.
     pub(super) fn block(&self, from: Machine, to: Machine) {
         let mut state = self.lock();
         state.blocked.insert([from, to]);

@@ -20,6 +20,8 @@ pub(crate) struct Overview {
     pub(crate) address: Option<String>,
     /// On a leader: the peers that answer, but make no durable progress.
     pub(crate) stalled: BTreeSet<NodeId>,
+    /// On a leader: whether no voter can have failed unnoticed before the latest stop check.
+    pub(crate) has_heard_from_voters: bool,
     /// On a leader that has heard from its peers.
     pub(crate) report: Option<Report>,
 }
@@ -51,6 +53,7 @@ impl Engine {
                 .copied()
                 .filter(|node| self.membership.is_stalled(state, *node))
                 .collect(),
+            has_heard_from_voters: self.stop_checks.has_heard_from_voters(state),
             report: admin::answer_query(state),
         }
     }

@@ -6,6 +6,9 @@
 //!
 //! A node that wants a reservation says that it is unready from before it asks. Of two, at least one therefore sees the other.
 //! The leader hears it too, and makes no membership change that needs this node.
+//!
+//! A learner's yes assumes that it stays a learner. So the leader hears of each check, and its autopilot then moves no vote
+//! from a working voter until each voter has answered that check.
 
 mod survey;
 
@@ -29,6 +32,7 @@ pub(super) struct StopChecks {
     next_poll: Time,
     /// A node steps down just before it stops, whether or not it has asked.
     stepping_down_until: Time,
+    latest: Latest,
     /// Whether the node waits for its address to be recorded, or for its role.
     pub(super) is_unsettled: bool,
 }
@@ -40,6 +44,25 @@ struct Check {
     reservation: Duration,
     began: Time,
     survey: Survey,
+}
+
+/// The latest check of any node, as far as this node has seen it.
+#[derive(Clone, Debug, Default)]
+struct Latest {
+    number: u64,
+    until: Time,
+    /// The node that asks, and the voters that are ready.
+    answered: BTreeSet<NodeId>,
+}
+
+impl Latest {
+    fn note(&mut self, state: &State, number: u64, node: NodeId) {
+        if self.number != number {
+            let until = state.now + state.config.election_timeout_max.saturating_mul(2);
+            *self = Self { number, until, answered: BTreeSet::new() };
+        }
+        self.answered.insert(node);
+    }
 }
 
 impl StopChecks {
@@ -58,6 +81,11 @@ impl StopChecks {
         state.now < state.reserved_until || self.checks.iter().any(Check::reserves)
     }
 
+    /// Whether each other voter has answered the latest check, or the leader has had time to notice why not.
+    pub(super) fn has_heard_from_voters(&self, state: &State) -> bool {
+        state.now >= self.latest.until || other_voters(state).is_subset(&self.latest.answered)
+    }
+
     pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
         if self.checks.len() >= CALLS_MAX {
             return answer(state, id, Err(AdminError::Overloaded));
@@ -71,13 +99,14 @@ impl StopChecks {
         };
         match if is_removed { Some(Ok(())) } else { result_by_role(state) } {
             // The leader could be about to promote this learner.
-            Some(Ok(())) if check.reserves() && !is_removed && state.leader().is_some() => {}
+            Some(Ok(())) if !is_removed && state.leader().is_some() => {}
             Some(result) => return check.finish(state, result),
             None => {}
         }
         if self.checks.is_empty() {
             self.next_poll = state.now + state.config.election_timeout_min;
         }
+        self.latest.note(state, check.number, state.node());
         check.ask(state);
         self.checks.push(check);
     }
@@ -109,6 +138,9 @@ impl StopChecks {
         step: StopCheck,
     ) {
         let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
+        if matches!(step, StopCheck::Request { .. } | StopCheck::Ready { .. }) {
+            self.latest.note(state, number, from);
+        }
         match (step, at.map(|at| &mut self.checks[at].survey)) {
             (StopCheck::Request { reserves }, _) => {
                 if reserves {

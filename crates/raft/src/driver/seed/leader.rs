@@ -22,6 +22,8 @@ pub(super) struct Leader {
     members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
+    /// See [`Overview::has_heard_from_voters`].
+    has_heard_from_voters: bool,
 }
 
 /// Since when each has been true without a break.
@@ -65,6 +67,7 @@ impl Leader {
 
     pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
         let (now, configuration) = (Instant::now(), &report.configuration);
+        self.has_heard_from_voters = overview.has_heard_from_voters;
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
@@ -125,7 +128,11 @@ impl Leader {
             board.settled = members.iter().map(|member| member.id).collect();
         } else if !report.configuration.is_joint() {
             board.settled = planner.settled().collect();
-            steps.extend(planner.steps());
+            let is_optional =
+                |reason| matches!(reason, Reason::Zones | Reason::Priority | Reason::TooManyVoters);
+            steps.extend(
+                planner.steps().into_iter().filter(|step| self.has_heard_from_voters || !is_optional(step.1)),
+            );
         }
         self.held.retain(|(action, since)| match action {
             Action::Keep(_) => steps.iter().any(|step| step.0 == *action),
