@@ -64,7 +64,7 @@ pub use self::proxies::{InvalidNetwork, TrustedProxies};
 pub use self::rate_limit::{RateLimitLayer, RateLimitService};
 pub use self::readiness::ReadinessEndpoint;
 pub use self::server_status::ByServerStatus;
-pub use self::status::ByStatus;
+pub use self::status::{ByStatus, Classifier};
 pub use self::until_body_ends::{UntilBodyEndsLayer, UntilBodyEndsService};
 
 /// Shared with the client in `quorate-balance`. It is not part of the API.
@@ -72,8 +72,8 @@ pub use self::until_body_ends::{UntilBodyEndsLayer, UntilBodyEndsService};
 pub mod internal {
     pub use super::client::body::{Replay, Upload};
     pub use super::client::error::{Summary, timed_out};
-    pub use super::client::proof::{causes, grpc_deadline, is_grpc, is_idempotent, update_grpc_timeout};
+    pub use super::client::liveness::{grpc_health_check, until_unresponsive};
+    pub use super::client::proof::{causes, grpc_timeout, is_grpc, is_idempotent};
     #[cfg(feature = "reqwest")]
-    pub use super::client::with_reqwest::{Reqwest, from_reqwest, to_reqwest};
-    pub use super::status::classify_response;
+    pub use super::client::with_reqwest::{Reqwest, client_timeout, from_reqwest, to_reqwest};
 }

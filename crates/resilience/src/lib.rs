@@ -28,6 +28,8 @@ pub mod middleware;
 pub mod pipeline;
 pub mod rate_limit;
 pub mod retry;
+#[doc(hidden)]
+pub mod route;
 pub mod timeout;
 
 mod caller;

@@ -2,6 +2,7 @@
 
 pub(super) mod body;
 pub(super) mod error;
+pub(super) mod liveness;
 pub(super) mod proof;
 pub(super) mod replay;
 #[cfg(feature = "reqwest")]
@@ -21,7 +22,8 @@ use quorate_core::Outcome;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{ByStatus, ClientError, ReplayBody, ReplayLayer};
+use super::{ByStatus, Classifier, ClientError, ReplayBody, ReplayLayer};
+use crate::route::Route;
 use crate::{
     BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
     RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
@@ -31,6 +33,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 const REPLAY_LIMIT: usize = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A tower layer that retries an HTTP client's requests where RFC 9110, section 9.2.2, allows it.
 ///
@@ -50,6 +54,7 @@ const REPLAY_LIMIT: usize = 1 << 20;
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
 /// - Timeouts end at the response head.
+/// - Around a `Balance` of `quorate-balance`, each attempt goes to another backend.
 ///
 /// | Inner client | Layer | Error |
 /// |---|---|---|
@@ -62,22 +67,44 @@ const REPLAY_LIMIT: usize = 1 << 20;
 #[doc(alias("retry", "Retry-After"))]
 #[derive(Clone, Debug)]
 pub struct ClientLayer {
-    idempotent: PipelineLayer<TokioClock>,
-    other: PipelineLayer<TokioClock>,
+    pipelines: Pipelines,
+    /// The default stages without their timeouts, for gRPC calls and requests with a limit of their own.
+    without_timeouts: Option<Pipelines>,
+    classify: Classifier,
+}
+
+/// The same stages for other requests and for idempotent ones.
+#[derive(Clone, Debug)]
+struct Pipelines([PipelineLayer<TokioClock>; 2]);
+
+impl Pipelines {
+    fn new(stages: Stages) -> Result<Self, StageError> {
+        let layer = |stages| {
+            let pipeline = Pipeline::new("http client", TokioClock::new(), stages)?;
+            Ok(PipelineLayer::new(Arc::new(pipeline)))
+        };
+        Ok(Self([layer(stages.clone())?, layer(stages.idempotent())?]))
+    }
+
+    fn get(&self, is_idempotent: bool) -> PipelineLayer<TokioClock> {
+        self.0[usize::from(is_idempotent)].clone()
+    }
 }
 
 impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts of 10 s each within 30 s, with the default backoff and retry budget.
     ///
-    /// It has no circuit breaker, because one client may call many servers.
+    /// These timeouts yield to a longer one of reqwest, and do not apply to gRPC calls through
+    /// [`with_body`](Self::with_body). It has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
         let budget = RetryBudget::new(BudgetConfig::default()).expect("the default is valid");
-        let retry = RetryPolicy::new(RetryConfig::default()).expect("the default is valid");
-        let stages = Stages::new()
-            .timeout(Duration::from_secs(30))
-            .retry(retry.with_budget(Arc::new(budget)))
-            .timeout(Duration::from_secs(10));
-        Self::with_stages(stages).expect("these stages are valid")
+        let retry = RetryPolicy::new(RetryConfig::default())
+            .expect("the default is valid")
+            .with_budget(Arc::new(budget));
+        let without_timeouts =
+            Some(Pipelines::new(Stages::new().retry(retry.clone())).expect("these stages are valid"));
+        let stages = Stages::new().timeout(TIMEOUT).retry(retry).timeout(ATTEMPT_TIMEOUT);
+        Self { without_timeouts, ..Self::with_stages(stages).expect("these stages are valid") }
     }
 
     /// Creates a layer from your own stages, such as other timeouts or a circuit breaker.
@@ -89,11 +116,13 @@ impl ClientLayer {
     ///
     /// [`StageError`] if the stages are invalid.
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
-        let layer = |stages| {
-            let pipeline = Pipeline::new("http client", TokioClock::new(), stages)?;
-            Ok(PipelineLayer::new(Arc::new(pipeline)))
-        };
-        Ok(Self { idempotent: layer(stages.clone().idempotent())?, other: layer(stages)? })
+        Ok(Self { pipelines: Pipelines::new(stages)?, without_timeouts: None, classify: ByStatus::classify })
+    }
+
+    /// Replaces the [`Classifier`], which decides which responses are failures.
+    #[must_use]
+    pub fn classify_with(self, classify: Classifier) -> Self {
+        Self { classify, ..self }
     }
 
     /// Converts to a layer that takes any request body and replays it, up to a limit.
@@ -102,10 +131,6 @@ impl ClientLayer {
     /// channel, or `|body| body` for a hyper client that has no other use.
     pub fn with_body<B>(self, wrap: fn(ReplayBody) -> B) -> ReplayLayer<B> {
         ReplayLayer::new(self, wrap)
-    }
-
-    fn pipeline(&self, is_idempotent: bool) -> PipelineLayer<TokioClock> {
-        if is_idempotent { self.idempotent.clone() } else { self.other.clone() }
     }
 }
 
@@ -119,15 +144,23 @@ impl<S> Layer<S> for ClientLayer {
     type Service = ClientService<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        ClientService { inner: BoxErrors { inner }, layer: self.clone() }
+        ClientService {
+            inner,
+            layer: self.clone(),
+            #[cfg(feature = "reqwest")]
+            inner_timeout: Arc::default(),
+        }
     }
 }
 
 /// The tower service created by [`ClientLayer`].
 #[derive(Clone, Debug)]
 pub struct ClientService<S> {
-    inner: BoxErrors<S>,
+    inner: S,
     layer: ClientLayer,
+    /// The timeout of `inner`, if that is a reqwest client.
+    #[cfg(feature = "reqwest")]
+    inner_timeout: Arc<std::sync::OnceLock<Option<Duration>>>,
 }
 
 impl<S, In, Out> Service<Request<In>> for ClientService<S>
@@ -137,17 +170,25 @@ where
 {
     type Response = Response<Out>;
     type Error = CallError<BoxError>;
-    type Future = <PipelineService<BoxErrors<S>, TokioClock, ByResponse> as Service<Request<In>>>::Future;
+    type Future = <PipelineService<Routed<S>, TokioClock, ByResponse> as Service<Request<In>>>::Future;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.inner.poll_ready(cx).map_err(|error| CallError::failed(error, Outcome::NotDone))
+        self.inner.poll_ready(cx).map_err(|error| CallError::failed(error.into(), Outcome::NotDone))
     }
 
     fn call(&mut self, mut request: Request<In>) -> Self::Future {
-        let judge = ByResponse(watch_connection(&mut request));
-        let layer = self.layer.pipeline(proof::is_idempotent(request.method(), request.headers()));
+        let route = Route::default();
+        let judge = ByResponse {
+            connection: watch_connection(&mut request),
+            route: route.clone(),
+            classify: self.layer.classify,
+        };
+        let layer = self.layer.pipelines.get(proof::is_idempotent(request.method(), request.headers()));
         let clone = self.inner.clone();
-        layer.judged(judge).layer(std::mem::replace(&mut self.inner, clone)).call(request)
+        layer
+            .judged(judge)
+            .layer(Routed { inner: std::mem::replace(&mut self.inner, clone), route })
+            .call(request)
     }
 }
 
@@ -160,32 +201,47 @@ fn watch_connection<B>(request: &mut Request<B>) -> Option<CaptureConnection> {
     (request.extensions().len() > count).then_some(connection)
 }
 
-/// [`ByStatus`], which also knows when a request was not sent.
+/// The layer's classifier, which also knows when a request was not sent.
 #[derive(Clone, Debug)]
-pub struct ByResponse(Option<CaptureConnection>);
+pub struct ByResponse {
+    connection: Option<CaptureConnection>,
+    route: Route,
+    classify: Classifier,
+}
 
 impl<B> Judge<Response<B>, BoxError> for ByResponse {
     fn judge(&self, result: &Result<Response<B>, BoxError>) -> Verdict {
-        let Err(error) = result else { return ByStatus.judge(result) };
+        let error = match result {
+            Ok(response) => return (self.classify)(response.status(), response.headers()),
+            Err(error) => error,
+        };
         // A connection error may be that of a redirect's target. Then either hyper has connected before, or the error is
         // wrapped by a client that hides its connections, such as reqwest.
-        let has_connected = self.0.as_ref().is_none_or(|capture| capture.connection_metadata().is_some());
+        let has_connected =
+            self.connection.as_ref().is_none_or(|capture| capture.connection_metadata().is_some());
         let is_not_sent = !has_connected
             && proof::declares_not_sent(&**error).unwrap_or_else(|| proof::is_connect(&**error));
-        Verdict::Failure(Failure::new(if is_not_sent { Outcome::NotDone } else { Outcome::Unknown }))
+        let failure = Failure::new(if is_not_sent { Outcome::NotDone } else { Outcome::Unknown });
+        Verdict::Failure(failure.with_untried_backend(self.route.lock().has_untried))
     }
 }
 
+/// The inner service of one request. Its errors are boxed, so that their causes can be inspected.
+#[derive(Clone, Debug)]
+pub struct Routed<S> {
+    inner: S,
+    route: Route,
+}
+
 pin_project! {
-    /// A service or future whose errors are boxed, so that their causes can be inspected.
-    #[derive(Clone, Debug)]
+    /// The future of [`Routed`].
     pub struct BoxErrors<T> {
         #[pin]
         inner: T,
     }
 }
 
-impl<S: Service<R, Error: Into<BoxError>>, R> Service<R> for BoxErrors<S> {
+impl<S: Service<R, Error: Into<BoxError>>, R> Service<R> for Routed<S> {
     type Response = S::Response;
     type Error = BoxError;
     type Future = BoxErrors<S::Future>;
@@ -195,7 +251,7 @@ impl<S: Service<R, Error: Into<BoxError>>, R> Service<R> for BoxErrors<S> {
     }
 
     fn call(&mut self, request: R) -> Self::Future {
-        BoxErrors { inner: self.inner.call(request) }
+        BoxErrors { inner: self.route.offer(|| self.inner.call(request)) }
     }
 }
 

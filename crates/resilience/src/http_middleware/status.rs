@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::{AsHeaderName, DATE, RETRY_AFTER};
-use http::{HeaderMap, Response};
+use http::{HeaderMap, Response, StatusCode};
 use quorate_core::Outcome;
 
 use crate::{Failure, Hint, Judge, Verdict};
@@ -20,22 +20,41 @@ use crate::{Failure, Hint, Judge, Verdict};
 ///
 /// An `Err` is a transient failure. Each failure has an unknown outcome, because no status proves that a request had no
 /// effect. `Retry-After` and `grpc-retry-pushback-ms` become its [`Hint`]. A date is taken relative to the response's
-/// `Date`, so clock skew does not matter. A gRPC status sent in trailers, after a body, is not seen.
+/// `Date`, so clock skew does not matter. A pipeline does not see a gRPC status in trailers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByStatus;
+
+/// Classifies a response by its status and its headers or trailers. The default is [`ByStatus::classify`].
+///
+/// A transient failure is retried if the request is idempotent, or if its outcome is [`NotDone`](Outcome::NotDone). Each
+/// failure counts for circuit breakers and outlier detection.
+///
+/// ```
+/// use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
+/// use quorate_resilience::{Failure, Outcome, Verdict};
+///
+/// let layer = ClientLayer::new().classify_with(|status, headers| match status.as_u16() {
+///     // This service answers 409 before it does anything.
+///     409 => Verdict::Failure(Failure::new(Outcome::NotDone)),
+///     _ => ByStatus::classify(status, headers),
+/// });
+/// ```
+pub type Classifier = fn(StatusCode, &HeaderMap) -> Verdict;
+
+impl ByStatus {
+    /// Classifies a response head, or the trailers of a response with this status.
+    pub fn classify(status: StatusCode, headers: &HeaderMap) -> Verdict {
+        classify(status.as_u16(), text(headers, "grpc-status"), headers)
+    }
+}
 
 impl<B, E> Judge<Response<B>, E> for ByStatus {
     fn judge(&self, result: &Result<Response<B>, E>) -> Verdict {
         match result {
-            Ok(response) => classify_response(response),
+            Ok(response) => Self::classify(response.status(), response.headers()),
             Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
         }
     }
-}
-
-/// [`ByStatus`] for a borrowed response.
-pub fn classify_response<B>(response: &Response<B>) -> Verdict {
-    classify(response.status().as_u16(), text(response.headers(), "grpc-status"), response.headers())
 }
 
 pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderMap) -> Verdict {

@@ -177,7 +177,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     }
 
     fn context(&self, hedge: u32, end: Time) -> CallContext {
-        let attempts = self.plan.retry.as_ref().map_or(1, |policy| policy.config().attempts);
+        let may_retry = self.plan.retry.as_ref().is_some_and(|policy| self.retry.has_attempts_left(policy));
         let hedges = self.plan.hedge.as_ref().map_or(0, |policy| policy.config().hedges);
         CallContext {
             caller: self.caller,
@@ -185,7 +185,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             hedge,
             now: self.now,
             deadline: Deadline::at(end),
-            may_repeat: !self.is_once && (self.retry.made < attempts || hedge < hedges),
+            may_repeat: !self.is_once && (may_retry || hedge < hedges),
         }
     }
 

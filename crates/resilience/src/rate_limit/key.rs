@@ -1,4 +1,4 @@
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -45,7 +45,8 @@ impl LimiterKey for IpAddr {
 
 /// An IP network prefix, for rate limiting by client address.
 ///
-/// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses.
+/// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses. An IPv4 client
+/// behind NAT64 (`64:ff9b::/96`, RFC 6052) counts by its IPv4 address, and one in `64:ff9b:1::/48` by its whole address.
 ///
 /// ```
 /// use quorate_resilience::rate_limit::IpPrefix;
@@ -54,6 +55,8 @@ impl LimiterKey for IpAddr {
 /// assert_eq!(prefix("2001:db8::1"), prefix("2001:db8::ffff:1"), "the same /64");
 /// assert_ne!(prefix("192.0.2.1"), prefix("192.0.2.2"), "each IPv4 address is its own");
 /// assert_eq!(prefix("192.0.2.1"), prefix("::ffff:192.0.2.1"));
+/// assert_eq!(prefix("192.0.2.1"), prefix("64:ff9b::192.0.2.1"));
+/// assert_ne!(prefix("64:ff9b:1::192.0.2.1"), prefix("64:ff9b:1::192.0.2.2"));
 /// ```
 #[doc(alias("CIDR", "subnet"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -71,8 +74,16 @@ impl IpPrefix {
     /// Returns the prefix of length `v4_bits` (capped at 32) or `v6_bits` (capped at 128).
     pub fn new(address: IpAddr, v4_bits: u8, v6_bits: u8) -> Self {
         const V4_AT: u8 = 96;
-        let (bits, length) = match address.to_canonical() {
+        let address = match address.to_canonical() {
+            IpAddr::V6(address) if address.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+                Ipv4Addr::from_bits(address.to_bits() as u32).into()
+            }
+            address => address,
+        };
+        let (bits, length) = match address {
             IpAddr::V4(address) => (u128::from(address.to_ipv6_mapped()), V4_AT + v4_bits.min(32)),
+            // RFC 8215: each network chooses where in this prefix the IPv4 address is.
+            IpAddr::V6(address) if address.segments()[..3] == [0x64, 0xff9b, 1] => (address.to_bits(), 128),
             IpAddr::V6(address) => (u128::from(address), v6_bits.min(128)),
         };
         let mask = u128::MAX.checked_shl(128 - u32::from(length)).unwrap_or(0);

@@ -4,15 +4,20 @@ use std::error::Error;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use std::{fmt, mem};
 
 use bytes::{Buf, Bytes};
+use http::Request;
+use http::request::Parts;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
+use quorate_core::{Outcome, Time};
 use tokio::time::Instant;
 
 use super::{BoxError, proof};
+use crate::{Deadline, Failure};
 
 /// The request body of one attempt, as the inner HTTP client gets it.
 ///
@@ -114,6 +119,23 @@ impl Replay {
         (ReplayBody { source, progress, frames_read: 0, bytes_read: 0, rest: Bytes::new() }, upload)
     }
 
+    /// Starts an attempt's request. `left` is the time until the caller's deadline.
+    pub fn request(&self, mut head: Parts, left: Option<Duration>) -> (Request<ReplayBody>, Upload) {
+        if proof::is_grpc(&head.headers) {
+            // gRPC proposal A6 leaves out the attempts that reached no server.
+            let sent = lock(&self.0.uploads).iter().filter(|upload| lock(upload).was_read).count();
+            if sent > 0 {
+                head.headers.insert("grpc-previous-rpc-attempts", sent.into());
+            }
+        }
+        if let Some((header, left)) = head.headers.get_mut("grpc-timeout").zip(left) {
+            let text = Deadline::after(Time::ZERO, left).to_grpc_timeout(Time::ZERO);
+            *header = text.and_then(|text| text.try_into().ok()).unwrap_or_else(|| header.clone());
+        }
+        let (body, upload) = self.start();
+        (Request::from_parts(head, body), upload)
+    }
+
     /// Whether another attempt can send the whole body.
     pub fn is_replayable(&self) -> bool {
         let source = lock(&self.0.source);
@@ -138,12 +160,18 @@ impl Drop for Recording {
 }
 
 impl Upload {
-    /// Whether `error` proves that the attempt reached no server.
+    /// Classifies the attempt's error.
     ///
-    /// A connection error alone does not: the inner client may have sent the request and then followed a redirect.
-    pub fn was_not_sent(&self, error: &(dyn Error + 'static)) -> bool {
+    /// A connection error alone does not prove that nothing was sent: the inner client may have followed a redirect.
+    pub fn classify(&self, error: &(dyn Error + 'static)) -> Failure {
         let is_before_sending = || proof::causes(error).any(proof::is_before_sending);
-        !lock(&self.0).was_read && proof::declares_not_sent(error).unwrap_or_else(is_before_sending)
+        if !lock(&self.0).was_read && proof::declares_not_sent(error).unwrap_or_else(is_before_sending) {
+            Failure::new(Outcome::NotDone)
+        } else if proof::is_timeout(error) {
+            Failure::timeout()
+        } else {
+            Failure::new(Outcome::Unknown)
+        }
     }
 
     /// Since when the attempt has waited for the server, or `None` while it waits for the caller's body.

@@ -51,9 +51,11 @@ impl Summary {
     }
 
     /// Adds the cause.
-    pub fn because(self, cause: impl Into<BoxError>) -> ClientError {
+    pub fn because(mut self, cause: impl Into<BoxError>) -> ClientError {
+        let cause = cause.into();
+        self.is_timeout |= proof::is_timeout(&*cause);
         let error = ClientError(Box::new(Details {
-            cause: cause.into().into(),
+            cause: cause.into(),
             summary: self,
             #[cfg(feature = "tonic")]
             status: None,
@@ -85,7 +87,7 @@ impl ClientError {
         self.0.summary.not_retried
     }
 
-    /// Returns whether a timeout or deadline ended the request.
+    /// Returns whether a timeout or deadline ended the request, including the inner client's own.
     pub fn is_timeout(&self) -> bool {
         self.0.summary.is_timeout
     }

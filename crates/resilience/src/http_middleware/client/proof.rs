@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method};
@@ -20,17 +21,9 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// The deadline in the request's `grpc-timeout`, if any.
-pub fn grpc_deadline(now: Time, headers: &HeaderMap) -> Option<Deadline> {
-    Deadline::from_grpc_timeout(now, headers.get("grpc-timeout")?.to_str().ok()?)
-}
-
-/// Reduces the request's `grpc-timeout`, if it has one, to the time that is left.
-pub fn update_grpc_timeout(now: Time, deadline: Deadline, headers: &mut HeaderMap) {
-    let Some(value) = headers.get_mut("grpc-timeout") else { return };
-    if let Some(left) = deadline.to_grpc_timeout(now).and_then(|left| left.try_into().ok()) {
-        *value = left;
-    }
+/// The request's `grpc-timeout`, if any.
+pub fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
+    Deadline::from_grpc_timeout(Time::ZERO, headers.get("grpc-timeout")?.to_str().ok()?)?.left(Time::ZERO)
 }
 
 /// The error and its sources.
@@ -65,4 +58,19 @@ pub(super) fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
         return true;
     }
     is_connect(error) || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+}
+
+/// Whether the inner client's own timeout caused the error.
+pub(super) fn is_timeout(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(|cause| {
+        #[cfg(feature = "reqwest")]
+        if cause.downcast_ref().is_some_and(reqwest::Error::is_timeout) {
+            return true;
+        }
+        #[cfg(feature = "tonic")]
+        if cause.is::<tonic::TimeoutExpired>() {
+            return true;
+        }
+        cause.downcast_ref().is_some_and(hyper::Error::is_timeout)
+    })
 }

@@ -1,7 +1,10 @@
 //! Retries for requests whose bodies are not `Clone`.
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{Request, Response};
@@ -12,8 +15,13 @@ use tower_service::Service;
 
 use super::body::Replay;
 use super::error::{Summary, timed_out};
-use super::{BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, proof};
-use crate::http_middleware::{ByStatus, GuardedBody};
+use super::liveness::until_unresponsive;
+use super::{
+    ATTEMPT_TIMEOUT, BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, Routed,
+    TIMEOUT, proof,
+};
+use crate::http_middleware::{Classifier, GuardedBody};
+use crate::route::Route;
 use crate::{CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, TokioClock, Verdict};
 
 /// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
@@ -65,20 +73,35 @@ where
     S: Service<Request<B>, Response = Response<Out>, Error: Into<BoxError>, Future: Send>,
     S: Clone + Send + 'static,
 {
-    /// The inner service must be ready.
+    /// The inner service must be ready. `inner_timeout` is its own limit for one attempt.
     pub(super) fn send(
         &mut self,
         parts: Parts,
         body: Replay,
+        inner_timeout: Option<Duration>,
     ) -> BoxFuture<Result<Response<GuardedBody<Out>>, ClientError>> {
         let ReplayLayer { layer, wrap, is_idempotent, .. } = &self.layer;
         let is_idempotent = proof::is_idempotent(&parts.method, &parts.headers) || is_idempotent(&parts);
         let is_grpc = proof::is_grpc(&parts.headers);
-        let deadline = proof::grpc_deadline(TokioClock::new().now(), &parts.headers).unwrap_or_default();
+        let mut limit = proof::grpc_timeout(&parts.headers);
+        let inner_timeout = inner_timeout.filter(|timeout| *timeout > ATTEMPT_TIMEOUT);
+        let without_timeouts =
+            layer.without_timeouts.as_ref().filter(|_| is_grpc || limit.or(inner_timeout).is_some());
+        if without_timeouts.is_some() {
+            limit = limit.or(inner_timeout.map(|timeout| timeout.max(TIMEOUT)));
+        }
+        let deadline = limit.map(|limit| Deadline::after(TokioClock::new().now(), limit)).unwrap_or_default();
         let context = move |_: Time, _: &Request<Replay>| (Caller::default(), deadline);
-        let clone = self.inner.clone();
-        let attempts = Attempts { inner: std::mem::replace(&mut self.inner, clone), wrap: *wrap, deadline };
-        let layer = layer.pipeline(is_idempotent).judged(ByAttempt(body.clone())).with_context(context);
+        let (clone, route) = (self.inner.clone(), Route::default());
+        let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
+        let inner = Routed { inner: std::mem::replace(&mut self.inner, clone), route };
+        let attempts =
+            Attempts { inner, wrap: *wrap, deadline, checks_liveness: is_grpc && without_timeouts.is_some() };
+        let layer = without_timeouts
+            .unwrap_or(&layer.pipelines)
+            .get(is_idempotent)
+            .judged(judge)
+            .with_context(context);
         let call = layer.until_body_ends().layer(attempts).call(Request::from_parts(parts, body));
         Box::pin(async move { call.await.map_err(|error| explain(error, is_grpc)) })
     }
@@ -100,7 +123,7 @@ where
 
     fn call(&mut self, request: Request<In>) -> Self::Future {
         let (parts, body) = request.into_parts();
-        self.send(parts, Replay::new(body, self.layer.limit))
+        self.send(parts, Replay::new(body, self.layer.limit), None)
     }
 }
 
@@ -123,10 +146,12 @@ fn explain(error: CallError<Failed>, is_grpc: bool) -> ClientError {
 
 /// Gives each attempt its body.
 struct Attempts<S, B> {
-    inner: S,
+    inner: Routed<S>,
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
+    /// Whether an attempt ends if its server stops answering, in place of a timeout.
+    checks_liveness: bool,
 }
 
 struct Failed {
@@ -134,9 +159,10 @@ struct Failed {
     failure: Failure,
 }
 
-impl<S, B, Out> Service<Request<Replay>> for Attempts<S, B>
+impl<S, B: 'static, Out> Service<Request<Replay>> for Attempts<S, B>
 where
     S: Service<Request<B>, Response = Response<Out>, Error: Into<BoxError>, Future: Send + 'static>,
+    S: Clone + Send + 'static,
 {
     type Response = Response<Out>;
     type Error = Failed;
@@ -144,52 +170,75 @@ where
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failed>> {
         let failure = Failure::new(Outcome::NotDone);
-        self.inner.poll_ready(cx).map_err(|error| Failed { error: error.into(), failure })
+        self.inner.poll_ready(cx).map_err(|error| Failed { error, failure })
     }
 
     fn call(&mut self, request: Request<Replay>) -> Self::Future {
-        let (mut parts, replay) = request.into_parts();
-        let (body, mut upload) = replay.start();
+        let (parts, replay) = request.into_parts();
         let clock = TokioClock::new();
-        let (start, deadline) = (clock.now(), self.deadline);
-        proof::update_grpc_timeout(start, deadline, &mut parts.headers);
-        let response = self.inner.call(Request::from_parts(parts, (self.wrap)(body)));
+        let (start, deadline, wrap) = (clock.now(), self.deadline, self.wrap);
+        let uri = self.checks_liveness.then(|| parts.uri.clone());
+        let (request, mut upload) = replay.request(parts, deadline.left(start));
+        let response = self.inner.call(request.map(wrap));
+        let same_server = |uri| {
+            (uri, Routed { inner: self.inner.inner.clone(), route: self.inner.route.to_same_backend() })
+        };
+        let server = uri.map(same_server);
         Box::pin(async move {
-            let result = response.await.map_err(Into::into);
+            let mut frozen = pin!(async move {
+                let Some((uri, server)) = server else { return std::future::pending().await };
+                until_unresponsive(&uri, &replay, move |check| is_answered(server.clone(), check, wrap))
+                    .await;
+            });
+            let mut response = pin!(response);
+            let result = poll_fn(|cx| match response.as_mut().poll(cx) {
+                Poll::Pending => frozen.as_mut().poll(cx).map(|()| None),
+                ready => ready.map(Some),
+            });
             // tonic's channel and server time the call too, and report the expiry as `CANCELLED`.
-            if deadline.is_past(clock.now()) {
+            let Some(result) = result.await.filter(|_| !deadline.is_past(clock.now())) else {
                 return Err(Failed {
                     error: timed_out(clock.now().since(start)),
                     failure: Failure::timeout(),
                 });
-            }
-            match result {
-                Ok(response) => {
-                    upload.answered();
-                    Ok(response)
-                }
-                Err(error) => {
-                    let outcome =
-                        if upload.was_not_sent(&*error) { Outcome::NotDone } else { Outcome::Unknown };
-                    Err(Failed { error, failure: Failure::new(outcome) })
-                }
-            }
+            };
+            let response = result.map_err(|error| Failed { failure: upload.classify(&*error), error })?;
+            upload.answered();
+            Ok(response)
         })
     }
 }
 
+async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(
+    mut server: Routed<S>,
+    request: Request<ReplayBody>,
+    wrap: fn(ReplayBody) -> B,
+) -> bool {
+    if poll_fn(|cx| server.poll_ready(cx)).await.is_err() {
+        return false;
+    }
+    let response = server.call(request.map(wrap));
+    response.await.is_ok()
+}
+
 #[derive(Clone)]
-struct ByAttempt(Replay);
+struct ByAttempt {
+    body: Replay,
+    route: Route,
+    classify: Classifier,
+}
 
 impl<B> Judge<Response<B>, Failed> for ByAttempt {
     fn judge(&self, result: &Result<Response<B>, Failed>) -> Verdict {
         let verdict = match result {
-            Ok(_) => ByStatus.judge(result),
-            Err(_) if self.0.has_failed() => Verdict::Neither,
-            Err(failed) => Verdict::Failure(failed.failure),
+            Ok(response) => (self.classify)(response.status(), response.headers()),
+            Err(_) if self.body.has_failed() => Verdict::Neither,
+            Err(failed) => {
+                Verdict::Failure(failed.failure.with_untried_backend(self.route.lock().has_untried))
+            }
         };
         match verdict {
-            Verdict::Failure(failure) if !self.0.is_replayable() => {
+            Verdict::Failure(failure) if !self.body.is_replayable() => {
                 Verdict::Failure(failure.made_permanent())
             }
             verdict => verdict,
