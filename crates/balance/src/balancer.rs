@@ -350,6 +350,22 @@ impl<T> Balancer<T> {
         self.shared.published.clone().notified_owned()
     }
 
+    #[cfg(feature = "http")]
+    pub(crate) fn random(&self) -> u64 {
+        self.shared.random.next()
+    }
+
+    /// Picks one backend, whatever its health.
+    pub(crate) fn pick_by_id(&self, id: quorate_resilience::NodeId) -> Result<Pick<T>, NoBackend> {
+        let routes = self.shared.routes.load();
+        let member = routes.tiers.iter().chain(&routes.last_resort).find_map(|tier| tier.member(id));
+        member.and_then(|member| Pick::start(&member.slot, None)).ok_or(NoBackend::Unavailable)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.shared.routes.load().backends
+    }
+
     pub(crate) fn is_usable(&self, pick: &Pick<T>) -> bool {
         self.shared.routes.load().tiers.iter().any(|tier| tier.member(pick.slot.id).is_some())
     }

@@ -25,6 +25,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use http::header::HOST;
 use http::{Request, Response};
 use http_body::Body;
 use quorate_driver::handle::{Events, Handle, Stop, Unhealthy, Watch};
@@ -37,7 +38,7 @@ pub use {http, hyper_util};
 
 pub use self::body::ResponseBody;
 pub use self::builder::Builder;
-use self::call::{Call, Shared};
+use self::call::Shared;
 pub use self::config::ClientConfig;
 pub use self::endpoint::Endpoint;
 pub use self::transport::Connector;
@@ -95,7 +96,32 @@ impl Client {
         B: Body<Error: Into<BoxError>> + Send + 'static,
     {
         let (head, body) = request.into_parts();
-        Box::pin(Call::new(self.0.clone(), head, Replay::new(body, self.0.config.replay_limit), None).run())
+        Box::pin(self.0.clone().send(head, Replay::new(body, self.0.dialer.config.replay_limit), None))
+    }
+
+    /// Sends a request that a server has received, as a proxy does.
+    ///
+    /// The caller's scheme and host do not reach the backend's connection. The request gets those of the
+    /// [`origin`](Builder::origin), or the backend's address, and `X-Forwarded-Host` has the caller's host.
+    ///
+    /// # Errors
+    ///
+    /// As for [`send`](Self::send).
+    pub fn forward<B>(
+        &self,
+        mut request: Request<B>,
+    ) -> BoxFuture<Result<Response<ResponseBody>, ClientError>>
+    where
+        B: Body<Error: Into<BoxError>> + Send + 'static,
+    {
+        let authority = request.uri().authority().and_then(|authority| authority.as_str().try_into().ok());
+        *request.uri_mut() = endpoint::path_of(request.uri());
+        let headers = request.headers_mut();
+        headers.remove(endpoint::X_FORWARDED_HOST);
+        if let Some(host) = authority.or(headers.remove(HOST)) {
+            headers.insert(endpoint::X_FORWARDED_HOST, host);
+        }
+        self.send(request)
     }
 
     /// Sends a reqwest request. Its own timeout covers all attempts and the response body.
@@ -108,14 +134,14 @@ impl Client {
     #[cfg(feature = "reqwest")]
     pub fn execute(&self, request: reqwest::Request) -> BoxFuture<Result<reqwest::Response, ClientError>> {
         let (url, limit) = (request.url().clone(), request.timeout().copied());
-        let call = internal::from_reqwest(request, self.0.config.replay_limit)
-            .map(|(head, body)| Call::new(self.0.clone(), head, body, limit));
-        Box::pin(async move { Ok(internal::to_reqwest(call?.run().await?.map(reqwest::Body::wrap), url)) })
+        let call = internal::from_reqwest(request, self.0.dialer.config.replay_limit)
+            .map(|(head, body)| self.0.clone().send(head, body, limit));
+        Box::pin(async move { Ok(internal::to_reqwest(call?.await?.map(reqwest::Body::wrap), url)) })
     }
 
     /// The balancer, to read the backends' [`status`](Balancer::status) or to [`drain`](Balancer::drain) one.
     pub fn balancer(&self) -> &Balancer<Endpoint> {
-        &self.0.balancer
+        self.0.retrier.balancer()
     }
 }
 
@@ -184,6 +210,6 @@ fn trailers_only(error: ClientError) -> Result<Response<ResponseBody>, ClientErr
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Client").field(&self.0.balancer).finish()
+        f.debug_tuple("Client").field(self.balancer()).finish()
     }
 }

@@ -22,6 +22,8 @@ pub mod manual;
 mod pick;
 mod registry;
 mod results;
+#[cfg(feature = "http")]
+pub mod retry;
 mod routes;
 mod schedule;
 #[cfg(feature = "tower")]

@@ -69,6 +69,8 @@ pub(crate) struct Slot<T> {
     pub(crate) name: String,
     pub(crate) idle: Notify,
     pub(crate) shared: Weak<Shared<T>>,
+    #[cfg(feature = "http")]
+    pub(crate) trouble: std::sync::Mutex<crate::retry::Trouble>,
 }
 
 impl<T> Pick<T> {
@@ -129,11 +131,29 @@ impl<T> Pick<T> {
         self.slot.is_suspected_beyond(Suspicion::ErrorProne)
     }
 
-    /// Notes an error that ejects nothing, so that the backend does not attract requests by answering them early.
-    #[cfg(feature = "client")]
-    pub(crate) fn note_error(&self) {
+    /// Declares that the request now waits only for the backend (feature `tower`).
+    ///
+    /// Dropping the guard without a result then counts towards [`Config::silence_max`](crate::Config::silence_max), so a
+    /// frozen backend is ejected even if each caller gives up before your timeout.
+    #[cfg(feature = "tower")]
+    pub fn awaiting_response(&mut self) {
+        let _ = self.track::<()>(std::task::Poll::Pending);
+    }
+
+    /// Records an error that the request may have caused. It counts as a failure once other backends do much better.
+    #[cfg(feature = "http")]
+    pub(crate) fn error(&mut self) {
+        if let (true, Some(shared)) = (self.record(Ending::Failure), self.slot.shared.upgrade()) {
+            shared.record_error(&self.slot);
+        }
+    }
+
+    /// Notes a rejection that ejects nothing, so that the backend does not attract requests by answering them early.
+    #[cfg(feature = "http")]
+    pub(crate) fn note_rejection(&mut self) {
+        let _ = self.track(std::task::Poll::Ready(()));
         if let Some(shared) = self.slot.shared.upgrade() {
-            shared.registry().record_error(shared.clock.now(), &self.slot, &shared.config);
+            shared.registry().record_rejection(shared.clock.now(), &self.slot, &shared.config);
         }
     }
 

@@ -114,15 +114,39 @@ impl<T> Registry<T> {
         entry.judge(config) || self.health.is_suspected(slot.id) != was_suspected
     }
 
-    /// Records an error that the request may have caused. It cannot change the routes.
-    #[cfg(feature = "client")]
-    pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) {
-        let Some(entry) = entry_of(&mut self.entries, slot) else { return };
+    /// Records an error that the request may have caused. Returns how many failures to record for it and earlier ones.
+    ///
+    /// A URL that fails everywhere gives all backends similar failure rates, and so ejects none.
+    #[cfg(feature = "http")]
+    pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<u32> {
+        let results = self.record_rejection(now, slot, config)?;
+        let (since, errors) = results.errors.get_or_insert((now, 0));
+        *errors = errors.saturating_add(1);
+        let (since, needed, rate) = (*since, *errors >= config.outliers.consecutive, results.failure_rate);
+        let is_much_better =
+            |other: &Entry<T>| 4.0 * other.results.failure_rate < rate && other.has_answered_since(since);
+        if !needed || !self.entries.values().any(is_much_better) {
+            return None;
+        }
+        entry_of(&mut self.entries, slot)?.results.errors = None;
+        Some(config.outliers.consecutive.max(1))
+    }
+
+    /// Records an error that is no reason for an ejection. It cannot change the routes.
+    #[cfg(feature = "http")]
+    pub(crate) fn record_rejection(
+        &mut self,
+        now: Time,
+        slot: &Arc<Slot<T>>,
+        config: &Config,
+    ) -> Option<&mut Results> {
+        let entry = entry_of(&mut self.entries, slot)?;
         entry.report_successes(&mut self.health, now, config);
         entry.results.erred();
         if entry.results.is_error_prone() {
             slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
         }
+        Some(&mut entry.results)
     }
 
     /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.

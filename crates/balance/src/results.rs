@@ -18,7 +18,9 @@ pub(crate) enum Suspicion {
 pub(crate) struct Results {
     pub(crate) failures_in_a_row: u32,
     /// A moving average over requests.
-    failure_rate: f32,
+    pub(crate) failure_rate: f32,
+    /// The errors since the last success that are not counted as failures yet: the time of the first, and their number.
+    pub(crate) errors: Option<(Time, u32)>,
     /// When an answer was last reported, which is up to one report after it arrived.
     pub(crate) answered_at: Time,
     silence: Option<Silence>,
@@ -39,7 +41,7 @@ impl Results {
     pub(crate) fn answered(&mut self, now: Time, successes: u32) {
         (self.answered_at, self.silence) = (now, None);
         if successes > 0 {
-            self.failures_in_a_row = 0;
+            (self.failures_in_a_row, self.errors) = (0, None);
             self.failure_rate *= KEPT.powf(successes as f32);
         }
     }
@@ -70,7 +72,7 @@ impl Results {
 
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
-        (self.failures_in_a_row, self.silence) = (0, None);
+        (self.failures_in_a_row, self.errors, self.silence) = (0, None, None);
     }
 
     pub(crate) fn is_error_prone(&self) -> bool {

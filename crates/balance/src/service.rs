@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use arc_swap::{ArcSwap, Cache};
 use pin_project_lite::pin_project;
+use quorate_resilience::route::Route;
 use quorate_ring::KeyHash;
 use tower_service::Service;
 
@@ -117,6 +118,8 @@ impl<S: Service<R>, R> Balance<S, R> {
 
     /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
     ///
+    /// `ClientLayer` of `quorate-resilience` needs this only if a `Buffer` or another task is between it and this service.
+    ///
     /// The attempts must share the set, for example as an `Arc<Mutex<Tried>>` in the extensions of an HTTP request. Once
     /// each usable backend has been tried, the set is cleared for another round.
     #[must_use]
@@ -152,12 +155,28 @@ impl<S: Service<R>, R> Balance<S, R> {
 
     #[inline]
     fn pick(&mut self, request: &R) -> Result<Pick<S>, NoBackend> {
+        if let Some(route) = Route::take() {
+            return self.pick_for_retry_layer(request, &route);
+        }
         if let Some(routes) = &mut self.routes {
             if let Some(pick) = self.balancer.choose_from(routes.load(), &tried::NONE)? {
                 return Ok(pick);
             }
         }
         self.pick_uncached(request)
+    }
+
+    #[inline(never)]
+    fn pick_for_retry_layer(&mut self, request: &R, route: &Route) -> Result<Pick<S>, NoBackend> {
+        let mut backends = route.lock();
+        if let Some(id) = backends.required {
+            return self.balancer.pick_by_id(id);
+        }
+        let mut tried = self.history(request);
+        backends.tried.iter().for_each(|id| tried.insert(*id));
+        let untried = self.balancer.choose(&tried);
+        backends.has_untried = untried.is_ok() && tried.len() + 1 < self.balancer.len();
+        untried.or_else(|_| self.pick_uncached(request)).inspect(|pick| backends.tried.push(pick.slot.id))
     }
 
     #[inline(never)]

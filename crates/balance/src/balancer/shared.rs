@@ -103,6 +103,8 @@ impl<T> Shared<T> {
             value: connect(address),
             clock: self.clock,
             idle: Notify::new(),
+            #[cfg(feature = "http")]
+            trouble: Mutex::default(),
             shared: Arc::downgrade(self),
         });
         self.apply(&mut registry);
@@ -127,6 +129,13 @@ impl<T> Shared<T> {
             // Look for another backend's success now, rather than at the next report.
             self.wake.notify_one();
         }
+    }
+
+    /// Records an error that the request may have caused.
+    #[cfg(feature = "http")]
+    pub(crate) fn record_error(&self, slot: &Arc<Slot<T>>) {
+        let failures = self.registry().record_error(self.clock.now(), slot, &self.config);
+        (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
     }
 
     /// Records that the caller gave up on a request that had waited since `sent`.

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
 use quorate_resilience::Outcome;
 use quorate_resilience::http_middleware::internal::{Summary, Upload, timed_out};
@@ -18,6 +19,7 @@ use super::transport::Incoming;
 use super::{BoxError, ClientError, Endpoint};
 use crate::Pick;
 use crate::balancer::lock;
+use crate::retry::Classifier;
 
 /// The body of a [`Client`](super::Client)'s response. The request is in flight until the body ends or is dropped.
 ///
@@ -43,6 +45,7 @@ pub(super) struct Terms {
     pub(super) upload: Upload,
     pub(super) attempts: u32,
     pub(super) is_grpc: bool,
+    pub(super) classify: Classifier,
 }
 
 /// Why a body ended early.
@@ -70,10 +73,6 @@ impl ResponseBody {
         Ok(())
     }
 
-    pub(super) fn into_pick(self) -> Option<Pick<Endpoint>> {
-        self.open.map(|open| open.pick)
-    }
-
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
         let Some(open) = &mut self.open else { return Poll::Ready(None) };
         let next = ready!(open.poll_frame(cx));
@@ -94,26 +93,50 @@ impl Open {
         let broken = match Pin::new(self.incoming()).poll_frame(cx) {
             Poll::Ready(Some(Err(error))) => Broken { error, is_timeout: false },
             Poll::Ready(next) => {
+                let frame = next.and_then(Result::ok);
+                if let Some(trailers) =
+                    frame.as_ref().and_then(Frame::trailers_ref).filter(|_| self.terms.is_grpc)
+                {
+                    self.record_trailers(trailers);
+                }
                 self.wait = None;
-                return Poll::Ready(next.and_then(Result::ok).map(Ok));
+                return Poll::Ready(frame.map(Ok));
             }
             Poll::Pending => Broken { error: timed_out(ready!(self.poll_timeout(cx))), is_timeout: true },
         };
-        // A deadline is the usual end of a long stream, and the server may be the first to act on it.
-        let is_expired = self.terms.deadline.is_some_and(|deadline| deadline <= Instant::now());
+        let is_expired = self.is_expired();
         if !is_expired && !self.terms.upload.has_failed() {
-            self.pick.note_failure(broken.is_timeout);
-            self.pick.failure();
+            self.pick.record_failure(broken.is_timeout);
         }
         Poll::Ready(Some(Err(Broken { is_timeout: broken.is_timeout || is_expired, ..broken })))
+    }
+
+    /// A deadline is the usual end of a long stream, and the server may be the first to act on it.
+    fn is_expired(&self) -> bool {
+        self.terms.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+
+    fn record_trailers(&mut self, trailers: &http::HeaderMap) {
+        if !self.is_expired() {
+            self.pick.record_verdict(
+                (self.terms.classify)(StatusCode::OK, trailers),
+                StatusCode::OK,
+                trailers,
+            );
+        }
     }
 
     /// Returns how long the wait has lasted, once that is too long.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Duration> {
         if self.wait.is_none() {
             let now = Instant::now();
-            let end =
-                self.terms.idle_timeout.map(|limit| now + limit).into_iter().chain(self.terms.deadline).min();
+            let end = self
+                .terms
+                .idle_timeout
+                .and_then(|limit| now.checked_add(limit))
+                .into_iter()
+                .chain(self.terms.deadline)
+                .min();
             self.wait = end.map(|end| (now, Box::pin(sleep_until(end))));
         }
         let Some((start, timer)) = &mut self.wait else { return Poll::Pending };

@@ -1,7 +1,6 @@
 use std::fmt::{self, Display};
-use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use http_body::Body;
 use hyper_util::client::legacy::connect::Connection;
-use quorate_resilience::{RetryBudget, RetryConfig, RetryPolicy, Rng};
+use quorate_resilience::http_middleware::ByStatus;
 use quorate_ring::KeyHash;
 use tower_service::Service;
 
@@ -22,6 +21,7 @@ use super::health::HealthCheck;
 use super::transport::{Connect, Transport};
 use super::{BoxError, Client, ClientConfig, Connector, Endpoint, ReplayBody};
 use crate::handle::{Handle, Stop};
+use crate::retry::{Classifier, Retrier};
 use crate::{Backend, Balancer, Error};
 
 /// Configures a [`Client`]. [`backends`](Self::backends) or [`follow`](Self::follow) creates it.
@@ -31,6 +31,7 @@ pub struct Builder {
     origin: Option<String>,
     health_check: Option<Result<HealthCheck, Error>>,
     is_idempotent: fn(&Parts) -> bool,
+    classify: Classifier,
     key: fn(&Parts) -> Option<KeyHash>,
     connect: Connect,
     kind: Kind,
@@ -43,7 +44,9 @@ enum Kind {
     Plain,
     Tls,
     Custom,
-    Reqwest,
+    /// With the client's own timeout.
+    #[cfg_attr(not(feature = "reqwest"), expect(dead_code))]
+    Reqwest(Option<Duration>),
 }
 
 impl Builder {
@@ -53,19 +56,23 @@ impl Builder {
     }
 
     /// Sets [`ClientConfig::timeout`], the limit for all attempts.
+    ///
+    /// One attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.config.timeout = timeout;
+        (self.config.timeout, self.config.chosen.timeout) = (timeout, true);
         self
     }
 
     /// Sets [`ClientConfig::attempt_timeout`], the limit for a backend's silence.
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.config.attempt_timeout = timeout;
+        (self.config.attempt_timeout, self.config.chosen.attempt_timeout) = (timeout, true);
         self
     }
 
     /// Sets the scheme and host of requests and health checks whose URI is only a path, such as
     /// `https://orders.example.com`. The host is the name for the `Host` header and for TLS, and is not resolved.
+    ///
+    /// An https origin also replaces the scheme and host of an http URI, so no request goes out in plain text.
     pub fn origin(self, origin: &str) -> Self {
         Self { origin: Some(origin.to_owned()), ..self }
     }
@@ -82,6 +89,8 @@ impl Builder {
     }
 
     /// Checks each backend with `grpc.health.v1.Health/Check`. An empty `service` asks about the whole server.
+    ///
+    /// A server without the health service passes.
     pub fn grpc_health_check(self, service: &str) -> Self {
         Self { health_check: Some(HealthCheck::grpc(service)), ..self }
     }
@@ -91,6 +100,11 @@ impl Builder {
     /// GET, HEAD, OPTIONS, TRACE, PUT and DELETE are, and so is a request with an `Idempotency-Key` header.
     pub fn idempotent_if(self, is_idempotent: fn(&Parts) -> bool) -> Self {
         Self { is_idempotent, ..self }
+    }
+
+    /// Replaces the [`Classifier`], which decides which responses are retried and count against their backend.
+    pub fn classify_with(self, classify: Classifier) -> Self {
+        Self { classify, ..self }
     }
 
     /// Sets how to find a request's session key, for [`Policy::Affinity`](crate::Policy::Affinity).
@@ -126,11 +140,12 @@ impl Builder {
     /// Sends requests through a reqwest client, with its TLS settings, proxies, default headers and redirects.
     ///
     /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request has one, for
-    /// the `Host` header.
+    /// the `Host` header. With an https [`origin`](Self::origin), a request for an http URL fails.
     #[cfg(feature = "reqwest")]
     pub fn reqwest(self, client: super::reqwest::Client) -> Self {
-        let service = quorate_resilience::http_middleware::internal::Reqwest(client);
-        Self { kind: Kind::Reqwest, ..self.transport(move |_| service.clone()) }
+        use quorate_resilience::http_middleware::internal;
+        let (kind, service) = (Kind::Reqwest(internal::client_timeout(&client)), internal::Reqwest(client));
+        Self { kind, ..self.transport(move |_| service.clone()) }
     }
 
     /// Creates a client for a fixed list of `host:port` addresses, or [`Backend`]s of them.
@@ -207,8 +222,19 @@ impl Builder {
     }
 
     fn build(self, is_starting: Arc<AtomicBool>) -> Result<(Client, impl Fn(Authority) -> Endpoint), Error> {
-        let Self { config, origin, health_check, is_idempotent, key, connect, kind, is_http2_only } = self;
+        let Self {
+            mut config,
+            origin,
+            health_check,
+            is_idempotent,
+            classify,
+            key,
+            connect,
+            kind,
+            is_http2_only,
+        } = self;
         config.check()?;
+        config.yield_defaults(if let Kind::Reqwest(timeout) = kind { timeout } else { None });
         let (scheme, name) = match origin {
             Some(origin) => parse_origin(&origin).map(|(scheme, name)| (scheme, Some(name)))?,
             None => (if kind == Kind::Tls { Scheme::HTTPS } else { Scheme::HTTP }, None),
@@ -228,22 +254,11 @@ impl Builder {
             }
             None => Balancer::new(config.balancer.clone())?,
         };
-        let retry = RetryConfig { attempts: config.attempts, total: Duration::MAX, ..RetryConfig::default() };
-        #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
-        let seed = config.balancer.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
-        let shared = Shared {
-            balancer,
-            policy: RetryPolicy::new(retry).map_err(Error::from_health)?.idempotent(),
-            budget: RetryBudget::new(config.budget).map_err(Error::from_health)?,
-            config: config.clone(),
-            rng: Mutex::new(Rng::from_seed(seed)),
-            is_idempotent,
-            key,
-            has_tls: kind != Kind::Plain,
-            is_http2_only,
-            is_starting,
-        };
-        let dialer = Arc::new(Dialer { connect, config, scheme, name, routes_by_uri: kind == Kind::Reqwest });
+        let retrier = Retrier::new(balancer, config.attempts, config.budget)?.classify_with(classify);
+        let (has_tls, is_reqwest) = (kind != Kind::Plain, matches!(kind, Kind::Reqwest(_)));
+        let dialer = Arc::new(Dialer { connect, config, scheme, name, has_tls, is_reqwest });
+        let shared =
+            Shared { retrier, dialer: dialer.clone(), is_idempotent, key, is_http2_only, is_starting };
         Ok((Client(Arc::new(shared)), move |address| Endpoint::new(address, dialer.clone())))
     }
 }
@@ -278,6 +293,7 @@ impl Default for Builder {
             origin: None,
             health_check: None,
             is_idempotent: |_| false,
+            classify: ByStatus::classify,
             key: |_| None,
             connect: Arc::new(|address, config| Transport::from_connector(Connector::new(address), config)),
             kind: Kind::Plain,

@@ -2,39 +2,41 @@ use std::time::Duration;
 
 use quorate_driver::{Checkable, InvalidConfig};
 use quorate_resilience::BudgetConfig;
-#[cfg(feature = "serde")]
-use quorate_resilience::deserialize_duration;
 
 use crate::{Config, Error, Policy};
 
 /// Configuration for a [`Client`](super::Client). A [`Policy`] or [`Config`] converts into one with the other defaults.
 ///
 /// With serde, each field is optional, unknown fields are errors, and durations are text such as `"250ms"`.
+///
+/// The default of one timeout never cuts a request short of a limit that you chose. Assigning a field its default value
+/// is no choice; use a file or the [builder](super::Builder::attempt_timeout) for that.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(default, deny_unknown_fields))]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(from = "file::File"))]
 #[non_exhaustive]
 pub struct ClientConfig {
     /// The policy, outlier detection and the timing of health checks.
     pub balancer: Config,
-    /// Maximum attempts including the first, at least 1. Default: 3.
+    /// Maximum attempts including the first, at least 1. Leaving an unreachable backend for an untried one uses none. Default: 3.
     pub attempts: u32,
     /// Time for all attempts to get a response head, 1 ms to 1 day. It starts again with each frame of a streamed request
-    /// body. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "deserialize_duration"))]
+    /// body. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s, or
+    /// `attempt_timeout` if that is longer, and none for gRPC.
     pub timeout: Duration,
     /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. A
     /// shorter one leaves a frozen backend sooner, but also a slow one. It does not end a gRPC call that has a deadline and
-    /// cannot be retried. Default: 10 s.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "deserialize_duration"))]
+    /// cannot be retried. Default: 10 s, or a longer timeout of yours. A gRPC call waits while its server answers health checks.
     pub attempt_timeout: Duration,
     /// Time to resolve, connect and finish the TLS handshake, 1 ms to 1 day. At most half of `attempt_timeout` is used.
     /// Your own transport has its own setting. Default: 3 s.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "deserialize_duration"))]
     pub connect_timeout: Duration,
     /// How long a response body of unknown length may be silent, up to 1 day. Default: zero, which allows any pause, as
     /// event streams need.
-    #[cfg_attr(feature = "serde", serde(deserialize_with = "deserialize_duration"))]
     pub stream_idle_timeout: Duration,
+    /// How long an HTTP/2 connection with open streams may be silent before a ping, up to 1 day. Its streams fail unless
+    /// the server answers within this time or 20 s, whichever is shorter. Zero sends no pings. Your own transport has its
+    /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
+    pub keepalive_interval: Duration,
     /// The retry budget. A retry on an untried backend whose latest attempt did not fail is free, so the budget limits the
     /// load on failing backends but does not stop failover.
     pub budget: BudgetConfig,
@@ -43,7 +45,23 @@ pub struct ClientConfig {
     /// An idempotent request's response of at most this `Content-Length` is read before it is returned, so that a
     /// truncated one is retried. Default: 64 KiB.
     pub response_buffer: usize,
+    pub(super) chosen: Chosen,
 }
+
+/// The timeouts that the user has set. It does not make configs unequal.
+#[derive(Clone, Copy, Eq, Debug, Default)]
+pub(super) struct Chosen {
+    pub(super) timeout: bool,
+    pub(super) attempt_timeout: bool,
+}
+
+impl PartialEq for Chosen {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl ClientConfig {
     /// Validates the configuration.
@@ -52,14 +70,15 @@ impl ClientConfig {
     ///
     /// Returns [`Error::Config`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), Error> {
-        let (tick, day) = (Duration::from_millis(1), Duration::from_secs(24 * 3600));
+        let tick = Duration::from_millis(1);
         for (field, value, least, range) in [
             ("timeout", self.timeout, tick, "1 ms to a day"),
             ("attempt_timeout", self.attempt_timeout, tick, "1 ms to a day"),
             ("connect_timeout", self.connect_timeout, tick, "1 ms to a day"),
             ("stream_idle_timeout", self.stream_idle_timeout, Duration::ZERO, "at most a day"),
+            ("keepalive_interval", self.keepalive_interval, Duration::ZERO, "at most a day"),
         ] {
-            if !(least..=day).contains(&value) {
+            if !(least..=DAY).contains(&value) {
                 return Err(Error::Config { field, range, value: format!("{value:?}") });
             }
         }
@@ -68,6 +87,20 @@ impl ClientConfig {
         }
         self.budget.check().map_err(Error::from_health)?;
         self.balancer.check()
+    }
+
+    /// Raises the default timeouts to the user's. `of_transport` is the transport's own limit for an attempt.
+    pub(super) fn yield_defaults(&mut self, of_transport: Option<Duration>) {
+        let default = Self::default();
+        self.chosen.timeout |= self.timeout != default.timeout;
+        self.chosen.attempt_timeout |= self.attempt_timeout != default.attempt_timeout;
+        if !self.chosen.attempt_timeout {
+            let limit = self.chosen.timeout.then_some(self.timeout).max(of_transport).unwrap_or_default();
+            self.attempt_timeout = limit.clamp(self.attempt_timeout, DAY);
+        }
+        if !self.chosen.timeout {
+            self.timeout = self.timeout.max(self.attempt_timeout);
+        }
     }
 }
 
@@ -102,9 +135,66 @@ impl From<Config> for ClientConfig {
             attempt_timeout: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(3),
             stream_idle_timeout: Duration::ZERO,
+            keepalive_interval: Duration::from_secs(300),
             budget: BudgetConfig::default(),
             replay_limit: 1 << 20,
             response_buffer: 64 << 10,
+            chosen: Chosen::default(),
+        }
+    }
+}
+
+#[cfg(feature = "serde")]
+mod file {
+    use quorate_resilience::deserialize_duration;
+    use serde::{Deserialize, Deserializer};
+
+    use super::{BudgetConfig, Chosen, ClientConfig, Config, Duration};
+
+    /// The fields that a file sets.
+    #[derive(Default, Deserialize)]
+    #[serde(default, deny_unknown_fields, rename = "ClientConfig")]
+    pub(super) struct File {
+        balancer: Config,
+        attempts: Option<u32>,
+        #[serde(deserialize_with = "duration")]
+        timeout: Option<Duration>,
+        #[serde(deserialize_with = "duration")]
+        attempt_timeout: Option<Duration>,
+        #[serde(deserialize_with = "duration")]
+        connect_timeout: Option<Duration>,
+        #[serde(deserialize_with = "duration")]
+        stream_idle_timeout: Option<Duration>,
+        #[serde(deserialize_with = "duration")]
+        keepalive_interval: Option<Duration>,
+        budget: BudgetConfig,
+        replay_limit: Option<usize>,
+        response_buffer: Option<usize>,
+    }
+
+    fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+        deserialize_duration(deserializer).map(Some)
+    }
+
+    impl From<File> for ClientConfig {
+        fn from(file: File) -> Self {
+            let default = Self::default();
+            Self {
+                balancer: file.balancer,
+                attempts: file.attempts.unwrap_or(default.attempts),
+                timeout: file.timeout.unwrap_or(default.timeout),
+                attempt_timeout: file.attempt_timeout.unwrap_or(default.attempt_timeout),
+                connect_timeout: file.connect_timeout.unwrap_or(default.connect_timeout),
+                stream_idle_timeout: file.stream_idle_timeout.unwrap_or(default.stream_idle_timeout),
+                keepalive_interval: file.keepalive_interval.unwrap_or(default.keepalive_interval),
+                budget: file.budget,
+                replay_limit: file.replay_limit.unwrap_or(default.replay_limit),
+                response_buffer: file.response_buffer.unwrap_or(default.response_buffer),
+                chosen: Chosen {
+                    timeout: file.timeout.is_some(),
+                    attempt_timeout: file.attempt_timeout.is_some(),
+                },
+            }
         }
     }
 }

@@ -3,18 +3,21 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use http::header::{CONNECTION, HOST};
+use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Extensions, Uri};
+use http::{Extensions, HeaderName, HeaderValue, Request, Response, Uri, Version};
 use hyper_util::client::legacy::{self, connect::HttpInfo};
 use quorate_resilience::http_middleware::internal::causes;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-use super::ClientConfig;
 use super::transport::{Connect, Transport};
+use super::{ClientConfig, ReplayBody};
 use crate::balancer::lock;
 
 /// A backend of a [`Client`](super::Client), with its connections.
@@ -27,16 +30,10 @@ struct State {
     transport: ArcSwap<Transport>,
     /// The local ports of connections that have carried a response. hyper does not say whether a connection was reused.
     used_ports: Mutex<BTreeSet<u16>>,
-    trouble: Mutex<Trouble>,
-}
-
-/// What has gone wrong since the backend's last good response.
-#[derive(Default)]
-struct Trouble {
-    since: Option<Instant>,
-    has_timed_out: bool,
-    /// How long callers have waited and then given up, since the last response of any kind.
-    abandoned: Duration,
+    /// How long callers have waited and then given up, since the last response.
+    abandoned: Mutex<Duration>,
+    /// Whether the latest response came over HTTP/2.
+    is_http2: AtomicBool,
 }
 
 /// How all backends are reached.
@@ -45,30 +42,75 @@ pub(super) struct Dialer {
     pub(super) config: ClientConfig,
     pub(super) scheme: Scheme,
     pub(super) name: Option<Authority>,
-    /// The transport connects to the URI's host, so that must be the backend's address.
-    pub(super) routes_by_uri: bool,
+    pub(super) has_tls: bool,
+    /// All backends share one reqwest client. It connects to the URI's host, and its pool cannot be replaced.
+    pub(super) is_reqwest: bool,
 }
 
+pub(super) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const USED_PORTS_MAX: usize = 1024;
-/// Trouble that lasts this long is not a burst.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// After this much abandoned waiting, a connection may be dead.
+const ABANDONED_MAX: Duration = Duration::from_secs(1);
+
+impl Dialer {
+    /// Makes sure that a request uses TLS if its URI or the origin asks for it.
+    pub(super) fn check_scheme(&self, uri: &mut Uri) -> Result<(), &'static str> {
+        if uri.scheme() == Some(&Scheme::HTTPS) {
+            return if self.has_tls {
+                Ok(())
+            } else {
+                Err("an https URI needs `Builder::tls`; in a proxy, use `Client::forward`")
+            };
+        }
+        if uri.scheme().is_some() && self.name.is_some() && self.scheme == Scheme::HTTPS {
+            if self.is_reqwest {
+                return Err(
+                    "the origin is https, but the URL is not; use `Builder::tls` instead of `Builder::reqwest` to verify the origin's name",
+                );
+            }
+            *uri = path_of(uri);
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn path_of(uri: &Uri) -> Uri {
+    uri.path_and_query().cloned().map(Uri::from).unwrap_or_default()
+}
 
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, trouble) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, trouble }))
+        let (used_ports, abandoned, is_http2) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, is_http2 }))
     }
 
     /// Completes a request's URI for this backend.
     pub(super) fn uri(&self, uri: &Uri) -> Uri {
         let State { address, dialer, .. } = &*self.0;
         let mut parts = uri.clone().into_parts();
-        let name = parts.authority.or_else(|| dialer.name.clone()).filter(|_| !dialer.routes_by_uri);
+        let name = parts.authority.or_else(|| dialer.name.clone()).filter(|_| !dialer.is_reqwest);
         parts.authority = Some(name.unwrap_or_else(|| address.clone()));
         parts.scheme.get_or_insert_with(|| dialer.scheme.clone());
         parts.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
         Uri::from_parts(parts).expect("it has all three parts")
+    }
+
+    /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1).
+    pub(super) fn address(&self, head: &mut Parts) {
+        head.uri = self.uri(&head.uri);
+        let is_http2 = head.version == Version::HTTP_2 || self.0.is_http2.load(Relaxed);
+        let Some((host, authority)) =
+            head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| is_http2)
+        else {
+            return;
+        };
+        if let Some(authority) =
+            HeaderValue::from_str(authority.as_str()).ok().filter(|authority| authority != *host)
+        {
+            let original = std::mem::replace(host, authority);
+            head.headers.entry(X_FORWARDED_HOST).or_insert(original);
+        }
     }
 
     pub(super) fn transport(&self) -> Arc<Transport> {
@@ -84,8 +126,10 @@ impl Endpoint {
     }
 
     /// Notes the connection that carried a response.
-    pub(super) fn note_connection(&self, response: &Extensions) {
-        let Some(port) = local_port(response) else { return };
+    pub(super) fn note_connection<B>(&self, response: &Response<B>) {
+        *lock(&self.0.abandoned) = Duration::ZERO;
+        self.0.is_http2.store(response.version() == Version::HTTP_2, Relaxed);
+        let Some(port) = local_port(response.extensions()) else { return };
         let mut ports = lock(&self.0.used_ports);
         if ports.len() >= USED_PORTS_MAX && !ports.contains(&port) {
             ports.clear();
@@ -104,38 +148,29 @@ impl Endpoint {
         local_port(&details).is_some_and(|port| lock(&self.0.used_ports).remove(&port))
     }
 
-    /// Whether the latest attempt failed.
-    pub(super) fn has_just_failed(&self) -> bool {
-        lock(&self.0.trouble).since.is_some()
-    }
-
-    /// Whether all attempts have failed for longer than a burst lasts.
-    pub(super) fn keeps_failing(&self) -> bool {
-        lock(&self.0.trouble).since.is_some_and(|since| since.elapsed() >= PATIENCE)
-    }
-
-    /// Whether the latest attempt timed out.
-    pub(super) fn seems_frozen(&self) -> bool {
-        lock(&self.0.trouble).has_timed_out
-    }
-
-    pub(super) fn note_success(&self) {
-        *lock(&self.0.trouble) = Trouble::default();
-    }
-
-    pub(super) fn note_failure(&self, has_timed_out: bool) {
-        let mut trouble = lock(&self.0.trouble);
-        let since = Some(trouble.since.unwrap_or_else(Instant::now));
-        *trouble = Trouble { since, has_timed_out, abandoned: Duration::ZERO };
+    /// Uses up the stale connections in reqwest's pool with `OPTIONS /`, so that they cost the request no attempts.
+    pub(super) async fn close_stale_connections(&self, uri: &Uri, deadline: Instant) {
+        let Dialer { config, is_reqwest, .. } = &*self.0.dialer;
+        let end = deadline.min(Instant::now() + config.connect_timeout);
+        let mut root = uri.clone().into_parts();
+        root.path_and_query = Some(PathAndQuery::from_static("/"));
+        let root = self.uri(&Uri::from_parts(root).unwrap_or_default());
+        let options = || Request::options(&root).header(CONNECTION, "close").body(ReplayBody::default());
+        while let (true, Ok(request)) = (*is_reqwest, options()) {
+            let result = timeout_at(end, self.transport().send(request)).await;
+            if !result.is_ok_and(|result| result.is_err_and(|error| self.is_stale(&*error))) {
+                return;
+            }
+        }
     }
 
     /// Replaces a transport that only callers' own timeouts have tested. Its HTTP/2 connection may be dead.
     pub(super) fn note_abandoned(&self, transport: &Arc<Transport>, waited: Duration) {
-        let mut trouble = lock(&self.0.trouble);
-        trouble.abandoned += waited;
-        if trouble.abandoned >= PATIENCE {
-            trouble.abandoned = Duration::ZERO;
-            drop(trouble);
+        let mut abandoned = lock(&self.0.abandoned);
+        *abandoned += waited;
+        if *abandoned >= ABANDONED_MAX {
+            *abandoned = Duration::ZERO;
+            drop(abandoned);
             self.reconnect(transport);
         }
     }

@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::{Request, Uri, Version};
+use http::{HeaderMap, Request, StatusCode, Uri, Version};
 use http_body::Body;
+use quorate_resilience::http_middleware::internal::grpc_health_check;
 
 use super::transport::Transport;
 use super::{BoxError, Endpoint, ReplayBody};
@@ -15,8 +15,8 @@ use crate::Error;
 #[derive(Clone)]
 pub(super) enum HealthCheck {
     Http(Uri),
-    /// The framed `grpc.health.v1.HealthCheckRequest`.
-    Grpc(Bytes),
+    /// The name of the service.
+    Grpc(Arc<str>),
 }
 
 /// Reconnects unless the check passes, because a timeout drops the check, and its connection may be dead.
@@ -35,12 +35,11 @@ impl HealthCheck {
     }
 
     pub(super) fn grpc(service: &str) -> Result<Self, Error> {
-        let Ok(length @ ..128) = u8::try_from(service.len()) else {
+        if service.len() > 127 {
             let value = format!("{service:?}");
             return Err(Error::Config { field: "grpc_health_check", range: "at most 127 bytes", value });
-        };
-        // No compression, the message's length, and field 1 as a string.
-        Ok(Self::Grpc([&[0, 0, 0, 0, length + 2, 0x0a, length], service.as_bytes()].concat().into()))
+        }
+        Ok(Self::Grpc(service.into()))
     }
 
     pub(super) async fn passes(self, endpoint: Endpoint, is_http2: bool) -> bool {
@@ -57,23 +56,27 @@ impl HealthCheck {
     async fn ask(self, endpoint: &Endpoint, transport: &Transport, is_http2: bool) -> Result<bool, BoxError> {
         let version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let request = match &self {
-            Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default()),
-            Self::Grpc(message) => {
-                Request::post(endpoint.uri(&Uri::from_static("/grpc.health.v1.Health/Check")))
-                    .version(Version::HTTP_2)
-                    .header("content-type", "application/grpc")
-                    .header("te", "trailers")
-                    .body(message.clone().into())
-            }
+            Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default())?,
+            Self::Grpc(service) => grpc_health_check(&endpoint.uri(&Uri::default()), service),
         };
-        let (head, mut body) = transport.send(request?).await?.into_parts();
-        endpoint.note_connection(&head.extensions);
-        let mut start = Vec::new();
-        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            start.extend(frame?.into_data().unwrap_or_default().into_iter().take(7 - start.len()));
+        let response = transport.send(request).await?;
+        endpoint.note_connection(&response);
+        let ((head, mut body), mut start) = (response.into_parts(), Vec::new());
+        // gRPC proposal A17: a server without the health service is healthy. HTTP's 404 means `UNIMPLEMENTED` too.
+        let says_unimplemented =
+            |fields: &HeaderMap| fields.get("grpc-status").is_some_and(|status| status == "12");
+        let mut is_unimplemented = head.status == StatusCode::NOT_FOUND || says_unimplemented(&head.headers);
+        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await.transpose()? {
+            is_unimplemented |= frame.trailers_ref().is_some_and(says_unimplemented);
+            start.extend(frame.into_data().unwrap_or_default().into_iter().take(7 - start.len()));
         }
-        // In gRPC, after five bytes of framing: field 1 is `SERVING`.
-        Ok(head.status.is_success() && (matches!(self, Self::Http(_)) || start.get(5..) == Some(&[0x08, 1])))
+        Ok(match self {
+            Self::Http(_) => head.status.is_success(),
+            // After five bytes of framing: field 1 is `SERVING`.
+            Self::Grpc(_) => {
+                is_unimplemented || head.status.is_success() && start.get(5..) == Some(&[0x08, 1])
+            }
+        })
     }
 }
 

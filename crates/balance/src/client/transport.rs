@@ -23,6 +23,9 @@ use super::{BoxError, BoxFuture, ClientConfig, ReplayBody};
 pub(super) type Incoming = UnsyncBoxBody<Bytes, BoxError>;
 pub(super) type Sending = BoxFuture<Result<Response<Incoming>, BoxError>>;
 
+/// The default of gRPC proposal A8.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
 /// Sends requests to one backend.
 pub(super) struct Transport(Box<dyn Fn(Request<ReplayBody>) -> Sending + Send + Sync>);
 
@@ -71,6 +74,10 @@ impl Transport {
     {
         let connector = Timed { connector, limit: config.connect_timeout.min(config.attempt_timeout / 2) };
         let mut builder = Client::builder(TokioExecutor::new());
+        let keepalive = Some(config.keepalive_interval).filter(|interval| !interval.is_zero());
+        builder
+            .http2_keep_alive_interval(keepalive)
+            .http2_keep_alive_timeout(config.keepalive_interval.min(KEEPALIVE_TIMEOUT));
         let any = builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).build(connector.clone());
         let http2 = builder.http2_only(true).build(connector);
         Self(Box::new(move |request| {
