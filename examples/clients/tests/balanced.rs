@@ -43,8 +43,7 @@ async fn the_axum_recipe_replays_the_incoming_body() {
     let (failing, _) = answering(|_, _| status(502)).await;
     let proxy = serve(recipes::forwarding(round_robin().backends([failing, echo().await.0]).unwrap())).await;
     for _ in 0..4 {
-        let response =
-            reqwest::Client::new().put(format!("http://{proxy}/orders/7")).body("two books").send();
+        let response = reqwest_client().put(format!("http://{proxy}/orders/7")).body("two books").send();
         assert_eq!(response.await.unwrap().text().await.unwrap(), "two books");
     }
 }
@@ -146,7 +145,7 @@ async fn a_post_whose_handshake_hangs_is_not_done() {
 
 #[tokio::test]
 async fn a_post_is_retried_only_if_it_was_not_sent() {
-    for builder in [round_robin, || round_robin().reqwest(reqwest::Client::new())] {
+    for builder in [round_robin, || round_robin().reqwest(reqwest_client())] {
         for body in ["", "one book"] {
             let ((_socket, down), (up, count)) = (refusing(), echo().await);
             let client = builder().backends([&down, &up]).unwrap();
@@ -169,7 +168,7 @@ async fn a_post_whose_redirect_is_refused_is_sent_once() {
         counter.add();
         Redirect::to(&format!("http://{down}/"))
     }));
-    let client = Client::builder().reqwest(reqwest::Client::new()).backends([address.await]).unwrap();
+    let client = Client::builder().reqwest(reqwest_client()).backends([address.await]).unwrap();
     for (body, orders) in [("", 1), ("one book", 2)] {
         let error = client.send(post(body)).await.unwrap_err();
         assert_eq!((error.outcome(), count.get()), (Outcome::Unknown, orders));
@@ -267,7 +266,7 @@ async fn the_version_is_the_clients_choice_and_not_the_requests() {
 async fn a_reqwest_requests_own_timeout_ends_it() {
     let client = mock(round_robin(), |_, _| std::future::pending()).backends(["a:1"]).unwrap();
     let (limit, start) = (std::time::Duration::from_millis(300), tokio::time::Instant::now());
-    let request = reqwest::Client::new().get("http://orders/").timeout(limit).build().unwrap();
+    let request = reqwest_client().get("http://orders/").timeout(limit).build().unwrap();
     assert!(client.execute(request).await.unwrap_err().is_timeout());
     assert_eq!(start.elapsed(), limit);
 }

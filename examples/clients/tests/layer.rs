@@ -58,7 +58,7 @@ async fn a_clone_body_works_in_a_spawned_task() {
 async fn reqwest_keeps_its_final_url_and_repeats_an_idempotent_body_after_307() {
     let app = Router::new().route("/old", any(async |_: String| Redirect::temporary("/new")));
     let address = serve(app.route("/new", any(async |body: String| body))).await;
-    let (http, url) = (reqwest::Client::new(), format!("http://{address}/old"));
+    let (http, url) = (reqwest_client(), format!("http://{address}/old"));
     let client = ClientLayer::new().layer(http.clone());
     let response = client.clone().oneshot(http.put(&url).body("a").build().unwrap()).await.unwrap();
     assert_eq!((response.url().path(), response.content_length()), ("/new", Some(1)));
@@ -67,7 +67,7 @@ async fn reqwest_keeps_its_final_url_and_repeats_an_idempotent_body_after_307() 
 
 #[tokio::test]
 async fn reqwest_repeats_a_post_only_if_it_was_not_sent() {
-    let ((_socket, down), http) = (refusing(), reqwest::Client::new());
+    let ((_socket, down), http) = (refusing(), reqwest_client());
     let client = ClientLayer::new().layer(http.clone());
     for body in ["", "one book"] {
         let (url, count) = shop(&down).await;
@@ -85,7 +85,7 @@ async fn a_post_through_an_adapter_for_reqwest_is_not_repeated_after_a_redirect(
     let (_socket, down) = refusing();
     let (url, count) = shop(&down).await;
     let adapter = service_fn(async |request: Request<String>| {
-        reqwest::Client::new().execute(request.try_into()?).await.map(http::Response::from)
+        reqwest_client().execute(request.try_into()?).await.map(http::Response::from)
     });
     let request = Request::post(url).body("one book".to_owned()).unwrap();
     let error = ClientLayer::new().layer(adapter).oneshot(request).await.unwrap_err();

@@ -4,7 +4,12 @@
 
 mod balanced;
 mod bodies;
+mod cases;
 mod grpc;
 mod layer;
+mod limits;
+mod names;
 mod outages;
+mod scripted;
 mod support;
+mod tls;

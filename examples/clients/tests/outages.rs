@@ -99,7 +99,7 @@ async fn one_failing_url_does_not_affect_the_others() {
 
 #[tokio::test]
 async fn a_frozen_server_is_left_and_ejected() {
-    for builder in [round_robin(), round_robin().reqwest(reqwest::Client::new())] {
+    for builder in [round_robin(), round_robin().reqwest(reqwest_client())] {
         let (frozen, (up, count)) = (frozen().await, echo().await);
         let client = builder.backends([&frozen, &up]).unwrap();
         let requests = join_all((0..20).map(|_| tokio::spawn(client.get("/"))));
@@ -141,7 +141,7 @@ async fn a_server_that_truncates_streams_is_ejected() {
 
 #[tokio::test]
 async fn stale_pooled_connections_are_replaced() {
-    for builder in [Client::builder(), Client::builder().reqwest(reqwest::Client::new())] {
+    for builder in [Client::builder(), Client::builder().reqwest(reqwest_client())] {
         // Each connection serves one request, and closes when the next arrives. The first eight are open together.
         let count = Count::default();
         let address = raw(move |mut stream| {

@@ -34,6 +34,8 @@ impl Count {
 }
 
 pub(crate) async fn listen() -> (TcpListener, String) {
+    // The recipes build reqwest clients of their own, which need a default provider.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
@@ -101,6 +103,10 @@ pub(crate) async fn closing_after(answer: &'static str) -> String {
 /// Accepts connections and never answers.
 pub(crate) async fn frozen() -> String {
     raw(async |mut stream| tokio::io::copy(&mut stream, &mut tokio::io::sink()).await).await
+}
+
+pub(crate) fn reqwest_client() -> reqwest::Client {
+    crate::tls::reqwest().build().unwrap()
 }
 
 pub(crate) fn round_robin() -> Builder {

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::uri::split_host;
 
 /// One entry of a list. Each address of a host name becomes a backend with the entry's weight.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Entry {
     address: String,
     pub(crate) weight: u32,

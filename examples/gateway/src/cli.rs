@@ -6,12 +6,17 @@ use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use clap::{Parser, Subcommand};
+use futures_util::{Stream, StreamExt, stream};
+use quorate_discovery::Discovery;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
+use crate::backends::LOOKUP_TIMEOUT;
 use crate::config::parse_duration;
 use crate::discovery::{self, Registry, Source};
 use crate::{BoxError, Config, Gateway, Service, demo};
@@ -33,7 +38,7 @@ struct Arguments {
 enum Command {
     /// Start the services and the gateway on free ports, show some requests and exit.
     Tour,
-    /// Run only the gateway. SIGTERM drains it.
+    /// Run only the gateway. SIGHUP reloads the file, and SIGTERM drains it.
     Serve {
         /// The TOML configuration file.
         config: PathBuf,
@@ -92,7 +97,7 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
         None => demo::serve().await,
         Some(Command::Tour) => demo::tour().await,
         Some(Command::Check { config }) => load(&config).map(|config| println!("{config:#?}")),
-        Some(Command::Serve { config, source }) => serve(load(&config)?, source).await,
+        Some(Command::Serve { config, source }) => serve(&config, source).await,
         Some(Command::Service { service, listen, delay, source, lease }) => {
             let server = service.start(listen, delay).await?;
             println!("listening on {}", server.address());
@@ -107,25 +112,36 @@ async fn run(command: Option<Command>) -> Result<(), BoxError> {
     }
 }
 
-async fn serve(config: Config, source: Source) -> Result<(), BoxError> {
+async fn serve(path: &Path, source: Source) -> Result<(), BoxError> {
+    let config = load(path)?;
     // Reporting a closed stderr on stderr would panic.
     let log = tracing_subscriber::fmt().with_writer(io::stderr).log_internal_errors(false);
     let _ = log.with_ansi(false).with_target(false).try_init();
-    let gateway = Gateway::new(&config)?;
-    if let Some(discovery) = source.connect().await? {
-        discovery::follow(&discovery, &gateway, &config)?;
+    let mut hangups = signals(Signal::Hangup)?;
+    let (gateway, discovery) = (Gateway::new(&config)?, source.connect().await?);
+    if let Some(discovery) = &discovery {
+        discovery::follow(discovery, &gateway, &config)?;
     }
-    let server = gateway.serve(config.listen).await?;
-    let terminated = sigterm()?;
+    let current = Arc::new(ArcSwap::new(gateway));
+    let server = Gateway::serve_current(current.clone(), config.listen).await?;
+    let mut terminations = signals(Signal::Terminate)?;
     let admin = match config.admin {
-        Some(address) => Some(gateway.serve_admin(address).await?),
+        Some(address) => Some(Gateway::serve_current_admin(current.clone(), address).await?),
         None => None,
     };
     println!("listening on {}", server.address());
     if let Some(admin) = &admin {
         println!("/metrics and /ready on {}", admin.address());
     }
-    terminated.await;
+    let reloads = async {
+        while hangups.next().await.is_some() {
+            match reload(path, &config, &current, discovery.as_ref()).await {
+                Ok(()) => tracing::info!("reloaded {}", path.display()),
+                Err(error) => tracing::error!("not reloaded; the previous configuration stays: {error}"),
+            }
+        }
+    };
+    tokio::select! { _ = terminations.next() => {}, () = reloads => {} }
     // Readiness probes fail from here on.
     drop(admin);
     tracing::info!("draining for up to {:?}", config.drain_timeout);
@@ -133,15 +149,45 @@ async fn serve(config: Config, source: Source) -> Result<(), BoxError> {
     Ok(drained.map_err(|_| "`drain_timeout` has passed, and requests in flight were cut off")?)
 }
 
-/// Installs the handler at once, and returns the wait for the signal.
-fn sigterm() -> io::Result<impl Future<Output = ()>> {
+/// Replaces the gateway once its new upstreams have backends. Connections and requests in flight continue.
+async fn reload(
+    path: &Path,
+    first: &Config,
+    current: &ArcSwap<Gateway>,
+    discovery: Option<&Discovery>,
+) -> Result<(), BoxError> {
+    let config = load(path)?;
+    let fixed = |it: &Config| (it.listen, it.admin, it.max_connections, it.idle_timeout, it.drain_timeout);
+    if fixed(&config) != fixed(first) {
+        return Err("a change of `listen`, `admin`, `max_connections`, `idle_timeout` or `drain_timeout` needs a restart".into());
+    }
+    let gateway = Gateway::build(&config, Some(&current.load_full()))?;
+    if let Some(discovery) = discovery {
+        discovery::follow(discovery, &gateway, &config)?;
+    }
+    let _ = timeout(LOOKUP_TIMEOUT, gateway.ready()).await;
+    current.store(gateway);
+    Ok(())
+}
+
+enum Signal {
+    Hangup,
+    Terminate,
+}
+
+/// Installs the handler at once, and returns the signals.
+fn signals(signal: Signal) -> io::Result<impl Stream<Item = ()> + Unpin> {
     #[cfg(unix)]
     {
-        let mut signal = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-        Ok(async move { _ = signal.recv().await })
+        use tokio::signal::unix::{self, SignalKind};
+        let mut signal = unix::signal(match signal {
+            Signal::Hangup => SignalKind::hangup(),
+            Signal::Terminate => SignalKind::terminate(),
+        })?;
+        Ok(stream::poll_fn(move |cx| signal.poll_recv(cx)))
     }
     #[cfg(not(unix))]
-    Ok(pending())
+    Ok((stream::pending(), signal).0)
 }
 
 /// Reads and validates a file, without contacting its backends.

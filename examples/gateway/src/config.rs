@@ -37,7 +37,7 @@ pub struct Config {
     pub(crate) routes: Vec<RouteConfig>,
 }
 
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct UpstreamConfig {
     pub(crate) backends: Vec<Entry>,

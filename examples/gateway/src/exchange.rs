@@ -15,6 +15,7 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::{Body as _, Incoming};
 use quorate_balance::NoBackend;
+use quorate_balance::retry::{Failure, Outcome};
 use quorate_resilience::http_middleware::{BodyEnd, GuardedBody};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -57,6 +58,8 @@ pub(crate) enum Failed {
     Unsent(BoxError),
     /// The connection broke, or the response was malformed.
     Broken(BoxError),
+    /// A pooled connection closed before the response.
+    Stale(BoxError),
     TimedOut,
     Status(Box<Response<Body>>),
     /// The client's body broke off or stalled, which is not the backend's fault.
@@ -116,14 +119,13 @@ impl Forward {
         self.head.method.is_idempotent() && !matches!(self.payload, Payload::Streamed(..))
     }
 
-    /// Sends it to one backend. A pooled connection that turns out to be closed is replaced by a new one.
+    /// Sends it to one backend. If a pooled connection is closed before it takes the request, a new one is opened.
     pub(crate) async fn send(
         &mut self,
         pool: &Pool,
         limits: Timeouts,
     ) -> Result<(Response<Incoming>, Exchange), Failed> {
         let deadline = Instant::now() + limits.head;
-        let mut stale = None;
         let is_stream = match &self.payload {
             Payload::Expected(body) => !body.is_short(),
             payload => matches!(payload, Payload::Streamed(..)),
@@ -142,15 +144,10 @@ impl Forward {
             };
             match result {
                 Err(Failed::Unsent(_)) if is_pooled => {}
-                // The backend may have received the request before it stopped.
-                Err(unsent @ Failed::Unsent(_)) => return Err(stale.map_or(unsent, Failed::Broken)),
                 Err(Failed::Broken(error)) if is_pooled && !is_malformed(&error) => {
                     // The other idle connections are at least as old.
                     pool.clear();
-                    if !self.is_repeatable() {
-                        return Err(Failed::Broken(error));
-                    }
-                    stale = Some(error);
+                    return Err(Failed::Stale(error));
                 }
                 result => return result,
             }
@@ -271,12 +268,21 @@ impl Exchange {
 }
 
 impl Failed {
+    pub(crate) fn failure(&self) -> Failure {
+        match self {
+            Self::Unsent(_) | Self::NoBackend(_) => Failure::new(Outcome::NotDone),
+            Self::Broken(_) | Self::Stale(_) | Self::Status(_) => Failure::new(Outcome::Unknown),
+            Self::TimedOut => Failure::timeout(),
+            Self::Client => Failure::permanent(Outcome::Unknown),
+        }
+    }
+
     pub(crate) fn into_response(self) -> Response<Body> {
         match self {
             Self::Status(response) => *response,
             Self::Unsent(_) => text(StatusCode::SERVICE_UNAVAILABLE, "no backend accepted a connection"),
             Self::NoBackend(error) => text(StatusCode::SERVICE_UNAVAILABLE, error),
-            Self::Broken(_) => {
+            Self::Broken(_) | Self::Stale(_) => {
                 text(StatusCode::BAD_GATEWAY, "the backend failed; the request may have taken effect")
             }
             Self::TimedOut => {
@@ -291,7 +297,7 @@ impl fmt::Display for Failed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unsent(error) => write!(f, "cannot connect: {error}"),
-            Self::Broken(error) => {
+            Self::Broken(error) | Self::Stale(error) => {
                 write!(f, "no valid response: {error}")?;
                 error.source().map_or(Ok(()), |source| write!(f, ": {source}"))
             }

@@ -1,6 +1,6 @@
 //! Which requests an open circuit breaker rejects.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::StatusCode;
@@ -14,9 +14,9 @@ pub(crate) struct RecentFailures(Mutex<VecDeque<(String, Evidence)>>);
 /// What a failure says about other paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Evidence {
-    /// A 500 comes from the handler of one path.
+    /// A 500 or a crash comes from the handler of one path.
     None,
-    /// If a second path fails too, all under their common directory may.
+    /// If several paths in a directory fail, all in it may.
     Weak,
     /// No backend could be reached.
     Strong,
@@ -28,6 +28,7 @@ impl RecentFailures {
             Failed::Status(response) if response.status() == StatusCode::INTERNAL_SERVER_ERROR => {
                 Evidence::None
             }
+            Failed::Broken(_) | Failed::Stale(_) => Evidence::None,
             Failed::Unsent(_) | Failed::NoBackend(_) => Evidence::Strong,
             _ => Evidence::Weak,
         };
@@ -39,19 +40,20 @@ impl RecentFailures {
     /// Whether a request for `path` is likely to fail as well.
     pub(crate) fn covers(&self, path: &str) -> bool {
         let failures = self.lock();
-        let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak).map(|(path, _)| path);
-        let is_below = |one: &str, other: &str| {
-            let common = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
-            let slash = one.as_bytes()[..common].iter().rposition(|byte| *byte == b'/');
-            one != other && path.starts_with(&one[..slash.map_or(0, |at| at + 1)])
-        };
+        let weak = failures
+            .iter()
+            .filter(|(failed, evidence)| *evidence == Evidence::Weak && directory(failed) == directory(path));
         failures.iter().any(|(failed, evidence)| failed == path || *evidence == Evidence::Strong)
-            || weak.clone().zip(weak.skip(1)).any(|(one, other)| is_below(one, other))
+            || BTreeSet::from_iter(weak.map(|(failed, _)| failed)).len() >= KEPT / 2
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Evidence)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn directory(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// Fewer than it takes to open the default breaker, so that an earlier outage is forgotten by then.

@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, Stream};
 use http::header::{CONNECTION, EXPECT};
@@ -15,7 +16,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::{Body as _, Incoming};
 use quorate_balance::{Backend, BackendState};
 use quorate_resilience::http_middleware::{LoadShedLayer, ReadinessEndpoint, TrustedProxies};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::backends::LOOKUP_TIMEOUT;
@@ -38,6 +39,8 @@ pub struct Gateway {
     upstreams: BTreeMap<String, Arc<Upstream>>,
     proxies: TrustedProxies,
     load_shed: LoadShedLayer,
+    max_requests: u32,
+    readiness: ReadinessEndpoint,
     limits: Limits,
     metrics: Metrics,
     /// The series of requests that got no route.
@@ -57,6 +60,11 @@ struct Context<'a> {
 impl Gateway {
     /// Validates `config` and starts the health checks. Call it in a Tokio runtime.
     pub fn new(config: &Config) -> Result<Arc<Self>, ConfigError> {
+        Self::build(config, None)
+    }
+
+    /// From a `previous` gateway, it keeps the metrics, and the load shedder and upstreams whose settings are the same.
+    pub(crate) fn build(config: &Config, previous: Option<&Self>) -> Result<Arc<Self>, ConfigError> {
         check_timeout("idle_timeout", config.idle_timeout)?;
         check_timeout("drain_timeout", config.drain_timeout)?;
         if config.admin == Some(config.listen) && config.listen.port() != 0 {
@@ -64,14 +72,23 @@ impl Gateway {
         }
         let proxies = TrustedProxies::new(&config.trusted_proxies)
             .map_err(|error| ConfigError::invalid("trusted_proxies", error))?;
-        let load_shed = LoadShedLayer::new(config.max_requests.get())
-            .map_err(|error| ConfigError::invalid("max_requests", error))?;
-        let metrics = Metrics::new().expect("the metrics' names are valid");
+        let max_requests = config.max_requests.get();
+        let load_shed = match previous.filter(|previous| previous.max_requests == max_requests) {
+            Some(previous) => previous.load_shed.clone(),
+            None => LoadShedLayer::new(max_requests)
+                .map_err(|error| ConfigError::invalid("max_requests", error))?,
+        };
+        let metrics = previous
+            .map_or_else(|| Metrics::new().expect("the metrics' names are valid"), |it| it.metrics.clone());
         let mut upstreams = BTreeMap::new();
         for (name, upstream) in &config.upstreams {
             let retries = metrics.retries.with_label_values(&[name]);
-            upstreams
-                .insert(name.clone(), Arc::new(Upstream::new(name, upstream, config.idle_timeout, retries)?));
+            let upstream =
+                match previous.and_then(|it| it.upstreams.get(name)).filter(|it| it.config == *upstream) {
+                    Some(same) => same.clone(),
+                    None => Arc::new(Upstream::new(name, upstream, config.idle_timeout, retries)?),
+                };
+            upstreams.insert(name.clone(), upstream);
         }
         let mut routes: Vec<Route> = Vec::new();
         for route in &config.routes {
@@ -86,7 +103,9 @@ impl Gateway {
         let limits = Limits { connections: config.max_connections, idle_timeout: config.idle_timeout };
         Ok(Arc::new(Self {
             routes,
+            readiness: readiness(&upstreams),
             upstreams,
+            max_requests,
             proxies,
             load_shed,
             limits,
@@ -107,45 +126,50 @@ impl Gateway {
         S: Stream<Item: IntoIterator<Item: Into<Backend<SocketAddr>>>> + Send + 'static,
     {
         let unknown = || ConfigError::invalid("upstreams", format!("none is named {upstream:?}"));
-        self.upstreams.get(upstream).ok_or_else(unknown)?.balancer.follow_with(snapshots, Pool::new);
+        self.upstreams.get(upstream).ok_or_else(unknown)?.balancer().follow_with(snapshots, Pool::new);
         Ok(())
     }
 
     /// Waits until each upstream has a usable backend. The caller must bound the wait.
     pub async fn ready(&self) {
         for upstream in self.upstreams.values() {
-            upstream.balancer.ready().await;
+            upstream.balancer().ready().await;
         }
     }
 
     /// Serves clients on `address`. It first waits up to 5 s for the backends' host names to resolve.
     pub async fn serve(self: &Arc<Self>, address: SocketAddr) -> io::Result<Server> {
-        let resolving = self.upstreams.values().filter(|upstream| upstream.has_host_names());
-        let _ = timeout(LOOKUP_TIMEOUT, join_all(resolving.map(|upstream| upstream.balancer.ready()))).await;
-        let gateway = self.clone();
-        let handler = move |request, peer, interim| gateway.clone().handle(request, peer, interim);
-        Server::with_interim(address, self.limits, handler).await
+        Self::serve_current(Arc::new(ArcSwap::new(self.clone())), address).await
     }
 
     /// Serves `/metrics` and `/ready` on `address`. The gateway is ready if each upstream has a healthy backend.
     pub async fn serve_admin(self: &Arc<Self>, address: SocketAddr) -> io::Result<Server> {
-        let mut readiness = ReadinessEndpoint::new();
-        for (name, upstream) in self.upstreams.clone() {
-            readiness = readiness.check(&name, move || {
-                let mut backends = upstream.balancer.status().into_iter();
-                ready(
-                    backends
-                        .find(|backend| backend.state == BackendState::Healthy)
-                        .ok_or("no healthy backend"),
-                )
-            });
-        }
-        let state = (self.clone(), readiness);
+        Self::serve_current_admin(Arc::new(ArcSwap::new(self.clone())), address).await
+    }
+
+    /// Each request stays with the gateway that was current when it arrived.
+    pub(crate) async fn serve_current(
+        current: Arc<ArcSwap<Self>>,
+        address: SocketAddr,
+    ) -> io::Result<Server> {
+        let first = current.load_full();
+        let resolving = first.upstreams.values().filter(|upstream| upstream.has_host_names());
+        let _ =
+            timeout(LOOKUP_TIMEOUT, join_all(resolving.map(|upstream| upstream.balancer().ready()))).await;
+        let handler = move |request, peer, interim| current.load_full().handle(request, peer, interim);
+        Server::with_interim(address, first.limits, handler).await
+    }
+
+    pub(crate) async fn serve_current_admin(
+        current: Arc<ArcSwap<Self>>,
+        address: SocketAddr,
+    ) -> io::Result<Server> {
+        let limits = current.load().limits;
         let handler = move |request: Request<Incoming>, _| {
-            let (gateway, readiness) = state.clone();
+            let gateway = current.load_full();
             async move {
                 match request.uri().path() {
-                    "/ready" => readiness.respond().await.map(full),
+                    "/ready" => gateway.readiness.respond().await.map(full),
                     "/metrics" => match gateway.metrics.render(&gateway.upstreams) {
                         Ok(metrics) => typed(prometheus::TEXT_FORMAT, metrics),
                         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error),
@@ -154,7 +178,7 @@ impl Gateway {
                 }
             }
         };
-        Server::start(address, self.limits, handler).await
+        Server::start(address, limits, handler).await
     }
 
     async fn handle(
@@ -163,7 +187,6 @@ impl Gateway {
         peer: SocketAddr,
         interim: Option<Interim>,
     ) -> Response<Body> {
-        let start = Instant::now();
         let (mut head, body) = request.into_parts();
         let expects = expects_continue(&head.headers);
         let is_waiting = expects && interim.is_some() && !body.is_end_stream();
@@ -171,19 +194,20 @@ impl Gateway {
             // RFC 9110, section 10.1.1: it means nothing in HTTP/1.0 or without a body.
             head.headers.remove(EXPECT);
         }
-        let (name, series, mut response) = match self.route(&mut head) {
+        let (mut timing, mut response) = match self.route(&mut head) {
             Ok((route, host)) => {
                 let context = Context { route, host, peer, interim, is_waiting };
+                let timing = self.metrics.begin(&route.name, &route.series);
                 let Ok(response) = self.admit(&context, Request::from_parts(head, body)).await;
-                (route.name.as_str(), &route.series, response)
+                (timing, response)
             }
-            Err((status, reason)) => ("", &self.unrouted, text(status, reason)),
+            Err((status, reason)) => (self.metrics.begin("", &self.unrouted), text(status, reason)),
         };
         if is_waiting && !response.status().is_success() {
             // The client may or may not send the body now, so no further request can be parsed.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        self.metrics.record(name, series, response.status(), start.elapsed());
+        timing.status = response.status();
         response
     }
 
@@ -240,4 +264,13 @@ impl Gateway {
         };
         Ok(upstream.send(&mut Forward::new(head, payload, context.interim.clone())).await)
     }
+}
+
+fn readiness(upstreams: &BTreeMap<String, Arc<Upstream>>) -> ReadinessEndpoint {
+    upstreams.clone().into_iter().fold(ReadinessEndpoint::new(), |readiness, (name, upstream)| {
+        readiness.check(&name, move || {
+            let mut backends = upstream.balancer().status().into_iter();
+            ready(backends.find(|backend| backend.state == BackendState::Healthy).ok_or("no healthy backend"))
+        })
+    })
 }

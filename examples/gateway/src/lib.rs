@@ -11,7 +11,6 @@ mod config;
 mod demo;
 mod discovery;
 mod exchange;
-mod failover;
 mod failures;
 mod gateway;
 mod headers;

@@ -12,9 +12,11 @@ use prometheus::{
 };
 use quorate_balance::BackendState;
 use quorate_resilience::{Clock, TokioClock};
+use tokio::time::Instant;
 
 use crate::upstream::Upstream;
 
+#[derive(Clone)]
 pub(crate) struct Metrics {
     requests: IntCounterVec,
     latency: HistogramVec,
@@ -28,19 +30,48 @@ pub(crate) struct RouteSeries {
     latency: OnceLock<Histogram>,
 }
 
+/// Records a request when it is dropped, so that one whose client has gone is counted too.
+pub(crate) struct Timing<'a> {
+    metrics: &'a Metrics,
+    route: &'a str,
+    series: &'a RouteSeries,
+    start: Instant,
+    pub(crate) status: StatusCode,
+}
+
+impl Drop for Timing<'_> {
+    fn drop(&mut self) {
+        self.metrics.record(self.route, self.series, self.status, self.start.elapsed());
+    }
+}
+
+/// The status that nginx logs for an abandoned request.
+const CLIENT_CLOSED: StatusCode = match StatusCode::from_u16(499) {
+    Ok(status) => status,
+    Err(_) => unreachable!(),
+};
+
 impl Metrics {
     pub(crate) fn new() -> Result<Self> {
         let counter = |name, help, labels| IntCounterVec::new(Opts::new(name, help), labels);
         let latency = HistogramOpts::new("gateway_request_duration_seconds", "Time to the response head.");
         Ok(Self {
-            requests: counter("gateway_requests_total", "Responses to clients.", &["route", "status"])?,
+            requests: counter(
+                "gateway_requests_total",
+                "Requests, by response status. 499 means that the client left first.",
+                &["route", "status"],
+            )?,
             latency: HistogramVec::new(latency.buckets(exponential_buckets(0.00025, 4.0, 9)?), &["route"])?,
             retries: counter("gateway_retries_total", "Attempts after a request's first.", &["upstream"])?,
         })
     }
 
     /// `route` comes from the configuration, so clients cannot create label values.
-    pub(crate) fn record(&self, route: &str, series: &RouteSeries, status: StatusCode, took: Duration) {
+    pub(crate) fn begin<'a>(&'a self, route: &'a str, series: &'a RouteSeries) -> Timing<'a> {
+        Timing { metrics: self, route, series, start: Instant::now(), status: CLIENT_CLOSED }
+    }
+
+    fn record(&self, route: &str, series: &RouteSeries, status: StatusCode, took: Duration) {
         let requests = || self.requests.with_label_values(&[route, status.as_str()]);
         if status == StatusCode::OK {
             series.ok.get_or_init(requests).inc()
@@ -61,7 +92,7 @@ impl Metrics {
         for (name, upstream) in upstreams {
             open.with_label_values(&[name])
                 .set((!upstream.breaker.would_admit(TokioClock::new().now())).into());
-            for backend in upstream.balancer.status() {
+            for backend in upstream.balancer().status() {
                 let labels = [name, &backend.name];
                 healthy.with_label_values(&labels).set((backend.state == BackendState::Healthy).into());
                 in_flight.with_label_values(&labels).set(backend.in_flight.into());

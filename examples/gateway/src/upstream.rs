@@ -6,31 +6,31 @@ use std::time::Duration;
 
 use futures_util::stream;
 use http::header::RETRY_AFTER;
-use http::{Request, Response, StatusCode, Uri};
+use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
 use prometheus::IntCounter;
-use quorate_balance::{Balancer, Pick, Policy};
-use quorate_resilience::http_middleware::{BodyEnd, GuardedBody};
-use quorate_resilience::{Breaker, BreakerPermit, Clock, RetryBudget, Time, TokioClock};
+use quorate_balance::retry::{Retrier, Retries, Verdict};
+use quorate_balance::{Balancer, Pick, Policy, Tried};
+use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
+use quorate_resilience::{Breaker, BreakerPermit, Clock, TokioClock};
+use tokio::time::Instant;
 
 use crate::backends::{self, Entry};
 use crate::body::{Body, BoxError, Relay, full, text};
 use crate::config::{ConfigError, UpstreamConfig, check_path, check_timeout};
 use crate::exchange::{Exchange, Failed, Forward, Payload, Timeouts};
-use crate::failover::Failover;
 use crate::failures::RecentFailures;
 use crate::headers::prepare_response;
 use crate::pool::{Pool, fetch};
 
 pub(crate) struct Upstream {
     name: Arc<str>,
-    pub(crate) balancer: Balancer<Pool>,
+    retrier: Retrier<Pool>,
     /// It counts requests, not attempts, so one dead backend does not open it.
     pub(crate) breaker: Breaker,
     failures: RecentFailures,
-    budget: RetryBudget,
     retries: IntCounter,
-    config: UpstreamConfig,
+    pub(crate) config: UpstreamConfig,
     timeouts: Timeouts,
 }
 
@@ -66,12 +66,14 @@ impl Upstream {
         let connect = config.connect_timeout.min(config.timeout);
         let build = || {
             let check = move |pool: &Pool| is_healthy(pool.address, health_uri.clone());
+            let balancer = Balancer::with_health_check(balance, check)?;
             Ok(Self {
-                balancer: Balancer::with_health_check(balance, check)?,
+                retrier: Retrier::new(balancer, config.attempts.get(), config.retry_budget)?
+                    .for_proxy()
+                    .classify_with(classify),
                 name: name.into(),
                 failures: RecentFailures::default(),
                 breaker: Breaker::new(config.breaker.clone())?,
-                budget: RetryBudget::new(config.retry_budget)?,
                 retries,
                 config: config.clone(),
                 timeouts: Timeouts { connect, head: config.timeout, idle: idle_timeout },
@@ -80,15 +82,19 @@ impl Upstream {
         let upstream = build().map_err(invalid)?;
         if upstream.has_host_names() {
             let lists = stream::iter([config.backends.clone()]);
-            upstream.balancer.follow_with(backends::resolve(lists), Pool::new);
+            upstream.balancer().follow_with(backends::resolve(lists), Pool::new);
         } else {
             let backends = config.backends.iter().filter_map(Entry::literal);
             upstream
-                .balancer
+                .balancer()
                 .update_with::<SocketAddr>(backends, Pool::new)
                 .map_err(|error| invalid(error.into()))?;
         }
         Ok(upstream)
+    }
+
+    pub(crate) fn balancer(&self) -> &Balancer<Pool> {
+        self.retrier.balancer()
     }
 
     pub(crate) fn has_host_names(&self) -> bool {
@@ -109,7 +115,7 @@ impl Upstream {
                 return response;
             }
         };
-        let result = self.retry(request, start).await;
+        let result = self.retry(request).await;
         let (path, now) = (request.head.uri.path(), clock.now());
         match &result {
             // Clients' own mistakes say nothing about the service.
@@ -129,71 +135,55 @@ impl Upstream {
         result.unwrap_or_else(Failed::into_response)
     }
 
-    /// Tries one backend after another. There is no backoff, because each attempt goes to a different server.
-    async fn retry(&self, request: &mut Forward, start: Time) -> Result<Response<Body>, Failed> {
-        let end = start + self.config.timeout.saturating_mul(self.config.attempts.get());
-        self.budget.deposit(start);
-        let mut failover = Failover::new(&self.balancer);
-        let mut pick = failover.pick().map_err(Failed::NoBackend)?;
-        let (mut sent, mut last_sent) = (0, None);
+    async fn retry(&self, request: &mut Forward) -> Result<Response<Body>, Failed> {
+        let end = Instant::now() + self.config.timeout.saturating_mul(self.config.attempts.get());
+        let mut retries = self.retrier.begin(Tried::new());
+        let mut pick = retries.pick().map_err(Failed::NoBackend)?;
+        let mut last_sent = None;
         loop {
-            let address = pick.address;
-            let (failed, is_failing) = match self.attempt(pick, request).await {
+            let failed = match self.attempt(&mut retries, pick, request, &mut last_sent).await {
                 Ok(response) => return Ok(response),
-                Err(failure) => failure,
+                Err(failed) => failed,
             };
-            // An unsent request put no load on the service, so it costs neither an attempt nor budget.
-            let is_unsent = matches!(failed, Failed::Unsent(_));
-            if !is_unsent {
-                sent += 1;
-                if matches!(failed, Failed::Client)
-                    || !request.is_repeatable()
-                    || sent >= self.config.attempts.get()
-                {
-                    return Err(failed);
-                }
-                match failed {
-                    Failed::Broken(_) => failover.broke(address),
-                    _ => failover.failed(address),
-                }
-            }
+            let failure = failed.failure();
             // The client must learn of an attempt that may have taken effect.
-            let failed = last_sent.take().filter(|_| is_unsent).unwrap_or(failed);
-            let now = TokioClock::new().now();
-            // A move from a backend that fails everything to one that works is failover, not extra load.
-            let is_allowed = |next: &Pick<Pool>| {
-                let is_failover = is_failing && !next.is_failing() && self.config.retry_budget.percent > 0;
-                is_unsent || is_failover || self.budget.withdraw(now)
-            };
-            match failover.pick() {
-                Ok(next) if now < end + request.body_wait && is_allowed(&next) => pick = next,
-                _ => return Err(failed),
-            }
-            last_sent = (sent > 0).then_some(failed);
+            let failed = last_sent.take().filter(|_| matches!(failed, Failed::Unsent(_))).unwrap_or(failed);
+            let is_allowed =
+                retries.retry(failure, request.is_repeatable(), end + request.body_wait).await.is_ok();
+            let Some(Ok(next)) = is_allowed.then(|| retries.pick()) else { return Err(failed) };
+            (pick, last_sent) = (next, Some(failed));
             self.retries.inc();
         }
     }
 
-    /// Sends the request to one backend and records the result. An error says whether the backend keeps failing.
+    /// Sends the request to one backend and records the result.
     async fn attempt(
         &self,
+        retries: &mut Retries<'_, Pool>,
         mut pick: Pick<Pool>,
         request: &mut Forward,
-    ) -> Result<Response<Body>, (Failed, bool)> {
-        let (response, exchange) = match self.receive(&mut pick, request).await {
-            Ok(received) => received,
-            Err(Failed::Client) => return Err((Failed::Client, false)),
-            Err(failed) => {
-                pick.failure();
-                pick.log_failure(&self.name, &failed);
-                return Err((failed, pick.is_failing()));
+        last_sent: &mut Option<Failed>,
+    ) -> Result<Response<Body>, Failed> {
+        if matches!(request.payload, Payload::Buffered(_)) {
+            pick.awaiting_response();
+        }
+        let (response, exchange, verdict) = loop {
+            match self.receive(retries, &mut pick, request).await {
+                Ok(received) => break received,
+                Err(Failed::Client) => return Err(Failed::Client),
+                Err(failed @ Failed::Stale(_)) if request.is_repeatable() && retries.resend() => {
+                    *last_sent = Some(failed)
+                }
+                Err(failed) => {
+                    retries.record_failure(&mut pick, failed.failure());
+                    pick.log_failure(&self.name, &failed);
+                    return Err(failed);
+                }
             }
         };
-        let mut failure = None;
-        if is_failure(response.status()) {
-            pick.failure();
+        let is_failure = matches!(verdict, Verdict::Failure(_));
+        if is_failure {
             pick.log_failure(&self.name, format_args!("answered {}", response.status()));
-            failure = Some(pick.is_failing());
         }
         let response = response.map(|body| match body {
             Ok(buffered) => {
@@ -202,31 +192,27 @@ impl Upstream {
             }
             Err(stream) => self.relay(stream, pick, exchange),
         });
-        match failure {
-            Some(is_failing) => Err((Failed::Status(Box::new(response)), is_failing)),
-            None => Ok(response),
-        }
+        if is_failure { Err(Failed::Status(Box::new(response))) } else { Ok(response) }
     }
 
     /// Returns the response with its body, or with the stream if the body is not short.
     async fn receive(
         &self,
+        retries: &mut Retries<'_, Pool>,
         pick: &mut Pick<Pool>,
         request: &mut Forward,
-    ) -> Result<(Response<Result<Body, Relay>>, Exchange), Failed> {
+    ) -> Result<(Response<Result<Body, Relay>>, Exchange, Verdict), Failed> {
         let (response, exchange) = request.send(pick, self.timeouts).await?;
         let (mut head, body) = response.into_parts();
         let hop_by_hop = prepare_response(&mut head).map_err(|problem| Failed::Broken(problem.into()))?;
-        if !is_failure(head.status) {
-            pick.responded();
-        }
+        let verdict = retries.record_response(pick, head.status, &head.headers);
         let body = Relay::new(body, hop_by_hop, self.timeouts.idle);
         // Reading a short body here lets a retry cover a backend that dies after the head.
         if !body.is_short() || matches!(request.payload, Payload::Streamed(..)) {
-            return Ok((Response::from_parts(head, Err(body)), exchange));
+            return Ok((Response::from_parts(head, Err(body)), exchange, verdict));
         }
         match body.collect().await {
-            Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange)),
+            Ok(body) => Ok((Response::from_parts(head, Ok(full(body.to_bytes()))), exchange, verdict)),
             Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
                 request.body_wait += self.timeouts.idle;
                 Err(Failed::TimedOut)
@@ -250,8 +236,9 @@ impl Upstream {
     }
 }
 
-fn is_failure(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 500 | 502..=504)
+/// 408, 429 and `Retry-After` are meant for the client, so the gateway passes them on.
+fn classify(status: StatusCode, _: &HeaderMap) -> Verdict {
+    if status.is_client_error() { Verdict::Neither } else { ByStatus::classify(status, &HeaderMap::new()) }
 }
 
 /// Without a path, a backend is healthy if it accepts a connection. The balancer bounds the wait.

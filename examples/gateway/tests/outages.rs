@@ -60,6 +60,49 @@ async fn a_url_that_fails_does_not_cut_off_the_others() {
 }
 
 #[tokio::test]
+async fn two_urls_that_crash_or_are_unavailable_do_not_cut_off_the_others() {
+    for (crashes, prefixes) in
+        [(true, ["/a?", "/b?"]), (true, ["/a", "/b"]), (false, ["/a?", "/b?"]), (false, ["/a/", "/b/"])]
+    {
+        let app = move |request: Request<_>| async move {
+            let is_faulty = request.uri() != "/healthy";
+            assert!(!(is_faulty && crashes), "this handler crashes");
+            Response::builder().status(if is_faulty { 503 } else { 200 }).body(full("")).unwrap()
+        };
+        let backends = [backend(app).await, backend(app).await];
+        let gateway = Running::before(&backends.each_ref().map(Server::address), "", "").await;
+        for index in 0..30 {
+            gateway.get(&format!("{}{index}", prefixes[index % 2])).await;
+        }
+        assert_eq!(metric(gateway.admin.address(), "gateway_breaker_open").await, 1.0);
+        assert_eq!(gateway.get("/healthy").await.status(), 200, "{prefixes:?}");
+    }
+}
+
+#[tokio::test]
+async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
+    let (good, frozen) = (answering(200, "").await, backend(|_| pending()).await);
+    let keys = "policy = 'round_robin'\ntimeout = '1h'\nchecks = { every = '1h' }";
+    let gateway = Running::before(&[good.address(), frozen.address()], "", keys).await;
+    let admin = gateway.admin.address();
+    for backend in [&good, &frozen] {
+        until_health(admin, backend.address(), true).await;
+    }
+    let mut requests = stream::iter(0..10).map(|_| gateway.get("/")).buffer_unordered(10);
+    assert_eq!(requests.by_ref().take(5).count().await, 5);
+    until(async || {
+        metric(admin, &format!("gateway_backend_in_flight{{backend=\"{}\"", frozen.address())).await == 5.0
+    })
+    .await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(2)).await;
+    tokio::time::resume();
+    drop(requests);
+    until(async || metric(admin, "gateway_requests_total{route=\"all\",status=\"499\"}").await == 5.0).await;
+    until_health(admin, frozen.address(), false).await;
+}
+
+#[tokio::test]
 async fn a_service_that_is_unavailable_for_many_urls_is_cut_off_for_all() {
     let backend = answering(503, "").await;
     let gateway = Running::before(&[backend.address()], "", "").await;

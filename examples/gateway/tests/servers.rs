@@ -12,7 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::fixture::{PROGRAM, Port, any_port, metric, one_route, send, soon, until, until_health};
+use crate::fixture::{
+    PROGRAM, Port, answering, any_port, metric, one_route, send, soon, until, until_health,
+};
 use crate::outages::POLICIES;
 use crate::raw::{OK, Peer};
 
@@ -94,6 +96,32 @@ async fn sigterm_lets_requests_in_flight_finish_until_the_drain_timeout() {
         }
         assert_eq!(soon(gateway.child.wait()).await.unwrap().code(), Some((!is_answered).into()));
     }
+}
+
+#[tokio::test]
+async fn sighup_reloads_a_valid_file_and_keeps_requests_and_metrics() {
+    let (old, new) = (TcpListener::bind(any_port()).await.unwrap(), answering(200, "new").await);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let write = |backend, top| std::fs::write(&file, one_route(&[backend], top, "")).unwrap();
+    let listeners = "listen = '127.0.0.1:0'\nadmin = '127.0.0.1:0'";
+    write(old.local_addr().unwrap(), listeners);
+    let mut gateway = Process::start(&["serve", file.path().to_str().unwrap()]).await;
+    let (admin, mut log) =
+        (gateway.next_address().await, BufReader::new(gateway.child.stderr.take().unwrap()).lines());
+    let mut busy =
+        Peer::connect(gateway.address, "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
+    let (mut backend, _) = Peer::accept(&old).await;
+    for (top, expected) in
+        [("unknown = 1", "not reloaded"), ("", "needs a restart"), (listeners, "INFO reloaded")]
+    {
+        write(new.address(), top);
+        signal(&gateway.child, "HUP").await;
+        while !soon(log.next_line()).await.unwrap().unwrap().contains(expected) {}
+    }
+    assert_eq!(send(gateway.address, Request::get("/"), "").await.body(), "new");
+    backend.write(OK).await;
+    assert!(busy.rest().await.unwrap().ends_with("ok"));
+    assert_eq!(metric(admin, "gateway_requests_total").await, 2.0);
 }
 
 #[tokio::test]

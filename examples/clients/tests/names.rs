@@ -1,0 +1,89 @@
+//! The scheme and host that a backend sees.
+
+use http::request::Parts;
+use http::{Request, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use quorate_balance::Client;
+use quorate_example_clients::recipes;
+use quorate_resilience::Outcome;
+
+use crate::scripted::{Script, scripted};
+use crate::support::*;
+use crate::tls;
+
+#[tokio::test]
+async fn an_https_origin_allows_no_plain_text() {
+    let (log, http) = (Log::<Parts>::default(), reqwest_client());
+    let (plain, secure) =
+        (scripted(Script::Work, false, log.clone()).await, scripted(Script::Work, true, log.clone()).await);
+    let send = |builder: quorate_balance::client::Builder, origin, address| {
+        builder
+            .origin(origin)
+            .backends([address])
+            .unwrap()
+            .execute(http.post("http://orders/").build().unwrap())
+    };
+    for result in [
+        send(Client::builder().reqwest(http.clone()), "https://orders.test", &plain).await,
+        send(Client::builder().tls(tls::wrap), "https://orders.test", &plain).await,
+        send(Client::builder().tls(tls::wrap), "https://other.test", &secure).await,
+    ] {
+        assert_eq!(result.unwrap_err().outcome(), Outcome::NotDone);
+    }
+    send(Client::builder().tls(tls::wrap), "https://orders.test", &secure).await.unwrap();
+    assert_eq!(
+        Vec::from_iter(log.lock().unwrap().iter().map(|head| head.uri.to_string())),
+        ["https://orders.test/"]
+    );
+}
+
+#[tokio::test]
+async fn the_axum_recipe_forwards_http2_over_tls_to_any_backend() {
+    let secure = Client::builder().tls(tls::wrap).origin("https://orders.test");
+    for (builder, has_tls) in
+        [(Client::builder(), false), (Client::builder().http2_only(), false), (secure, true)]
+    {
+        let log = Log::<Parts>::default();
+        let address = scripted(Script::Work, has_tls, log.clone()).await;
+        let app = TowerToHyperService::new(recipes::forwarding(builder.backends([&address]).unwrap()));
+        let proxy = raw(move |stream| {
+            let app = app.clone();
+            async move {
+                let stream = TokioIo::new(tls::acceptor().accept(stream).await?);
+                Builder::new(TokioExecutor::new()).serve_connection(stream, app).await
+            }
+        });
+        let proxy = proxy.await;
+        let request = reqwest_client()
+            .get(format!("https://{proxy}/orders/7?a=1"))
+            .header("x-forwarded-host", "forged");
+        let response = request.send().await.unwrap();
+        assert_eq!((response.status().as_u16(), response.version()), (200, Version::HTTP_2));
+        let head = log.lock().unwrap().remove(0);
+        let names = [
+            head.uri.authority().map(|it| it.as_str()),
+            head.headers.get("host").map(|it| it.to_str().unwrap()),
+        ];
+        assert_eq!(
+            Vec::from_iter(names.into_iter().flatten()),
+            [if has_tls { "orders.test" } else { &address }]
+        );
+        assert_eq!(
+            (head.uri.query(), &head.headers["x-forwarded-host"]),
+            (Some("a=1"), &proxy.parse().unwrap())
+        );
+    }
+}
+
+#[tokio::test]
+async fn over_http2_a_host_header_agrees_with_the_authority() {
+    let log = Log::<Parts>::default();
+    let client = Client::builder().http2_only().origin("http://orders.test");
+    let client = client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
+    client.send(Request::get("/").header("host", "shop.test").body(String::new()).unwrap()).await.unwrap();
+    let head = log.lock().unwrap().remove(0);
+    assert_eq!([head.uri.host().unwrap(), head.headers["host"].to_str().unwrap()], ["orders.test"; 2]);
+    assert_eq!(head.headers["x-forwarded-host"], "shop.test");
+}

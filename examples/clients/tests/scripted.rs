@@ -1,0 +1,105 @@
+//! A server for HTTP/1.1, HTTP/2 and gRPC, with or without TLS, that works or fails in a chosen way.
+
+use std::future::{pending, ready};
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderMap, Method, Request, Response};
+use http_body_util::{BodyExt, Full};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::time::sleep;
+use tonic::transport::{Channel, Endpoint};
+use tower::{BoxError, service_fn};
+
+use crate::support::{Log, raw};
+use crate::tls;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) enum Script {
+    Work,
+    /// Answers with this HTTP status, or with this gRPC status.
+    Fail(u16, &'static str),
+    /// Sends a gRPC message, and then `INTERNAL`.
+    FailInTrailers,
+    /// Serves this many requests, and then resets each.
+    CrashAfter(usize),
+    /// Answers after this many seconds.
+    Wait(u64),
+    /// Answers nothing, including health checks.
+    Freeze,
+}
+
+/// Starts a server that logs its requests, except health checks and `OPTIONS`. It has no gRPC health service.
+pub(crate) async fn scripted(script: Script, has_tls: bool, log: Log<Parts>) -> String {
+    let acceptor = tls::acceptor();
+    raw(move |stream| {
+        let (acceptor, log) = (acceptor.clone(), log.clone());
+        let service = TowerToHyperService::new(service_fn(move |request: Request<_>| {
+            answer(script, request.into_parts().0, log.clone())
+        }));
+        async move {
+            stream.set_nodelay(true)?;
+            let server = Builder::new(TokioExecutor::new());
+            match has_tls {
+                true => server.serve_connection(TokioIo::new(acceptor.accept(stream).await?), service).await,
+                false => server.serve_connection(TokioIo::new(stream), service).await,
+            }
+        }
+    })
+    .await
+}
+
+async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response<Body>, BoxError> {
+    let is_grpc = head.headers.get("content-type").is_some_and(|value| value == "application/grpc");
+    let response =
+        Response::builder().header("content-type", if is_grpc { "application/grpc" } else { "text/plain" });
+    if script != Script::Freeze && (head.method == Method::OPTIONS || head.uri.path().ends_with("/Check")) {
+        return Ok(response.header("grpc-status", "12").body(Body::empty())?);
+    }
+    log.lock().unwrap().push(head);
+    let count = log.lock().unwrap().len();
+    match script {
+        Script::Fail(_, code) if is_grpc => {
+            return Ok(response.header("grpc-status", code).body(Body::empty())?);
+        }
+        Script::Fail(status, _) => return Ok(response.status(status).body(Body::empty())?),
+        Script::CrashAfter(served) if count > served => return Err("the handler crashed".into()),
+        Script::Wait(seconds) => sleep(Duration::from_secs(seconds)).await,
+        Script::Freeze => pending().await,
+        _ => {}
+    }
+    let code = if script == Script::FailInTrailers { 13 } else { 0 };
+    let trailers = HeaderMap::from_iter([("grpc-status".try_into()?, code.into())]);
+    let message = Full::new(Bytes::from_static(&[0; 5]));
+    let body = if is_grpc {
+        Body::new(message.with_trailers(ready(Some(Ok(trailers)))))
+    } else {
+        Body::new(message)
+    };
+    Ok(response.body(body)?)
+}
+
+/// For tests on a paused clock with real sockets. The clock then moves in small steps, so that I/O wins over timeouts.
+pub(crate) fn step_clock() {
+    tokio::spawn(async {
+        loop {
+            sleep(Duration::from_millis(2)).await;
+        }
+    });
+}
+
+pub(crate) fn connector() -> hyper_rustls::HttpsConnector<HttpConnector> {
+    let mut tcp = HttpConnector::new();
+    tcp.set_nodelay(true);
+    tcp.enforce_http(false);
+    tls::wrap(tcp)
+}
+
+pub(crate) fn channel(url: &str) -> Channel {
+    Endpoint::from_shared(url.to_owned()).unwrap().connect_with_connector_lazy(connector())
+}
