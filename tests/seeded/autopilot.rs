@@ -101,6 +101,18 @@ async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_vote_moves_for_priority_only_a_while_after_a_node_was_told_that_it_may_stop() {
+    let mut cluster = Cluster::formed().await;
+    cluster.list(1..=4);
+    cluster.start_at(4, "4", cluster.seed.clone().with_leader_priority(1)).await;
+    sleep(8 * SECOND).await;
+    cluster.nodes[&1].safe_to_stop().await.unwrap();
+    sleep(10 * SECOND).await;
+    cluster.expect(0, &[1, 2, 3], &[4]).await;
+    until(30, async || cluster.leader() == Some(4)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_leaves_is_not_added_again() {
     let mut cluster = Cluster::formed().await;
     cluster.list(1..=4);

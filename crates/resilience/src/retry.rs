@@ -290,15 +290,10 @@ impl Attempts<'_> {
     }
 }
 
-/// Bounds one call's connection attempts when a large service is down.
-const FAILOVERS_MAX: u32 = 64;
-
 /// Retry state that does not borrow its policy.
 #[derive(Clone, Debug)]
 pub(crate) struct RetryState {
     pub(crate) made: u32,
-    /// The attempts that do not count towards the limit.
-    failovers: u32,
     pub(crate) end: Time,
     /// Made with the first failure: most calls have none.
     pausing: Option<Pausing>,
@@ -308,11 +303,7 @@ pub(crate) struct RetryState {
 
 impl RetryState {
     pub(crate) fn new(end: Time) -> Self {
-        Self { made: 1, failovers: 0, end, pausing: None, charge: None }
-    }
-
-    pub(crate) fn has_attempts_left(&self, policy: &RetryPolicy) -> bool {
-        self.made - self.failovers < policy.config.attempts
+        Self { made: 1, end, pausing: None, charge: None }
     }
 
     pub(crate) fn retry(
@@ -332,11 +323,7 @@ impl RetryState {
             (Outcome::Unknown, _) if !policy.idempotent => return Err(NoRetry::Unknown),
             (Outcome::NotDone | Outcome::Unknown, _) => {}
         }
-        if failure.is_failover() && self.failovers < FAILOVERS_MAX && now < self.end {
-            (self.made, self.failovers) = (self.made + 1, self.failovers + 1);
-            return Ok(Duration::ZERO);
-        }
-        if !self.has_attempts_left(policy) {
+        if self.made >= policy.config.attempts {
             return Err(NoRetry::Attempts);
         }
         let next_pause = || {

@@ -1,6 +1,7 @@
 //! What the task of a node with a seed may read and change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use quorate_core::NodeId;
 
@@ -20,8 +21,8 @@ pub(crate) struct Overview {
     pub(crate) address: Option<String>,
     /// On a leader: the peers that answer, but make no durable progress.
     pub(crate) stalled: BTreeSet<NodeId>,
-    /// On a leader: whether no voter can have failed unnoticed before the latest stop check.
-    pub(crate) has_heard_from_voters: bool,
+    /// How long ago a node last learned whether it may stop.
+    pub(crate) since_stop_check: Option<Duration>,
     /// On a leader that has heard from its peers.
     pub(crate) report: Option<Report>,
 }
@@ -53,7 +54,7 @@ impl Engine {
                 .copied()
                 .filter(|node| self.membership.is_stalled(state, *node))
                 .collect(),
-            has_heard_from_voters: self.stop_checks.has_heard_from_voters(state),
+            since_stop_check: self.stop_checks.since_latest(state),
             report: admin::answer_query(state),
         }
     }

@@ -7,8 +7,8 @@
 //! A node that wants a reservation says that it is unready from before it asks. Of two, at least one therefore sees the other.
 //! The leader hears it too, and makes no membership change that needs this node.
 //!
-//! A learner's yes assumes that it stays a learner. So the leader hears of each check, and its autopilot then moves no vote
-//! from a working voter until each voter has answered that check.
+//! A yes assumes that the voters stay the same until the node stops. So the leader hears of each check, also a learner's, and
+//! its autopilot then postpones the changes that can wait.
 
 mod survey;
 
@@ -32,7 +32,8 @@ pub(super) struct StopChecks {
     next_poll: Time,
     /// A node steps down just before it stops, whether or not it has asked.
     stepping_down_until: Time,
-    latest: Latest,
+    /// When this node or a peer last asked.
+    last_request: Option<Time>,
     /// Whether the node waits for its address to be recorded, or for its role.
     pub(super) is_unsettled: bool,
 }
@@ -44,25 +45,6 @@ struct Check {
     reservation: Duration,
     began: Time,
     survey: Survey,
-}
-
-/// The latest check of any node, as far as this node has seen it.
-#[derive(Clone, Debug, Default)]
-struct Latest {
-    number: u64,
-    until: Time,
-    /// The node that asks, and the voters that are ready.
-    answered: BTreeSet<NodeId>,
-}
-
-impl Latest {
-    fn note(&mut self, state: &State, number: u64, node: NodeId) {
-        if self.number != number {
-            let until = state.now + state.config.election_timeout_max.saturating_mul(2);
-            *self = Self { number, until, answered: BTreeSet::new() };
-        }
-        self.answered.insert(node);
-    }
 }
 
 impl StopChecks {
@@ -81,9 +63,9 @@ impl StopChecks {
         state.now < state.reserved_until || self.checks.iter().any(Check::reserves)
     }
 
-    /// Whether each other voter has answered the latest check, or the leader has had time to notice why not.
-    pub(super) fn has_heard_from_voters(&self, state: &State) -> bool {
-        state.now >= self.latest.until || other_voters(state).is_subset(&self.latest.answered)
+    /// How long ago the latest check of any node has certainly ended.
+    pub(super) fn since_latest(&self, state: &State) -> Option<Duration> {
+        self.last_request.map(|at| state.now.since(at + state.config.election_timeout_max.saturating_mul(2)))
     }
 
     pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
@@ -106,7 +88,7 @@ impl StopChecks {
         if self.checks.is_empty() {
             self.next_poll = state.now + state.config.election_timeout_min;
         }
-        self.latest.note(state, check.number, state.node());
+        self.last_request = Some(state.now);
         check.ask(state);
         self.checks.push(check);
     }
@@ -138,11 +120,9 @@ impl StopChecks {
         step: StopCheck,
     ) {
         let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
-        if matches!(step, StopCheck::Request { .. } | StopCheck::Ready { .. }) {
-            self.latest.note(state, number, from);
-        }
         match (step, at.map(|at| &mut self.checks[at].survey)) {
             (StopCheck::Request { reserves }, _) => {
+                self.last_request = Some(state.now);
                 if reserves {
                     replication::peer_is_absent(state, from);
                 }

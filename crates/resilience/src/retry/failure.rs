@@ -10,8 +10,6 @@ pub struct Failure {
     cause: Cause,
     is_timeout: bool,
     is_for_load: bool,
-    /// Nothing was sent, and another backend is left to try.
-    is_failover: bool,
     /// The hint, split from its duration to keep errors a third smaller than with `Option<Hint>`.
     told: Told,
     pause: Duration,
@@ -74,7 +72,7 @@ impl Failure {
 
     const fn by(cause: Cause, outcome: Outcome) -> Self {
         let (told, pause) = (Told::Nothing, Duration::ZERO);
-        Self { outcome, cause, is_timeout: false, is_for_load: false, is_failover: false, told, pause }
+        Self { outcome, cause, is_timeout: false, is_for_load: false, told, pause }
     }
 
     /// Creates a server failure that a retry cannot fix.
@@ -110,18 +108,6 @@ impl Failure {
     pub(crate) const fn not_sent(mut self) -> Self {
         self.outcome = Outcome::NotDone;
         self
-    }
-
-    /// Says whether an untried backend is left. A request that was not sent goes there at once, and uses no attempt.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_untried_backend(mut self, has_untried: bool) -> Self {
-        self.is_failover = has_untried && matches!(self.outcome, Outcome::NotDone);
-        self
-    }
-
-    pub(super) const fn is_failover(&self) -> bool {
-        self.is_failover
     }
 
     pub(crate) const fn made_permanent(mut self) -> Self {

@@ -22,8 +22,8 @@ pub(super) struct Leader {
     members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
-    /// See [`Overview::has_heard_from_voters`].
-    has_heard_from_voters: bool,
+    /// Whether a node may be about to stop, on an answer that assumed the present voters.
+    expects_stop: bool,
 }
 
 /// Since when each has been true without a break.
@@ -67,7 +67,7 @@ impl Leader {
 
     pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
         let (now, configuration) = (Instant::now(), &report.configuration);
-        self.has_heard_from_voters = overview.has_heard_from_voters;
+        self.expects_stop = overview.since_stop_check.is_some_and(|time| time < window);
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
@@ -131,7 +131,7 @@ impl Leader {
             let is_optional =
                 |reason| matches!(reason, Reason::Zones | Reason::Priority | Reason::TooManyVoters);
             steps.extend(
-                planner.steps().into_iter().filter(|step| self.has_heard_from_voters || !is_optional(step.1)),
+                planner.steps().into_iter().filter(|step| !(self.expects_stop && is_optional(step.1))),
             );
         }
         self.held.retain(|(action, since)| match action {

@@ -138,10 +138,6 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         if self.is_once && self.started {
             return self.over(tried, failure, Some(NoRetry::Once), endings);
         }
-        if !self.retry.has_attempts_left(&policy) {
-            // The last attempt has consumed the request.
-            failure = failure.with_untried_backend(false);
-        }
         let pipeline = &self.pipeline;
         // When the last retry has to begin.
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
