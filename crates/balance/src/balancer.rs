@@ -2,7 +2,7 @@ mod shared;
 
 use std::fmt::{self, Display};
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use arc_swap::ArcSwap;
 use futures_core::Stream;
@@ -149,7 +149,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
         let publisher = Publisher::new(BalancerStatus::default());
-        let shared = Arc::new(Shared {
+        let executor = Executor::new()?;
+        let shared = Arc::new_cyclic(|erased: &Weak<Shared<T>>| Shared {
             routes: Arc::new(ArcSwap::from_pointee(Routes::default())),
             random: Random(seed.into()),
             config,
@@ -161,7 +162,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
             maintenance: OnceLock::new(),
             follower: Mutex::new(None),
             generation: 0.into(),
-            executor: Executor::new()?,
+            executor,
+            erased: erased.clone(),
         });
         let work = tasks::maintain(Arc::downgrade(&shared), shared.wake.clone(), check);
         shared
@@ -362,6 +364,14 @@ impl<T> Balancer<T> {
         member.and_then(|member| Pick::start(&member.slot, None)).ok_or(NoBackend::Unavailable)
     }
 
+    /// Tells a retry layer which backend its attempt goes to.
+    pub(crate) fn note_attempt(&self, route: &quorate_resilience::route::Route, pick: &Pick<T>) {
+        let mut history = route.lock();
+        history.tried.push(pick.slot.id);
+        history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
+    }
+
+    #[cfg(feature = "client")]
     pub(crate) fn len(&self) -> usize {
         self.shared.routes.load().backends
     }

@@ -102,7 +102,8 @@ impl Client {
     /// Sends a request that a server has received, as a proxy does.
     ///
     /// The caller's scheme and host do not reach the backend's connection. The request gets those of the
-    /// [`origin`](Builder::origin), or the backend's address, and `X-Forwarded-Host` has the caller's host.
+    /// [`origin`](Builder::origin), or the backend's address, and `X-Forwarded-Host` has the caller's host. An
+    /// `Idempotency-Key` does not make it idempotent.
     ///
     /// # Errors
     ///
@@ -116,6 +117,7 @@ impl Client {
     {
         let authority = request.uri().authority().and_then(|authority| authority.as_str().try_into().ok());
         *request.uri_mut() = endpoint::path_of(request.uri());
+        request.extensions_mut().insert(call::Forwarded);
         let headers = request.headers_mut();
         headers.remove(endpoint::X_FORWARDED_HOST);
         if let Some(host) = authority.or(headers.remove(HOST)) {

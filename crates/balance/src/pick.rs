@@ -48,6 +48,9 @@ thread_local! {
     static RESPONSES: Cell<u32> = const { Cell::new(0) };
 }
 
+/// A request that has waited this long was not dropped for a little latency.
+const HEDGE_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes nothing.
 pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 
@@ -151,9 +154,17 @@ impl<T> Pick<T> {
     /// Notes a rejection that ejects nothing, so that the backend does not attract requests by answering them early.
     #[cfg(feature = "http")]
     pub(crate) fn note_rejection(&mut self) {
-        let _ = self.track(std::task::Poll::Ready(()));
+        self.excuse();
         if let Some(shared) = self.slot.shared.upgrade() {
             shared.registry().record_rejection(shared.clock.now(), &self.slot, &shared.config);
+        }
+    }
+
+    /// Makes sure that dropping the guard does not count as the backend's silence.
+    #[cfg(feature = "http")]
+    pub(crate) fn excuse(&mut self) {
+        if let Progress::Pending { since, is_timed, .. } = self.progress {
+            self.progress = if is_timed { Progress::StartedAt(since) } else { Progress::Started };
         }
     }
 
@@ -205,7 +216,9 @@ impl<T> Pick<T> {
         if is_timed {
             self.slot.observe(since, ending);
         }
-        if ending == Ending::Cancelled && responses == RESPONSES.get() {
+        let is_hedge_loser =
+            || responses != RESPONSES.get() && self.slot.clock.now().since(since) < HEDGE_DELAY_MAX;
+        if ending == Ending::Cancelled && !is_hedge_loser() {
             if let Some(shared) = self.slot.shared.upgrade() {
                 shared.record_abandoned(&self.slot, since);
             }

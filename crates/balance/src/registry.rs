@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_driver::handle::Publisher;
+use quorate_resilience::route::Target;
 use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
@@ -115,25 +116,45 @@ impl<T> Registry<T> {
     }
 
     /// Records an error that the request may have caused. Returns how many failures to record for it and earlier ones.
-    ///
-    /// A URL that fails everywhere gives all backends similar failure rates, and so ejects none.
-    #[cfg(feature = "http")]
     pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<u32> {
-        let results = self.record_rejection(now, slot, config)?;
-        let (since, errors) = results.errors.get_or_insert((now, 0));
-        *errors = errors.saturating_add(1);
-        let (since, needed, rate) = (*since, *errors >= config.outliers.consecutive, results.failure_rate);
-        let is_much_better =
-            |other: &Entry<T>| 4.0 * other.results.failure_rate < rate && other.has_answered_since(since);
-        if !needed || !self.entries.values().any(is_much_better) {
-            return None;
+        let (errors, consecutive) =
+            (&mut self.record_rejection(now, slot, config)?.errors, config.outliers.consecutive);
+        errors.erred(now);
+        let errors = Some(*errors).filter(|errors| errors.is_suspect(consecutive))?;
+        self.record_successes(now, config);
+        let others = self.entries.values().filter(|other| other.slot.id != slot.id);
+        let others = others.map(|other| (other.results.errors, other.results.answered_at));
+        errors.is_outlier(consecutive, others).then_some(consecutive.max(1))
+    }
+
+    /// The best backend outside `tried`, for a retry layer.
+    pub(crate) fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target {
+        let is_usable =
+            |entry: &&Entry<T>| matches!(entry.state(), BackendState::Healthy | BackendState::Unchecked);
+        let mut untried = self
+            .entries
+            .values()
+            .filter(is_usable)
+            .filter(|entry| !tried.contains(&entry.slot.id))
+            .peekable();
+        let works = |entry: &Entry<T>| {
+            let results = &entry.results;
+            let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
+            is_sound && since.is_none_or(|since| results.answered_at >= since)
+        };
+        match untried.peek() {
+            None => Target::Same,
+            Some(_) => {
+                if untried.any(works) {
+                    Target::Working
+                } else {
+                    Target::Failing
+                }
+            }
         }
-        entry_of(&mut self.entries, slot)?.results.errors = None;
-        Some(config.outliers.consecutive.max(1))
     }
 
     /// Records an error that is no reason for an ejection. It cannot change the routes.
-    #[cfg(feature = "http")]
     pub(crate) fn record_rejection(
         &mut self,
         now: Time,

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use quorate_resilience::Time;
 
+use crate::error_rate::Errors;
+
 /// How far picks trust a backend. A slot holds it as a `u8`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
@@ -18,9 +20,8 @@ pub(crate) enum Suspicion {
 pub(crate) struct Results {
     pub(crate) failures_in_a_row: u32,
     /// A moving average over requests.
-    pub(crate) failure_rate: f32,
-    /// The errors since the last success that are not counted as failures yet: the time of the first, and their number.
-    pub(crate) errors: Option<(Time, u32)>,
+    failure_rate: f32,
+    pub(crate) errors: Errors,
     /// When an answer was last reported, which is up to one report after it arrived.
     pub(crate) answered_at: Time,
     silence: Option<Silence>,
@@ -41,7 +42,8 @@ impl Results {
     pub(crate) fn answered(&mut self, now: Time, successes: u32) {
         (self.answered_at, self.silence) = (now, None);
         if successes > 0 {
-            (self.failures_in_a_row, self.errors) = (0, None);
+            self.failures_in_a_row = 0;
+            self.errors.succeeded(successes);
             self.failure_rate *= KEPT.powf(successes as f32);
         }
     }
@@ -72,7 +74,7 @@ impl Results {
 
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
-        (self.failures_in_a_row, self.errors, self.silence) = (0, None, None);
+        (self.failures_in_a_row, self.errors, self.silence) = (0, Errors::default(), None);
     }
 
     pub(crate) fn is_error_prone(&self) -> bool {

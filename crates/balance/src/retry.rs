@@ -33,14 +33,14 @@
 mod blame;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
-use quorate_resilience::http_middleware::ByStatus;
 pub use quorate_resilience::http_middleware::Classifier;
-use quorate_resilience::{
-    Attempts, Clock, Hint, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock,
-};
+use quorate_resilience::http_middleware::{ByStatus, internal};
+use quorate_resilience::route::Target;
+use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
 #[doc(no_inline)]
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
 use tokio::time::{Instant, sleep};
@@ -54,9 +54,8 @@ use crate::{Balancer, Error, NoBackend, Pick, Tried};
 #[doc(alias("failover", "retry policy"))]
 pub struct Retrier<T> {
     balancer: Balancer<T>,
-    /// The attempt limit and the backoff. [`Retries`] decides on idempotence, the deadline and the budget.
+    /// [`Retries`] decides on idempotence and the deadline.
     policy: RetryPolicy,
-    budget: RetryBudget,
     classify: Classifier,
     is_proxy: bool,
     has_budget: bool,
@@ -65,9 +64,7 @@ pub struct Retrier<T> {
 /// The attempts of one request, created by [`Retrier::begin`].
 pub struct Retries<'a, T> {
     retrier: &'a Retrier<T>,
-    start: Time,
-    /// Created at the first failure.
-    attempts: Option<Attempts<'a>>,
+    attempts: Attempts<'a>,
     tried: Tried,
     /// The backends that a proxy does not try again.
     excluded: Tried,
@@ -75,14 +72,14 @@ pub struct Retries<'a, T> {
     next: Option<Pick<T>>,
     /// The current attempt's response, if it was a failure.
     refusal: Option<Refusal>,
-    /// The `Retry-After` of a backend that was left for another.
-    postponed: Option<Hint>,
+    /// The current attempt has been sent again, and that is not counted yet.
     has_resent: bool,
+    /// A new connection has broken, so the request may crash its handler.
+    may_crash: bool,
 }
 
 #[derive(Clone, Copy)]
 struct Refusal {
-    status: StatusCode,
     /// The server asked this caller to slow down, so another backend is no remedy.
     is_throttled: bool,
     /// The backend has served nothing for a while.
@@ -100,11 +97,11 @@ impl<T> Retrier<T> {
     /// [`Error::Config`] if `attempts` is zero or the budget is invalid.
     pub fn new(balancer: Balancer<T>, attempts: u32, budget: BudgetConfig) -> Result<Self, Error> {
         let retry = RetryConfig { attempts, total: Duration::MAX, ..RetryConfig::default() };
+        let policy = RetryPolicy::new(retry).map_err(Error::from_health)?.idempotent();
         Ok(Self {
             balancer,
-            policy: RetryPolicy::new(retry).map_err(Error::from_health)?.idempotent(),
+            policy: policy.with_budget(Arc::new(RetryBudget::new(budget).map_err(Error::from_health)?)),
             has_budget: budget.percent > 0,
-            budget: RetryBudget::new(budget).map_err(Error::from_health)?,
             classify: ByStatus::classify,
             is_proxy: false,
         })
@@ -131,19 +128,18 @@ impl<T> Retrier<T> {
 
     /// Begins a request, and credits the budget. `tried` may have a session key.
     pub fn begin(&self, tried: Tried) -> Retries<'_, T> {
-        let start = TokioClock::new().now();
-        self.budget.deposit(start);
-        let (attempts, next, refusal, postponed, has_resent) = Default::default();
+        let attempts =
+            self.policy.begin(TokioClock::new().now(), Time::MAX, Rng::from_seed(self.balancer.random()));
+        let (next, refusal, has_resent, may_crash) = Default::default();
         Retries {
             retrier: self,
-            start,
             attempts,
             excluded: tried.clone(),
             tried,
             next,
             refusal,
-            postponed,
             has_resent,
+            may_crash,
         }
     }
 
@@ -153,14 +149,14 @@ impl<T> Retrier<T> {
     }
 }
 
-impl<'a, T> Retries<'a, T> {
+impl<T> Retries<'_, T> {
     /// Picks the next attempt's backend. Unhealthy and ejected ones come last.
     ///
     /// # Errors
     ///
     /// [`NoBackend`] if the list is empty, or each backend is draining.
     pub fn pick(&mut self) -> Result<Pick<T>, NoBackend> {
-        self.refusal = None;
+        (self.refusal, self.has_resent) = (None, false);
         let pick =
             self.next.take().map_or_else(|| self.retrier.balancer.pick_last_resort(&mut self.tried), Ok)?;
         self.tried.insert(pick.slot.id);
@@ -175,9 +171,10 @@ impl<'a, T> Retries<'a, T> {
         headers: &HeaderMap,
     ) -> Verdict {
         let verdict = (self.retrier.classify)(status, headers);
-        let is_throttled = pick.record_verdict(verdict, status, headers);
+        pick.record_verdict(verdict, status, headers, self.tried.key);
         if matches!(verdict, Verdict::Failure(_)) {
-            self.refusal = Some(Refusal { status, is_throttled, keeps_failing: pick.keeps_failing() });
+            let is_throttled = internal::is_throttled(status, headers);
+            self.refusal = Some(Refusal { is_throttled, keeps_failing: pick.keeps_failing() });
             self.excluded.insert(pick.slot.id);
         }
         verdict
@@ -188,17 +185,25 @@ impl<'a, T> Retries<'a, T> {
         pick.record_failure(failure.is_timeout());
         if failure.is_timeout() {
             self.excluded.insert(pick.slot.id);
+        } else if failure.outcome() != Outcome::NotDone {
+            self.suspect_crash();
         }
     }
 
-    /// Returns whether to send an idempotent request again at once, on a new connection to the same backend.
+    /// Records that a reused connection closed before the response. Returns whether to send the request again at once, on
+    /// a new connection to the same backend.
     ///
-    /// Call it if a reused connection closed before the response. The server may have closed it while it was idle, or the
-    /// request may crash its handler. So this uses an attempt, but no budget. A limit of one attempt allows it once.
-    pub fn resend(&mut self) -> bool {
-        let is_first = !std::mem::replace(&mut self.has_resent, true);
-        self.count(Failure::new(Outcome::Unknown)).is_ok()
-            || is_first && self.retrier.policy.config().attempts == 1
+    /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too.
+    pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
+        if self.has_resent {
+            self.suspect_crash();
+        }
+        self.has_resent = is_idempotent && !self.may_crash;
+        let may_resend = self.has_resent || is_idempotent && self.count_resend();
+        if !may_resend {
+            pick.error();
+        }
+        may_resend
     }
 
     /// Decides whether to retry, and waits for the backoff if there is one. Call [`pick`](Self::pick) next.
@@ -212,62 +217,64 @@ impl<'a, T> Retries<'a, T> {
     /// If it is dropped, the retry stays charged to the attempt limit and the budget.
     pub async fn retry(
         &mut self,
-        mut failure: Failure,
+        failure: Failure,
         is_idempotent: bool,
         deadline: Instant,
     ) -> Result<(), NoRetry> {
-        let Retrier { balancer, budget, is_proxy, has_budget, .. } = self.retrier;
+        let Retrier { balancer, is_proxy, has_budget, .. } = self.retrier;
         let is_sent = failure.outcome() != Outcome::NotDone;
         if is_sent && !is_idempotent {
             return Err(NoRetry::Unknown);
         }
-        let untried = self.pick_another();
-        // A 503's `Retry-After` is about that backend only.
-        let is_unavailable =
-            self.refusal.is_some_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
-        if untried.is_some() && is_unavailable && matches!(failure.hint(), Some(Hint::After(_))) {
-            self.postponed = failure.hint();
-            failure = Failure::new(failure.outcome());
-        } else if let (None, None, Some(hint)) = (&untried, failure.hint(), self.postponed) {
-            failure = failure.with_hint(hint);
-        }
-        let is_refused = !is_sent && self.refusal.is_none();
-        let backoff = self.count(failure.with_untried_backend(is_refused && untried.is_some()))?;
-        let is_failover = untried.is_some() && self.refusal.is_none_or(|refusal| !refusal.is_throttled);
-        let pause =
-            if failure.hint().is_none() && (is_failover || *is_proxy) { Duration::ZERO } else { backoff };
-        if pause >= deadline.saturating_duration_since(Instant::now()) || *is_proxy && !pause.is_zero() {
-            return Err(NoRetry::Deadline);
-        }
-        let works = untried.as_ref().is_some_and(|pick| !pick.has_just_failed());
-        let is_free = is_failover && (is_refused || works && (*has_budget || !is_proxy));
-        // Finding no backend has loaded none.
-        let is_charged = !is_free && !self.tried.is_empty();
-        self.next = untried;
-        if *is_proxy && self.next.is_none() {
-            self.tried = self.excluded.clone();
-            self.next = Some(balancer.pick_last_resort(&mut self.tried).map_err(|_| NoRetry::Attempts)?);
-        }
-        if is_charged && !budget.withdraw(TokioClock::new().now()) {
-            self.next = None;
-            return Err(NoRetry::Budget);
-        }
+        let mut next = self.pick_another();
+        let target = match &next {
+            _ if self.refusal.is_some_and(|refusal| refusal.is_throttled) => Target::Same,
+            // Health lags behind a restart, and a proxy cannot wait for it.
+            Some(_) if *is_proxy && !is_sent => Target::Working,
+            Some(pick) if !pick.has_just_failed() && (*has_budget || !is_proxy) => Target::Working,
+            Some(_) => Target::Failing,
+            None if *is_proxy => {
+                self.tried = self.excluded.clone();
+                next = Some(balancer.pick_last_resort(&mut self.tried).map_err(|_| NoRetry::Attempts)?);
+                Target::Failing
+            }
+            None if self.tried.is_empty() => Target::Missing,
+            None => Target::Same,
+        };
+        let left = deadline.saturating_duration_since(Instant::now());
+        // For a proxy, any pause is too long.
+        let left = if *is_proxy { left.min(Duration::from_nanos(1)) } else { left };
+        let now = TokioClock::new().now();
+        let pause = self.attempts.retry_to(target, now, now + left, failure)?;
         if !pause.is_zero() {
-            self.next = None;
+            drop(next);
             sleep(pause).await;
-            self.next = self.pick_another();
+            next = self.pick_another();
         }
-        if self.next.is_none() {
+        if next.is_none() {
             self.tried.clear();
         }
+        self.next = next;
         Ok(())
     }
 
-    /// Applies the rules that all retries share: the attempt limit, the server's hint and the backoff.
-    fn count(&mut self, failure: Failure) -> Result<Duration, NoRetry> {
-        let (Retrier { policy, balancer, .. }, start) = (self.retrier, self.start);
-        let begin = || policy.begin(start, Time::MAX, Rng::from_seed(balancer.random()));
-        self.attempts.get_or_insert_with(begin).retry(TokioClock::new().now(), failure)
+    #[cfg(feature = "client")]
+    pub(crate) fn key(&self) -> Option<crate::KeyHash> {
+        self.tried.key
+    }
+
+    fn suspect_crash(&mut self) {
+        self.may_crash = true;
+        if std::mem::take(&mut self.has_resent) {
+            self.count_resend();
+        }
+    }
+
+    /// Uses an attempt, if one is left, but no budget.
+    fn count_resend(&mut self) -> bool {
+        self.attempts
+            .retry_to(Target::Working, TokioClock::new().now(), Time::MAX, Failure::new(Outcome::Unknown))
+            .is_ok()
     }
 
     /// Picks an untried backend, preferring one that works.

@@ -59,7 +59,7 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 ///
 /// A dropped future counts as cancelled, unless its backend has answered nothing for
 /// [`Config::silence_max`](crate::Config::silence_max) while others have. A timeout around this service therefore ejects
-/// a frozen backend. A hedged request that is dropped because another one won does not count.
+/// a frozen backend. A hedged request that is dropped within 10 s because another one won does not count.
 ///
 /// # Errors
 ///
@@ -146,7 +146,10 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 
     #[inline]
-    fn send(&self, pick: Pick<S>, mut backend: S, request: R) -> State<S, R> {
+    fn send(&self, pick: Pick<S>, mut backend: S, request: R, route: Option<&Route>) -> State<S, R> {
+        if let Some(route) = route {
+            self.balancer.note_attempt(route, &pick);
+        }
         if let Some(tried) = self.shared_history(&request) {
             lock(tried).insert(pick.slot.id);
         }
@@ -154,9 +157,9 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 
     #[inline]
-    fn pick(&mut self, request: &R) -> Result<Pick<S>, NoBackend> {
-        if let Some(route) = Route::take() {
-            return self.pick_for_retry_layer(request, &route);
+    fn pick(&mut self, request: &R, route: Option<&Route>) -> Result<Pick<S>, NoBackend> {
+        if let Some(route) = route {
+            return self.pick_for_retry_layer(request, route);
         }
         if let Some(routes) = &mut self.routes {
             if let Some(pick) = self.balancer.choose_from(routes.load(), &tried::NONE)? {
@@ -168,15 +171,12 @@ impl<S: Service<R>, R> Balance<S, R> {
 
     #[inline(never)]
     fn pick_for_retry_layer(&mut self, request: &R, route: &Route) -> Result<Pick<S>, NoBackend> {
-        let mut backends = route.lock();
-        if let Some(id) = backends.required {
+        if let Some(id) = route.lock().required {
             return self.balancer.pick_by_id(id);
         }
         let mut tried = self.history(request);
-        backends.tried.iter().for_each(|id| tried.insert(*id));
-        let untried = self.balancer.choose(&tried);
-        backends.has_untried = untried.is_ok() && tried.len() + 1 < self.balancer.len();
-        untried.or_else(|_| self.pick_uncached(request)).inspect(|pick| backends.tried.push(pick.slot.id))
+        route.lock().tried.iter().for_each(|id| tried.insert(*id));
+        self.balancer.choose(&tried).or_else(|_| self.pick_uncached(request))
     }
 
     #[inline(never)]
@@ -208,16 +208,17 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, 
 
     #[inline]
     fn call(&mut self, request: R) -> Self::Future {
-        let state = match self.pick(&request) {
+        let route = Route::take();
+        let state = match self.pick(&request, route.as_ref()) {
             Ok(pick) => {
                 let mut backend = pick.value().clone();
                 // If it is not ready, the response future polls it again with the task's waker.
                 match backend.poll_ready(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Ready(Ok(())) => self.send(pick, backend, request),
+                    Poll::Ready(Ok(())) => self.send(pick, backend, request, route.as_ref()),
                     readiness => {
                         let readiness = readiness.map_err(Into::into);
                         State::Waiting {
-                            waiting: Waiting::new(self.clone(), request, pick, backend, readiness),
+                            waiting: Waiting::new(self.clone(), request, pick, backend, readiness, route),
                         }
                     }
                 }

@@ -76,4 +76,5 @@ pub mod internal {
     pub use super::client::proof::{causes, grpc_timeout, is_grpc, is_idempotent};
     #[cfg(feature = "reqwest")]
     pub use super::client::with_reqwest::{Reqwest, client_timeout, from_reqwest, to_reqwest};
+    pub use super::status::is_throttled;
 }

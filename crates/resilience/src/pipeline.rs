@@ -164,6 +164,12 @@ pub enum Verdict {
 pub trait Judge<T, E> {
     /// Classifies one result.
     fn judge(&self, result: &Result<T, E>) -> Verdict;
+
+    /// Where the call's attempts have gone. It is not part of the API.
+    #[doc(hidden)]
+    fn balancer_route(&self) -> Option<crate::route::Route> {
+        None
+    }
 }
 
 impl<T, E, F: Fn(&Result<T, E>) -> Verdict> Judge<T, E> for F {

@@ -52,6 +52,7 @@ pub use self::predicate::retry_if;
 pub use self::run::retry;
 pub use self::smooth::{SmoothBackoff, spread_pause};
 use crate::ConfigError;
+use crate::route::Target;
 
 pub use quorate_core::{Backoff, Jitter, Rng};
 
@@ -275,11 +276,24 @@ impl Attempts<'_> {
     ///
     /// [`NoRetry`] says why to stop. No retry is charged to the budget.
     pub fn retry(&mut self, now: Time, failure: Failure) -> Result<Duration, NoRetry> {
+        self.retry_to(Target::Same, now, self.state.end, failure)
+    }
+
+    /// [`retry`](Self::retry) for a caller that has a choice of backends, and whose deadline can move.
+    #[doc(hidden)]
+    pub fn retry_to(
+        &mut self,
+        target: Target,
+        now: Time,
+        end: Time,
+        failure: Failure,
+    ) -> Result<Duration, NoRetry> {
+        self.state.end = end;
         if let Some(budget) = &self.policy.budget {
             budget.attempt_failed(&failure);
         }
         let rng = &self.rng;
-        self.state.retry(self.policy, now, failure, || rng.clone())
+        self.state.retry(self.policy, now, failure, target, || rng.clone())
     }
 
     /// Records success, which replenishes token-based budgets.
@@ -290,10 +304,17 @@ impl Attempts<'_> {
     }
 }
 
+/// Bounds one call's connection attempts when a large service goes down.
+const FAILOVERS_MAX: u32 = 64;
+
 /// Retry state that does not borrow its policy.
 #[derive(Clone, Debug)]
 pub(crate) struct RetryState {
     pub(crate) made: u32,
+    /// The attempts that do not count towards the limit.
+    failovers: u32,
+    /// The end of the `Retry-After` of a backend that was left for another.
+    postponed: Time,
     pub(crate) end: Time,
     /// Made with the first failure: most calls have none.
     pausing: Option<Pausing>,
@@ -303,7 +324,11 @@ pub(crate) struct RetryState {
 
 impl RetryState {
     pub(crate) fn new(end: Time) -> Self {
-        Self { made: 1, end, pausing: None, charge: None }
+        Self { made: 1, failovers: 0, postponed: Time::ZERO, end, pausing: None, charge: None }
+    }
+
+    pub(crate) fn has_attempts_left(&self, policy: &RetryPolicy) -> bool {
+        self.made - self.failovers < policy.config.attempts
     }
 
     pub(crate) fn retry(
@@ -311,6 +336,7 @@ impl RetryState {
         policy: &RetryPolicy,
         now: Time,
         failure: Failure,
+        target: Target,
         rng: impl FnOnce() -> Rng,
     ) -> Result<Duration, NoRetry> {
         match (failure.outcome(), failure.cause()) {
@@ -323,15 +349,23 @@ impl RetryState {
             (Outcome::Unknown, _) if !policy.idempotent => return Err(NoRetry::Unknown),
             (Outcome::NotDone | Outcome::Unknown, _) => {}
         }
-        if self.made >= policy.config.attempts {
+        let is_unsent = failure.outcome() == Outcome::NotDone;
+        let is_free = is_unsent && target == Target::Working && self.failovers < FAILOVERS_MAX;
+        if !is_free && !self.has_attempts_left(policy) {
             return Err(NoRetry::Attempts);
         }
+        let is_failover = matches!(target, Target::Working | Target::Failing);
         let next_pause = || {
             let new = || Pausing::new(policy.pauses, &policy.config, rng());
             self.pausing.get_or_insert_with(new).next_pause()
         };
         let pause = match failure.hint() {
             Some(Hint::Stop) => return Err(NoRetry::Told),
+            // An overloaded backend speaks only for itself.
+            Some(Hint::After(pause)) if is_failover && failure.is_for_load() => {
+                self.postponed = now + pause;
+                Duration::ZERO
+            }
             Some(Hint::After(least)) if policy.pauses.are_by_chance(&policy.config) => {
                 let pause = least.saturating_add(next_pause());
                 if now + pause < self.end { pause } else { least }
@@ -341,15 +375,17 @@ impl RetryState {
                 self.pausing = None;
                 pause
             }
-            None => next_pause(),
+            None if is_failover => Duration::ZERO,
+            None => next_pause().saturating_add(self.postponed.since(now)),
         };
         if now + pause >= self.end {
             return Err(NoRetry::Deadline);
         }
-        if let Some(budget) = &policy.budget {
+        if let (Some(budget), Target::Same | Target::Failing) = (&policy.budget, target) {
             self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
         }
         self.made += 1;
+        self.failovers += u32::from(is_free);
         Ok(pause)
     }
 

@@ -1,26 +1,52 @@
-//! Lets a retry layer's attempts avoid each other's backends in `quorate-balance`. It is not part of the API.
+//! Connects retries to the balancers of `quorate-balance`. It is not part of the API.
 //!
-//! The balancer takes requests of any type, so the route cannot travel in the request. It is on the thread while the layer
-//! calls its inner service.
+//! The balancer's tower service takes requests of any type, so a route cannot travel in the request. It is on the thread
+//! while the retry layer calls its inner service.
 
 use std::cell::Cell;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Time};
+
+use crate::Failure;
+
+/// Where a retry would go.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Target {
+    /// A server that has been tried. The retry waits for a backoff, and is charged to the budget.
+    Same,
+    /// Another backend, which is in trouble too. The retry starts at once, and is charged.
+    Failing,
+    /// Another backend, which works. The retry starts at once and is free. If nothing was sent, it also uses no attempt.
+    Working,
+    /// No backend has been found yet. The retry waits for a backoff, and is free.
+    Missing,
+}
+
+/// A balancer, whatever its backends' type.
+pub trait Backends: Send + Sync {
+    /// The best backend outside `tried`. With `since`, one works only if it has answered since then.
+    fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target;
+
+    /// Records a response that the layer has classified as a failure.
+    fn record_error(&self, backend: NodeId, failure: &Failure);
+}
 
 /// Where one request has been sent. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Route(Arc<Mutex<Backends>>);
+pub struct Route(Arc<Mutex<History>>);
 
-/// What the balancer records in a [`Route`].
+/// The content of a [`Route`].
 #[derive(Debug, Default)]
-pub struct Backends {
+pub struct History {
     /// The backends of the attempts, in order.
     pub tried: Vec<NodeId>,
-    /// Whether the latest attempt left a backend untried.
-    pub has_untried: bool,
+    /// The balancer of the latest attempt, and when that began.
+    pub latest: Option<(Weak<dyn Backends>, Time)>,
     /// The only backend that the request may go to.
     pub required: Option<NodeId>,
+    /// The latest response asked this caller to slow down, so another backend is no remedy.
+    is_throttled: bool,
 }
 
 thread_local! {
@@ -36,7 +62,7 @@ impl Route {
 
     /// Offers the route to a balancer that `send` calls.
     pub fn offer<T>(&self, send: impl FnOnce() -> T) -> T {
-        self.lock().has_untried = false;
+        self.lock().is_throttled = false;
         let outer = CURRENT.replace(Some(self.clone()));
         let result = send();
         CURRENT.set(outer);
@@ -47,11 +73,37 @@ impl Route {
     #[must_use]
     pub fn to_same_backend(&self) -> Self {
         let required = self.lock().tried.last().copied();
-        Self(Arc::new(Mutex::new(Backends { required, ..Backends::default() })))
+        Self(Arc::new(Mutex::new(History { required, ..History::default() })))
+    }
+
+    /// Tells the balancer that the latest attempt's response is a failure.
+    pub fn record_response(&self, failure: &Failure, is_throttled: bool) {
+        let mut history = self.lock();
+        history.is_throttled = is_throttled;
+        if let (Some((balancer, _)), Some(backend), false) =
+            (history.balancer(), history.tried.last(), is_throttled)
+        {
+            balancer.record_error(*backend, failure);
+        }
     }
 
     /// Its content.
-    pub fn lock(&self) -> MutexGuard<'_, Backends> {
+    pub fn lock(&self) -> MutexGuard<'_, History> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn target(&self, failure: &Failure) -> Target {
+        let history = self.lock();
+        let Some((balancer, start)) = history.balancer().filter(|_| !history.is_throttled) else {
+            return Target::Same;
+        };
+        // The balancer does not see the layer's timeouts, so each backend may be frozen.
+        balancer.target(&history.tried, failure.is_timeout().then_some(start))
+    }
+}
+
+impl History {
+    fn balancer(&self) -> Option<(Arc<dyn Backends>, Time)> {
+        self.latest.as_ref().and_then(|(balancer, start)| Some((balancer.upgrade()?, *start)))
     }
 }

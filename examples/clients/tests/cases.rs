@@ -17,7 +17,8 @@ use quorate_example_clients::{Order, OrdersClient};
 use quorate_example_gateway::Gateway;
 use quorate_resilience::http_middleware::{ByStatus, Classifier, ClientLayer};
 use quorate_resilience::{
-    BudgetConfig, Failure, Outcome, RetryBudget, RetryConfig, RetryPolicy, Stages, Verdict,
+    BudgetConfig, Failure, HedgeConfig, HedgePolicy, Outcome, RetryBudget, RetryConfig, RetryPolicy, Stages,
+    Verdict,
 };
 use tower::{BoxError, Layer, Service, ServiceExt};
 
@@ -64,7 +65,7 @@ macro_rules! cases {
 cases! {
     no_get_fails_while_half_the_backends_refuse: Case { refusing: 10, at_once: 40, runs: Some(40..=40), ..gets(40, &[Work; 10]) },
     no_post_fails_while_most_backends_refuse: Case { refusing: 8, runs: Some(20..=20), ..posts(20, &[Work]) },
-    no_get_fails_while_a_backend_is_frozen: Case { at_once: 60, ..gets(60, &[Freeze, Work]) },
+    no_get_fails_while_a_backend_is_frozen: Case { at_once: 300, ..gets(300, &[Freeze, Work]) },
     no_get_fails_while_two_backends_are_unavailable: gets(20, &[UNAVAILABLE, UNAVAILABLE, Work]),
     a_get_uses_all_attempts: Case { failures_max: 1, runs: Some(3..=3), ..gets(1, &[UNAVAILABLE; 4]) },
     a_post_that_was_answered_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[UNAVAILABLE; 2]) },
@@ -75,7 +76,11 @@ cases! {
     a_post_that_crashes_its_handler_runs_once:
         Case { at_once: 30, failures_max: 1, runs: Some(31..=31), ..posts(31, &[CrashAfter(30); 2]) },
     a_backend_with_internal_errors_is_ejected: Case { failures_max: 5, ..posts(120, &[Fail(500, "13"), Work, Work]) },
-    a_slow_get_has_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..gets(1, &[Wait(35); 2]) },
+    a_slow_get_runs_once_within_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..gets(1, &[Wait(12); 2]) },
+    a_slow_get_can_use_all_of_the_users_limit: Case { limit: MINUTE, runs: Some(1..=3), ..gets(1, &[Wait(55); 2]) },
+    a_get_with_the_users_limit_leaves_a_frozen_backend: Case { limit: MINUTE, at_once: 10, ..gets(10, &[Freeze, Work]) },
+    an_outage_of_all_backends_adds_little_load:
+        Case { at_once: 50, failures_max: 300, runs: Some(3..=500), ..gets(300, &[UNAVAILABLE; 3]) },
     a_slow_post_has_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..posts(1, &[Wait(12); 2]) },
     a_classifier_can_prove_that_a_post_was_not_done: Case { classify: Some(conflict_is_not_done), ..posts(10, &[Fail(409, "10"), Work]) },
 }
@@ -168,7 +173,15 @@ fn layer(case: &Case, library: Library, scheme: &str, addresses: &[String]) -> C
     if let (Some(limit), Library::Hyper) = (case.limit, library) {
         let retry = RetryPolicy::new(RetryConfig::default()).unwrap();
         let retry = retry.with_budget(Arc::new(RetryBudget::new(BudgetConfig::default()).unwrap()));
-        layer = ClientLayer::with_stages(Stages::new().timeout(limit).retry(retry)).unwrap();
+        let stages = Stages::new().timeout(limit).retry(retry);
+        // A user's own stages have no defaults, so they need a hedge to leave a frozen backend.
+        let hedge = HedgePolicy::without_budget(HedgeConfig {
+            least: limit / 3,
+            most: limit / 3,
+            ..HedgeConfig::default()
+        });
+        let stages = if case.is_post { stages } else { stages.idempotent().hedge(Arc::new(hedge.unwrap())) };
+        layer = ClientLayer::with_stages(stages).unwrap();
     }
     let layer = layer.classify_with(case.classify.unwrap_or(ByStatus::classify));
     let urls = addresses.iter().map(|address| format!("{scheme}://{address}"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_balance::client::ClientError;
-use quorate_balance::{BackendState, Client, NoBackend};
+use quorate_balance::{BackendState, Balance, Balancer, Client, NoBackend, Policy};
 use quorate_example_clients::health_server::{Health, HealthServer};
 use quorate_example_clients::orders_server::{Orders, OrdersServer};
 use quorate_example_clients::{HealthRequest, HealthResponse, Order, OrdersClient, recipes};
@@ -223,9 +223,14 @@ async fn a_refused_stream_is_sent_to_another_backend() {
         }
     });
     let (up, calls) = shop(true).await;
-    let mut orders = OrdersClient::new(round_robin().backends([refusing.await, up]).unwrap());
+    let (addresses, balancer) = ([refusing.await, up], Balancer::new(Policy::RoundRobin).unwrap());
+    balancer.update_with(&addresses, channel).unwrap();
+    let mut orders = OrdersClient::new(round_robin().backends(&addresses).unwrap());
+    let mut layered =
+        OrdersClient::new(ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer)));
     for count in 1..=3 {
-        assert_eq!((orders.place(BOOK).await.unwrap().into_inner(), calls.get()), (BOOK, count));
+        assert_eq!(layered.place(BOOK).await.unwrap().into_inner(), BOOK);
+        assert_eq!((orders.place(BOOK).await.unwrap().into_inner(), calls.get()), (BOOK, 2 * count));
     }
 }
 

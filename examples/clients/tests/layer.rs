@@ -148,3 +148,24 @@ async fn one_failing_url_and_a_long_body_do_not_affect_other_requests() {
     }
     assert_eq!((put("/other", "").await.unwrap().status().as_u16(), count.get()), (200, 61));
 }
+
+#[tokio::test(start_paused = true)]
+async fn around_a_balancer_the_layer_leaves_and_ejects_a_backend_that_fails() {
+    for (code, is_post, failures_max) in [(503, false, 0), (500, true, 10)] {
+        let balancer = Balancer::new(Policy::RoundRobin).unwrap();
+        let backend = |name| {
+            service_fn(move |_: Request<String>| {
+                let mut response = status(if name == "a" { code } else { 200 });
+                response.headers_mut().extend((code == 503).then(|| (http::header::RETRY_AFTER, 120.into())));
+                std::future::ready(Ok::<_, BoxError>(response))
+            })
+        };
+        balancer.update_with(["a", "b", "c"], backend).unwrap();
+        let (client, mut failures) = (ClientLayer::new().layer(Balance::new(balancer)), 0);
+        for _ in 0..120 {
+            let request = Request::builder().method(if is_post { "POST" } else { "GET" }).body(String::new());
+            failures += u32::from(client.clone().oneshot(request.unwrap()).await.unwrap().status() != 200);
+        }
+        assert!(failures <= failures_max, "{code}: {failures}");
+    }
+}

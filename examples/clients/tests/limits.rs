@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{BackendState, Balance, Balancer, Client, Policy};
 use quorate_example_clients::{Order, OrdersClient};
@@ -103,6 +104,48 @@ async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
             .map(|result| result.map_err(|status| status.code()));
         assert_eq!((results, start.elapsed().as_secs()), ([expected; 4], seconds));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quiet_calls_survive_a_full_connection_and_a_removed_backend() {
+    step_clock();
+    let address = server(Script::Wait(20)).await;
+    let orders = OrdersClient::new(Client::builder().backends([&address]).unwrap());
+    // hyper's server allows 200 streams.
+    let results = join_all((0..200).map(async |_| orders.clone().place(BOOK).await)).await;
+    assert!(results.iter().all(Result::is_ok));
+
+    let (balancer, connect) =
+        (Balancer::new(Policy::RoundRobin).unwrap(), |address| channel(&format!("http://{address}")));
+    balancer.update_with([&address], connect).unwrap();
+    let mut orders =
+        OrdersClient::new(ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone())));
+    let (result, ()) = tokio::join!(orders.place(BOOK), async {
+        sleep(SECOND).await;
+        balancer.update_with([&address; 0], connect).unwrap();
+    });
+    result.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idempotent_call_leaves_a_stuck_handler_whose_server_is_then_ejected() {
+    step_clock();
+    let addresses = [server(Script::Wait(1 << 20)).await, server(Script::Work).await];
+    let client = round_robin().idempotent_if(|_| true).backends(&addresses).unwrap();
+    for _ in 0..12 {
+        OrdersClient::new(client.clone()).get(BOOK).await.unwrap();
+    }
+    assert_eq!(state(&client, &addresses[0]), BackendState::Ejected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_without_a_deadline_stops_searching_for_a_backend() {
+    step_clock();
+    let client =
+        Client::builder().tls(tls::wrap).backends(join_all((0..20).map(|_| frozen())).await).unwrap();
+    let start = Instant::now();
+    OrdersClient::new(client).place(BOOK).await.unwrap_err();
+    assert!(start.elapsed() < 34 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]

@@ -87,3 +87,11 @@ async fn over_http2_a_host_header_agrees_with_the_authority() {
     assert_eq!([head.uri.host().unwrap(), head.headers["host"].to_str().unwrap()], ["orders.test"; 2]);
     assert_eq!(head.headers["x-forwarded-host"], "shop.test");
 }
+
+#[tokio::test]
+async fn a_callers_idempotency_key_does_not_repeat_a_forwarded_post() {
+    let (address, count) = answering(|_, _| status(503)).await;
+    let request = Request::post("/").header("idempotency-key", "7").body(String::new()).unwrap();
+    Client::builder().backends([address]).unwrap().forward(request).await.unwrap();
+    assert_eq!(count.get(), 1);
+}

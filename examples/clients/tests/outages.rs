@@ -248,3 +248,70 @@ async fn a_short_deadline_ejects_no_working_backend() {
     }
     assert!(client.balancer().status().iter().all(|backend| backend.state == BackendState::Healthy));
 }
+
+#[tokio::test]
+async fn backends_that_all_refuse_are_swept_once() {
+    let (_sockets, addresses): (Vec<_>, Vec<_>) = (0..20).map(|_| refusing()).unzip();
+    let client = Client::builder().backends(addresses).unwrap();
+    for expected in [22, 3] {
+        assert_eq!(client.get("/").await.unwrap_err().attempts(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn errors_eject_a_backend_only_if_the_others_have_far_fewer() {
+    for (faulty, ejected) in [("a", 1), ("abcdef", 0)] {
+        let rng = std::sync::Mutex::new(quorate_resilience::Rng::from_seed(7));
+        let client = mock(seeded(Policy::PowerOfTwo), move |host, _| {
+            std::future::ready(status(if faulty.contains(host) && rng.lock().unwrap().index(4) == 0 {
+                500
+            } else {
+                200
+            }))
+        });
+        let client = client.backends(["a:1", "b:1", "c:1", "d:1", "e:1", "f:1"]).unwrap();
+        for _ in 0..10_000 {
+            client.send(post("")).await.unwrap();
+        }
+        let status = client.balancer().status();
+        assert_eq!(status.iter().filter(|backend| backend.state == BackendState::Ejected).count(), ejected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_sessions_bad_requests_eject_no_backend() {
+    let builder = seeded(Policy::Affinity)
+        .key_by(|head| Some(quorate_balance::KeyHash::of(head.uri.path().as_bytes())));
+    let client = mock(builder, |_, request| {
+        std::future::ready(status(if request.method() == "POST" { 500 } else { 200 }))
+    });
+    let client = client.backends(["a:1", "b:1", "c:1"]).unwrap();
+    for session in 0..40 {
+        client.get(&format!("/{session}")).await.unwrap();
+        join_all((0..3).map(|_| client.send(post("")))).await;
+    }
+    assert!(client.balancer().status().iter().all(|backend| backend.state == BackendState::Healthy));
+}
+
+#[tokio::test]
+async fn a_connection_that_was_stale_costs_no_attempt() {
+    // Each connection serves one request, and closes when the next arrives. The second response is 503.
+    let count = Count::default();
+    let address = raw(move |mut stream| {
+        let count = count.clone();
+        async move {
+            read_head(&mut stream).await;
+            let status = if count.add() == 1 { 503 } else { 200 };
+            let _ = stream
+                .write_all(format!("HTTP/1.1 {status} A\r\ncontent-length: 0\r\n\r\n").as_bytes())
+                .await;
+            read_head(&mut stream).await
+        }
+    });
+    let mut config = quorate_balance::client::ClientConfig::default();
+    config.attempts = 2;
+    let client = Client::builder().config(config).backends([address.await]).unwrap();
+    for _ in 0..2 {
+        assert_eq!(client.get("/").await.unwrap().status(), 200);
+    }
+}

@@ -16,7 +16,7 @@ pub(crate) struct RecentFailures(Mutex<VecDeque<(String, Evidence)>>);
 enum Evidence {
     /// A 500 or a crash comes from the handler of one path.
     None,
-    /// If several paths in a directory fail, all in it may.
+    /// If several entries of a directory fail, all under it may.
     Weak,
     /// No backend could be reached.
     Strong,
@@ -40,20 +40,18 @@ impl RecentFailures {
     /// Whether a request for `path` is likely to fail as well.
     pub(crate) fn covers(&self, path: &str) -> bool {
         let failures = self.lock();
-        let weak = failures
-            .iter()
-            .filter(|(failed, evidence)| *evidence == Evidence::Weak && directory(failed) == directory(path));
+        let has_failing_entries = |directory: &str| {
+            let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak);
+            let entries = weak.filter_map(|(failed, _)| failed.strip_prefix(directory)?.split('/').next());
+            BTreeSet::from_iter(entries).len() >= KEPT / 2
+        };
         failures.iter().any(|(failed, evidence)| failed == path || *evidence == Evidence::Strong)
-            || BTreeSet::from_iter(weak.map(|(failed, _)| failed)).len() >= KEPT / 2
+            || path.match_indices('/').any(|(at, _)| has_failing_entries(&path[..=at]))
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Evidence)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn directory(path: &str) -> &str {
-    path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
 /// Fewer than it takes to open the default breaker, so that an earlier outage is forgotten by then.

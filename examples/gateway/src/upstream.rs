@@ -60,6 +60,7 @@ impl Upstream {
         (balance.slow_start, balance.checks, balance.outliers) =
             (config.slow_start, config.checks, config.outliers);
         balance.ewma_decay = config.ewma_decay;
+        balance.silence_max = SILENCE_MAX;
         if config.policy == Policy::RoundRobin && config.backends.iter().any(|entry| entry.weight > 1) {
             balance.policy = Policy::WeightedRoundRobin;
         }
@@ -171,8 +172,12 @@ impl Upstream {
             match self.receive(retries, &mut pick, request).await {
                 Ok(received) => break received,
                 Err(Failed::Client) => return Err(Failed::Client),
-                Err(failed @ Failed::Stale(_)) if request.is_repeatable() && retries.resend() => {
-                    *last_sent = Some(failed)
+                Err(failed @ Failed::Stale(_)) => {
+                    if !retries.record_stale(&mut pick, request.is_repeatable()) {
+                        pick.log_failure(&self.name, &failed);
+                        return Err(failed);
+                    }
+                    *last_sent = Some(failed);
                 }
                 Err(failed) => {
                     retries.record_failure(&mut pick, failed.failure());
@@ -236,9 +241,12 @@ impl Upstream {
     }
 }
 
-/// 408, 429 and `Retry-After` are meant for the client, so the gateway passes them on.
+/// Other statuses and `Retry-After` are meant for the client, so the gateway passes them on.
 fn classify(status: StatusCode, _: &HeaderMap) -> Verdict {
-    if status.is_client_error() { Verdict::Neither } else { ByStatus::classify(status, &HeaderMap::new()) }
+    match status.as_u16() {
+        500 | 502..=504 => ByStatus::classify(status, &HeaderMap::new()),
+        _ => Verdict::Neither,
+    }
 }
 
 /// Without a path, a backend is healthy if it accepts a connection. The balancer bounds the wait.
@@ -248,3 +256,6 @@ async fn is_healthy(address: SocketAddr, path: Option<Uri>) -> bool {
     *request.uri_mut() = path;
     fetch(address, request).await.is_ok_and(|response| response.status().is_success())
 }
+
+/// How long a backend may answer nothing, while others answer, before the requests that clients abandon count against it.
+const SILENCE_MAX: Duration = Duration::from_secs(5);

@@ -95,7 +95,7 @@ async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
     })
     .await;
     tokio::time::pause();
-    tokio::time::advance(Duration::from_secs(2)).await;
+    tokio::time::advance(Duration::from_secs(6)).await;
     tokio::time::resume();
     drop(requests);
     until(async || metric(admin, "gateway_requests_total{route=\"all\",status=\"499\"}").await == 5.0).await;
@@ -104,12 +104,14 @@ async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
 
 #[tokio::test]
 async fn a_service_that_is_unavailable_for_many_urls_is_cut_off_for_all() {
-    let backend = answering(503, "").await;
-    let gateway = Running::before(&[backend.address()], "", "").await;
-    for index in 0..20 {
-        gateway.get(&format!("/{index}")).await;
+    for suffix in ["", "/profile"] {
+        let backend = answering(503, "").await;
+        let gateway = Running::before(&[backend.address()], "", "").await;
+        for index in 0..20 {
+            gateway.get(&format!("/{index}{suffix}")).await;
+        }
+        assert!(gateway.get("/other").await.body().contains("circuit breaker"));
     }
-    assert!(gateway.get("/other").await.body().contains("circuit breaker"));
 }
 
 #[tokio::test]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use quorate_driver::handle::{Observer, Stop, Task};
-use quorate_resilience::{Clock, Time, TokioClock};
+use quorate_resilience::route::{Backends, Target};
+use quorate_resilience::{Clock, Failure, NodeId, Time, TokioClock};
 use tokio::sync::Notify;
 
 use super::lock;
@@ -36,6 +37,9 @@ pub(crate) struct Shared<T> {
     /// Counts the followed streams, so that one that was replaced cannot report a stop.
     pub(super) generation: AtomicU64,
     pub(super) executor: Executor,
+    /// This value, for retry layers.
+    #[cfg_attr(not(feature = "tower"), expect(dead_code))]
+    pub(super) erased: Weak<dyn Backends>,
 }
 
 impl<T> Shared<T> {
@@ -132,7 +136,6 @@ impl<T> Shared<T> {
     }
 
     /// Records an error that the request may have caused.
-    #[cfg(feature = "http")]
     pub(crate) fn record_error(&self, slot: &Arc<Slot<T>>) {
         let failures = self.registry().record_error(self.clock.now(), slot, &self.config);
         (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
@@ -160,5 +163,24 @@ impl<T> Shared<T> {
         self.routes.store(Arc::new(routes));
         self.published.notify_waiters();
         registry.report(has_usable, &self.config);
+    }
+}
+
+impl<T: Send + Sync> Backends for Shared<T> {
+    fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target {
+        let mut registry = self.registry();
+        registry.record_successes(self.clock.now(), &self.config);
+        registry.target(tried, since)
+    }
+
+    fn record_error(&self, backend: NodeId, failure: &Failure) {
+        let Some(slot) = self.registry().entries.get(&backend).map(|entry| entry.slot.clone()) else {
+            return;
+        };
+        match failure.hint() {
+            // A backend that sheds a burst is working.
+            Some(_) => _ = self.registry().record_rejection(self.clock.now(), &slot, &self.config),
+            None => Self::record_error(self, &slot),
+        }
     }
 }

@@ -57,7 +57,7 @@ impl Builder {
 
     /// Sets [`ClientConfig::timeout`], the limit for all attempts.
     ///
-    /// One attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout).
+    /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout).
     pub fn timeout(mut self, timeout: Duration) -> Self {
         (self.config.timeout, self.config.chosen.timeout) = (timeout, true);
         self
@@ -256,7 +256,8 @@ impl Builder {
         };
         let retrier = Retrier::new(balancer, config.attempts, config.budget)?.classify_with(classify);
         let (has_tls, is_reqwest) = (kind != Kind::Plain, matches!(kind, Kind::Reqwest(_)));
-        let dialer = Arc::new(Dialer { connect, config, scheme, name, has_tls, is_reqwest });
+        let is_direct = matches!(kind, Kind::Plain | Kind::Tls);
+        let dialer = Arc::new(Dialer { connect, config, scheme, name, has_tls, is_direct, is_reqwest });
         let shared =
             Shared { retrier, dialer: dialer.clone(), is_idempotent, key, is_http2_only, is_starting };
         Ok((Client(Arc::new(shared)), move |address| Endpoint::new(address, dialer.clone())))

@@ -11,7 +11,7 @@ use quorate_resilience::{Failure, NoRetry, Outcome};
 use quorate_ring::KeyHash;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempt::Failed;
+use super::attempt::{Failed, OpenAttempts, Step};
 use super::endpoint::Dialer;
 use super::{ClientConfig, ClientError, Endpoint, ResponseBody};
 use crate::Tried;
@@ -44,6 +44,13 @@ pub(super) struct Call<'a> {
     pub(super) attempts: u32,
 }
 
+/// In a request's extensions: it comes from a proxy's caller.
+#[derive(Clone)]
+pub(super) struct Forwarded;
+
+/// As good as no limit, and far from an overflow.
+const LIMIT_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
 impl Shared {
     /// `limit` is the request's own timeout.
     pub(super) fn send(
@@ -57,8 +64,11 @@ impl Shared {
         head.version = if self.is_http2_only || is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         let limit = internal::grpc_timeout(&head.headers).or(limit);
         async move {
-            let is_idempotent =
-                internal::is_idempotent(&head.method, &head.headers) || (self.is_idempotent)(&head);
+            // A proxy cannot know whether the backend honours its caller's `Idempotency-Key` (RFC 9110, section 9.2.2).
+            let is_idempotent = match head.extensions.remove() {
+                Some(Forwarded) => head.method.is_idempotent(),
+                None => internal::is_idempotent(&head.method, &head.headers),
+            } || (self.is_idempotent)(&head);
             let mut tried = Tried::new();
             tried.key = (self.key)(&head);
             self.dialer
@@ -73,7 +83,7 @@ impl Shared {
                 is_idempotent,
                 is_grpc,
                 start,
-                caller_deadline: limit.and_then(|limit| start.checked_add(limit)),
+                caller_deadline: limit.map(|limit| start + limit.min(LIMIT_MAX)),
                 was_sent: false,
                 attempts: 0,
             };
@@ -92,10 +102,15 @@ impl Call<'_> {
         }
     }
 
-    /// How long a backend may be silent. The default yields to the caller's deadline.
-    pub(super) fn attempt_timeout(&self) -> Duration {
-        let limit = self.caller_deadline.filter(|_| !self.config.chosen.attempt_timeout);
-        limit.map_or(Duration::ZERO, |deadline| deadline - self.start).max(self.config.attempt_timeout)
+    /// The limit that the user has set for all attempts.
+    pub(super) fn limit(&self) -> Option<Duration> {
+        let of_config = self.config.chosen.timeout.then_some(self.config.timeout);
+        self.caller_deadline.map(|deadline| deadline - self.start).or(of_config)
+    }
+
+    /// Whether the default `attempt_timeout` must not end an attempt. A gRPC call may be a quiet stream.
+    pub(super) fn is_patient(&self) -> bool {
+        !self.config.chosen.attempt_timeout && (self.is_grpc || self.limit().is_some())
     }
 
     pub(super) fn may_repeat(&self, outcome: Outcome) -> bool {
@@ -110,30 +125,47 @@ impl Call<'_> {
                 timeout_at(self.deadline().min(self.start + self.config.attempt_timeout), balancer.ready())
                     .await;
         }
-        let mut next = self.retries.pick();
+        let mut next = Some(self.retries.pick());
         if self.deadline() <= Instant::now() {
-            let cause = next.map_or_else(Into::into, |_| internal::timed_out(self.deadline() - self.start));
+            let cause = next
+                .and_then(Result::err)
+                .map_or_else(|| internal::timed_out(self.deadline() - self.start), Into::into);
             return Err(Summary { is_timeout: true, ..Summary::not_started(self.is_grpc) }.because(cause));
         }
+        let (mut open, mut retry_until) = (OpenAttempts::default(), self.deadline());
         loop {
-            self.attempts += 1;
-            let failed = match next {
-                Ok(pick) => match self.attempt(pick).await {
-                    Ok(response) => return Ok(response),
-                    Err(failed) => failed,
+            self.attempts += u32::from(next.is_some());
+            let (failed, is_replaced) = match next.take().transpose() {
+                Ok(pick) => match self.step(&mut open, pick).await {
+                    Step::Done(response) => return Ok(response),
+                    Step::Failed { failed, is_replaced } => (failed, is_replaced),
+                    Step::Resend(pick) => {
+                        next = Some(Ok(pick));
+                        continue;
+                    }
                 },
-                Err(none) => Failed { result: Err(none.into()), failure: Failure::new(Outcome::NotDone) },
+                Err(none) => {
+                    (Failed { result: Err(none.into()), failure: Failure::new(Outcome::NotDone) }, false)
+                }
             };
-            if let Err(reason) = self.retry(failed.failure).await {
-                return self.give_up(failed, reason);
+            if is_replaced && !open.is_empty() {
+                continue;
             }
-            next = self.retries.pick();
+            // A call without a limit may be quiet for long, but does not search for a backend for ever.
+            if failed.failure.outcome() != Outcome::NotDone || !self.is_grpc {
+                retry_until = self.deadline();
+            }
+            match self.retry(failed.failure, retry_until).await {
+                Ok(()) => next = Some(self.retries.pick()),
+                Err(reason) if open.is_empty() => return self.give_up(failed, reason),
+                Err(_) => {}
+            }
         }
     }
 
-    async fn retry(&mut self, failure: Failure) -> Result<(), NoRetry> {
+    async fn retry(&mut self, failure: Failure, deadline: Instant) -> Result<(), NoRetry> {
         if self.body.is_replayable() {
-            self.retries.retry(failure, self.is_idempotent, self.deadline()).await?;
+            self.retries.retry(failure, self.is_idempotent, deadline).await?;
         }
         // The upload may have gone on during the backoff.
         if self.body.is_replayable() { Ok(()) } else { Err(NoRetry::Once) }

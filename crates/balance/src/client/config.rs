@@ -25,7 +25,8 @@ pub struct ClientConfig {
     pub timeout: Duration,
     /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. A
     /// shorter one leaves a frozen backend sooner, but also a slow one. It does not end a gRPC call that has a deadline and
-    /// cannot be retried. Default: 10 s, or a longer timeout of yours. A gRPC call waits while its server answers health checks.
+    /// cannot be retried. Default: 10 s, which does not end a gRPC call or a request with a timeout of yours; see the
+    /// [manual](crate::manual::client#timeouts).
     pub attempt_timeout: Duration,
     /// Time to resolve, connect and finish the TLS handshake, 1 ms to 1 day. At most half of `attempt_timeout` is used.
     /// Your own transport has its own setting. Default: 3 s.
@@ -33,8 +34,8 @@ pub struct ClientConfig {
     /// How long a response body of unknown length may be silent, up to 1 day. Default: zero, which allows any pause, as
     /// event streams need.
     pub stream_idle_timeout: Duration,
-    /// How long an HTTP/2 connection with open streams may be silent before a ping, up to 1 day. Its streams fail unless
-    /// the server answers within this time or 20 s, whichever is shorter. Zero sends no pings. Your own transport has its
+    /// How long an HTTP/2 connection with open streams may be silent before a ping, 10 s to 1 day. Its streams fail unless
+    /// the server answers within 20 s. Zero sends no pings. Your own transport has its
     /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
     pub keepalive_interval: Duration,
     /// The retry budget. A retry on an untried backend whose latest attempt did not fail is free, so the budget limits the
@@ -71,12 +72,13 @@ impl ClientConfig {
     /// Returns [`Error::Config`] for the first value that is out of range.
     pub fn check(&self) -> Result<(), Error> {
         let tick = Duration::from_millis(1);
+        let keepalive = if self.keepalive_interval.is_zero() { DAY } else { self.keepalive_interval };
         for (field, value, least, range) in [
             ("timeout", self.timeout, tick, "1 ms to a day"),
             ("attempt_timeout", self.attempt_timeout, tick, "1 ms to a day"),
             ("connect_timeout", self.connect_timeout, tick, "1 ms to a day"),
             ("stream_idle_timeout", self.stream_idle_timeout, Duration::ZERO, "at most a day"),
-            ("keepalive_interval", self.keepalive_interval, Duration::ZERO, "at most a day"),
+            ("keepalive_interval", keepalive, Duration::from_secs(10), "zero, or 10 s to a day"),
         ] {
             if !(least..=DAY).contains(&value) {
                 return Err(Error::Config { field, range, value: format!("{value:?}") });
@@ -89,17 +91,18 @@ impl ClientConfig {
         self.balancer.check()
     }
 
-    /// Raises the default timeouts to the user's. `of_transport` is the transport's own limit for an attempt.
+    /// Notes the user's timeouts, and raises the defaults to them. `of_transport` is the transport's own limit for an attempt.
     pub(super) fn yield_defaults(&mut self, of_transport: Option<Duration>) {
         let default = Self::default();
         self.chosen.timeout |= self.timeout != default.timeout;
         self.chosen.attempt_timeout |= self.attempt_timeout != default.attempt_timeout;
         if !self.chosen.attempt_timeout {
-            let limit = self.chosen.timeout.then_some(self.timeout).max(of_transport).unwrap_or_default();
-            self.attempt_timeout = limit.clamp(self.attempt_timeout, DAY);
+            self.attempt_timeout = self.attempt_timeout.max(2 * self.connect_timeout);
         }
         if !self.chosen.timeout {
-            self.timeout = self.timeout.max(self.attempt_timeout);
+            let of_transport = of_transport.unwrap_or_default().min(DAY);
+            self.timeout = self.timeout.max(self.attempt_timeout).max(of_transport);
+            self.chosen.timeout = of_transport > self.attempt_timeout;
         }
     }
 }

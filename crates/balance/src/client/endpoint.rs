@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -32,8 +31,8 @@ struct State {
     used_ports: Mutex<BTreeSet<u16>>,
     /// How long callers have waited and then given up, since the last response.
     abandoned: Mutex<Duration>,
-    /// Whether the latest response came over HTTP/2.
-    is_http2: AtomicBool,
+    /// The connections for liveness checks. Quiet calls may have taken all streams of the others.
+    spare: OnceLock<Transport>,
 }
 
 /// How all backends are reached.
@@ -43,6 +42,8 @@ pub(super) struct Dialer {
     pub(super) scheme: Scheme,
     pub(super) name: Option<Authority>,
     pub(super) has_tls: bool,
+    /// The transport follows no redirects.
+    pub(super) is_direct: bool,
     /// All backends share one reqwest client. It connects to the URI's host, and its pool cannot be replaced.
     pub(super) is_reqwest: bool,
 }
@@ -81,8 +82,8 @@ pub(super) fn path_of(uri: &Uri) -> Uri {
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, abandoned, is_http2) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, is_http2 }))
+        let (used_ports, abandoned, spare) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, spare }))
     }
 
     /// Completes a request's URI for this backend.
@@ -99,7 +100,7 @@ impl Endpoint {
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1).
     pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let is_http2 = head.version == Version::HTTP_2 || self.0.is_http2.load(Relaxed);
+        let is_http2 = head.version == Version::HTTP_2;
         let Some((host, authority)) =
             head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| is_http2)
         else {
@@ -117,6 +118,11 @@ impl Endpoint {
         self.0.transport.load_full()
     }
 
+    pub(super) fn spare_transport(&self) -> &Transport {
+        let State { address, dialer, spare, .. } = &*self.0;
+        spare.get_or_init(|| (dialer.connect)(address, &dialer.config))
+    }
+
     /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight continue.
     pub(super) fn reconnect(&self, suspect: &Arc<Transport>) {
         let State { address, dialer, transport, .. } = &*self.0;
@@ -128,7 +134,6 @@ impl Endpoint {
     /// Notes the connection that carried a response.
     pub(super) fn note_connection<B>(&self, response: &Response<B>) {
         *lock(&self.0.abandoned) = Duration::ZERO;
-        self.0.is_http2.store(response.version() == Version::HTTP_2, Relaxed);
         let Some(port) = local_port(response.extensions()) else { return };
         let mut ports = lock(&self.0.used_ports);
         if ports.len() >= USED_PORTS_MAX && !ports.contains(&port) {

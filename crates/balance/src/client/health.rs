@@ -2,9 +2,9 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
-use http::{HeaderMap, Request, StatusCode, Uri, Version};
+use http::{HeaderMap, Request, Uri, Version};
 use http_body::Body;
 use quorate_resilience::http_middleware::internal::grpc_health_check;
 
@@ -15,8 +15,8 @@ use crate::Error;
 #[derive(Clone)]
 pub(super) enum HealthCheck {
     Http(Uri),
-    /// The name of the service.
-    Grpc(Arc<str>),
+    /// The name of the service, and the one warning of a server that cannot answer.
+    Grpc(Arc<str>, Arc<Once>),
 }
 
 /// Reconnects unless the check passes, because a timeout drops the check, and its connection may be dead.
@@ -39,7 +39,7 @@ impl HealthCheck {
             let value = format!("{service:?}");
             return Err(Error::Config { field: "grpc_health_check", range: "at most 127 bytes", value });
         }
-        Ok(Self::Grpc(service.into()))
+        Ok(Self::Grpc(service.into(), Arc::new(Once::new())))
     }
 
     pub(super) async fn passes(self, endpoint: Endpoint, is_http2: bool) -> bool {
@@ -57,25 +57,32 @@ impl HealthCheck {
         let version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let request = match &self {
             Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default())?,
-            Self::Grpc(service) => grpc_health_check(&endpoint.uri(&Uri::default()), service),
+            Self::Grpc(service, _) => grpc_health_check(&endpoint.uri(&Uri::default()), service),
         };
         let response = transport.send(request).await?;
         endpoint.note_connection(&response);
         let ((head, mut body), mut start) = (response.into_parts(), Vec::new());
-        // gRPC proposal A17: a server without the health service is healthy. HTTP's 404 means `UNIMPLEMENTED` too.
+        // gRPC proposal A17: a server without the health service is healthy.
         let says_unimplemented =
             |fields: &HeaderMap| fields.get("grpc-status").is_some_and(|status| status == "12");
-        let mut is_unimplemented = head.status == StatusCode::NOT_FOUND || says_unimplemented(&head.headers);
+        let mut is_unimplemented = says_unimplemented(&head.headers);
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await.transpose()? {
             is_unimplemented |= frame.trailers_ref().is_some_and(says_unimplemented);
             start.extend(frame.into_data().unwrap_or_default().into_iter().take(7 - start.len()));
         }
         Ok(match self {
             Self::Http(_) => head.status.is_success(),
-            // After five bytes of framing: field 1 is `SERVING`.
-            Self::Grpc(_) => {
-                is_unimplemented || head.status.is_success() && start.get(5..) == Some(&[0x08, 1])
+            Self::Grpc(_, warning) if is_unimplemented => {
+                warning.call_once(|| {
+                    tracing::error!(
+                        ?endpoint,
+                        "the server has no gRPC health service, so it counts as healthy"
+                    )
+                });
+                true
             }
+            // After five bytes of framing: field 1 is `SERVING`.
+            Self::Grpc(..) => head.status.is_success() && start.get(5..) == Some(&[0x08, 1]),
         })
     }
 }

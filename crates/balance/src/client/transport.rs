@@ -11,10 +11,10 @@ use http::{Request, Response, Uri, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{Connection, HttpConnector};
-use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use quorate_resilience::http_middleware::internal::{causes, timed_out};
+use quorate_resilience::http_middleware::internal::timed_out;
 use tokio::net::TcpStream;
 use tower_service::Service;
 
@@ -40,11 +40,6 @@ pub struct Connector {
     tcp: HttpConnector,
     address: Authority,
 }
-
-/// The server stated that it did not process the request (RFC 9113, section 8.7).
-#[derive(Debug, thiserror::Error)]
-#[error("the server refused the HTTP/2 stream")]
-pub(super) struct Refused(#[source] Error);
 
 impl Transport {
     pub(super) fn send(&self, request: Request<ReplayBody>) -> Sending {
@@ -75,34 +70,18 @@ impl Transport {
         let connector = Timed { connector, limit: config.connect_timeout.min(config.attempt_timeout / 2) };
         let mut builder = Client::builder(TokioExecutor::new());
         let keepalive = Some(config.keepalive_interval).filter(|interval| !interval.is_zero());
-        builder
-            .http2_keep_alive_interval(keepalive)
-            .http2_keep_alive_timeout(config.keepalive_interval.min(KEEPALIVE_TIMEOUT));
+        builder.http2_keep_alive_interval(keepalive).http2_keep_alive_timeout(KEEPALIVE_TIMEOUT);
         let any = builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).build(connector.clone());
         let http2 = builder.http2_only(true).build(connector);
         Self(Box::new(move |request| {
             let response = if request.version() == Version::HTTP_2 { &http2 } else { &any }.request(request);
-            Box::pin(async move {
-                match response.await {
-                    Ok(response) => Ok(response.map(erase)),
-                    Err(error) if is_refused(&error) => Err(Refused(error).into()),
-                    Err(error) => Err(error.into()),
-                }
-            })
+            Box::pin(async move { Ok(response.await?.map(erase)) })
         }))
     }
 }
 
 fn erase(body: impl Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static) -> Incoming {
     body.map_err(Into::into).boxed_unsync()
-}
-
-/// h2 reports a graceful GOAWAY only to the streams above its last stream ID.
-fn is_refused(error: &Error) -> bool {
-    causes(error).filter_map(|cause| cause.downcast_ref::<h2::Error>()).any(|error| {
-        let reason = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
-        error.is_remote() && error.reason() == Some(reason)
-    })
 }
 
 impl Connector {

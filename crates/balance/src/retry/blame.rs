@@ -1,52 +1,56 @@
 //! What an attempt's result says about its backend.
 
+use std::mem::replace;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use quorate_resilience::Verdict;
+use quorate_resilience::http_middleware::internal::is_throttled;
 use tokio::time::Instant;
 
-use crate::Pick;
 use crate::balancer::lock;
+use crate::{KeyHash, Pick};
 
 /// What has gone wrong since a backend's last good response.
 #[derive(Default)]
 pub(crate) struct Trouble {
     since: Option<Instant>,
     has_timed_out: bool,
+    /// The session of the latest error. A good response keeps it.
+    key: Option<KeyHash>,
 }
 
 /// Trouble that lasts this long is not a burst.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl<T> Pick<T> {
-    /// Records a response head or trailers. Returns whether the server is throttling this caller.
+    /// Records a response head or trailers. `key` is the request's session.
     pub(crate) fn record_verdict(
         &mut self,
         verdict: Verdict,
         status: StatusCode,
         headers: &HeaderMap,
-    ) -> bool {
-        let status = || (status.as_u16(), headers.get("grpc-status").map(|status| status.as_bytes()));
+        key: Option<KeyHash>,
+    ) {
         match verdict {
-            Verdict::Failure(failure) if !matches!(status(), (408 | 429, _) | (200, Some(b"8"))) => {
+            Verdict::Failure(failure) if !is_throttled(status, headers) => {
                 self.note_trouble(false);
-                match status() {
+                // With affinity, the other backends do not see one session's bad requests.
+                let is_same_session = key.is_some() && replace(&mut lock(&self.slot.trouble).key, key) == key;
+                match (status.as_u16(), headers.get("grpc-status").map(|status| status.as_bytes())) {
                     // A backend that sheds a burst is working.
                     _ if failure.hint().is_some() && !self.keeps_failing() => self.note_rejection(),
                     (502..=504, _) | (200, Some(b"14")) => self.failure(),
+                    _ if is_same_session => self.note_rejection(),
                     _ => self.error(),
                 }
-                false
             }
             verdict => {
-                *lock(&self.slot.trouble) = Trouble::default();
-                let is_throttled = matches!(verdict, Verdict::Failure(_));
-                if is_throttled {
+                lock(&self.slot.trouble).since = None;
+                if matches!(verdict, Verdict::Failure(_)) {
                     self.note_rejection();
                 }
                 self.responded();
-                is_throttled
             }
         }
     }
@@ -69,11 +73,13 @@ impl<T> Pick<T> {
 
     /// Whether the latest attempt timed out.
     pub(super) fn seems_frozen(&self) -> bool {
-        lock(&self.slot.trouble).has_timed_out
+        let trouble = lock(&self.slot.trouble);
+        trouble.since.is_some() && trouble.has_timed_out
     }
 
     fn note_trouble(&self, has_timed_out: bool) {
         let mut trouble = lock(&self.slot.trouble);
-        *trouble = Trouble { since: Some(trouble.since.unwrap_or_else(Instant::now)), has_timed_out };
+        trouble.since.get_or_insert_with(Instant::now);
+        trouble.has_timed_out = has_timed_out;
     }
 }

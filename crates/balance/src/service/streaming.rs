@@ -4,10 +4,10 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use http::Response;
+use http::{Response, StatusCode};
 use http_body::Body;
 use pin_project_lite::pin_project;
-use quorate_resilience::http_middleware::{BodyEnd, GuardedBody};
+use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
 use tower_service::Service;
 
 use super::{Balance, BoxError, ResponseFuture};
@@ -25,15 +25,22 @@ pin_project! {
 }
 
 impl<T: Send + Sync + 'static> Pick<T> {
-    /// Keeps the request in flight until `body` ends or is dropped, and records a body error as a failure.
+    /// Keeps the request in flight until `body` ends or is dropped, and records a body error or a gRPC server's failure in the trailers.
     ///
     /// It calls [`responded`](Self::responded). If the status is a failure, call [`failure`](Self::failure) first.
     pub fn until_body_ends<B: Body>(mut self, body: B) -> GuardedBody<B> {
         self.responded();
-        GuardedBody::on_end(body, move |end| {
-            if matches!(end, BodyEnd::Failed) {
-                self.failure();
+        GuardedBody::on_end(body, move |end| match end {
+            BodyEnd::Failed => self.failure(),
+            BodyEnd::Trailers(trailers) if trailers.contains_key("grpc-status") => {
+                self.record_verdict(
+                    ByStatus::classify(StatusCode::OK, trailers),
+                    StatusCode::OK,
+                    trailers,
+                    None,
+                );
             }
+            _ => {}
         })
     }
 }

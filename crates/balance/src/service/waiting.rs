@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use quorate_resilience::route::Route;
 use tokio::sync::futures::OwnedNotified;
 use tower_service::Service;
 
@@ -18,6 +19,7 @@ pub(super) struct Waiting<S: Service<R>, R> {
     /// The latest error of a backend's `poll_ready`.
     error: Option<BoxError>,
     routes_changed: Pin<Box<OwnedNotified>>,
+    route: Option<Route>,
 }
 
 impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
@@ -28,6 +30,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         mut pick: Pick<S>,
         backend: S,
         readiness: Poll<Result<(), BoxError>>,
+        route: Option<Route>,
     ) -> Box<Self> {
         let mut tried = service.history(&request);
         tried.insert(pick.slot.id);
@@ -39,7 +42,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
             _ => (vec![(pick, backend)], None),
         };
         let routes_changed = Box::pin(service.balancer.routes_changed());
-        Box::new(Self { service, request: Some(request), candidates, tried, error, routes_changed })
+        Box::new(Self { service, request: Some(request), candidates, tried, error, routes_changed, route })
     }
 
     /// Sends the request to the first backend that is ready.
@@ -48,8 +51,9 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         while self.routes_changed.as_mut().poll(context).is_ready() {
             self.routes_changed.set(balancer.routes_changed());
         }
-        self.candidates.retain(|(pick, _)| balancer.is_usable(pick));
-        let is_sticky = self.tried.key.is_some() && balancer.policy() == Policy::Affinity;
+        let is_required = self.route.as_ref().is_some_and(|route| route.lock().required.is_some());
+        self.candidates.retain(|(pick, _)| is_required || balancer.is_usable(pick));
+        let is_sticky = is_required || self.tried.key.is_some() && balancer.policy() == Policy::Affinity;
         let mut at = 0;
         while at < if is_sticky { 1 } else { CANDIDATES_MAX } {
             if at == self.candidates.len() {
@@ -74,7 +78,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
                 self.error = Some(error.into());
             } else {
                 let request = self.request.take().expect("the caller replaces this state once it has sent");
-                return Poll::Ready(Ok(self.service.send(pick, backend, request)));
+                return Poll::Ready(Ok(self.service.send(pick, backend, request, self.route.as_ref())));
             }
         }
         Poll::Pending

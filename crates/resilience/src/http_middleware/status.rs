@@ -27,7 +27,7 @@ pub struct ByStatus;
 /// Classifies a response by its status and its headers or trailers. The default is [`ByStatus::classify`].
 ///
 /// A transient failure is retried if the request is idempotent, or if its outcome is [`NotDone`](Outcome::NotDone). Each
-/// failure counts for circuit breakers and outlier detection.
+/// failure counts for circuit breakers. Unless it is 408, 429 or `RESOURCE_EXHAUSTED`, it can also eject a backend.
 ///
 /// ```
 /// use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
@@ -55,6 +55,11 @@ impl<B, E> Judge<Response<B>, E> for ByStatus {
             Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
         }
     }
+}
+
+/// Whether the server asks this caller to slow down, which is no fault of the server.
+pub fn is_throttled(status: StatusCode, headers: &HeaderMap) -> bool {
+    matches!((status.as_u16(), text(headers, "grpc-status")), (408 | 429, _) | (200, Some("8")))
 }
 
 pub(super) fn classify(status: u16, grpc_status: Option<&str>, headers: &HeaderMap) -> Verdict {

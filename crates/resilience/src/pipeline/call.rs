@@ -139,7 +139,7 @@ where
 {
     pub(crate) fn new(pipeline: P, op: Op, judge: J) -> Self {
         let mut flow = Flow::new(pipeline);
-        flow.is_once = op.is_once();
+        (flow.is_once, flow.route) = (op.is_once(), judge.balancer_route());
         Self {
             racer: None,
             hedges: Vec::new(),

@@ -15,6 +15,7 @@ use super::passage::{Passage, Progress};
 use super::plan::{ATTEMPT, CALL, Plan, RACER};
 use super::{CallContext, CallError, CallErrorKind, Ended, Pipeline, Verdict};
 use crate::retry::RetryState;
+use crate::route::Route;
 use crate::{Caller, Clock, Deadline, Event, EventKind, Failure, Hint, NoRetry, Rejected};
 
 /// The state of one call. Dropping it releases any gates still held.
@@ -55,6 +56,7 @@ pub(super) struct Flow<P: Deref<Target = Pipeline<C>>, C: Clock> {
     is_running: bool,
     /// Whether what is called can be called once only.
     pub(super) is_once: bool,
+    pub(super) route: Option<Route>,
     /// Set if concurrency permits are to outlive a response.
     #[cfg(feature = "http")]
     pub(super) kept: Option<Box<super::kept::KeptPasses>>,
@@ -131,6 +133,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             started: false,
             is_running: false,
             is_once: false,
+            route: None,
             #[cfg(feature = "http")]
             kept: None,
             state: State::New,
@@ -177,7 +180,12 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     }
 
     fn context(&self, hedge: u32, end: Time) -> CallContext {
-        let may_retry = self.plan.retry.as_ref().is_some_and(|policy| self.retry.has_attempts_left(policy));
+        // Leaving an unreachable backend needs no attempt.
+        let may_retry = self
+            .plan
+            .retry
+            .as_ref()
+            .is_some_and(|it| self.retry.has_attempts_left(it) || self.route.is_some());
         let hedges = self.plan.hedge.as_ref().map_or(0, |policy| policy.config().hedges);
         CallContext {
             caller: self.caller,
@@ -230,7 +238,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.hedges.push(passage);
         self.hedges_made += 1;
         if self.hedges_made < policy.config().hedges {
-            self.hedge_at = now + policy.after(now);
+            self.hedge_at = now + policy.delay(now, self.deadline);
         }
         self.tell(EventKind::Hedged);
         Some(self.context(self.hedges_made, end))

@@ -163,9 +163,13 @@ impl Upload {
     /// Classifies the attempt's error.
     ///
     /// A connection error alone does not prove that nothing was sent: the inner client may have followed a redirect.
-    pub fn classify(&self, error: &(dyn Error + 'static)) -> Failure {
+    /// `is_direct` says that it follows none.
+    pub fn classify(&self, error: &(dyn Error + 'static), is_direct: bool) -> Failure {
         let is_before_sending = || proof::causes(error).any(proof::is_before_sending);
-        if !lock(&self.0).was_read && proof::declares_not_sent(error).unwrap_or_else(is_before_sending) {
+        let declared = proof::declares_not_sent(error);
+        let is_refused =
+            is_direct && declared.is_none() && proof::causes(error).any(proof::is_refused_stream);
+        if is_refused || !lock(&self.0).was_read && declared.unwrap_or_else(is_before_sending) {
             Failure::new(Outcome::NotDone)
         } else if proof::is_timeout(error) {
             Failure::timeout()

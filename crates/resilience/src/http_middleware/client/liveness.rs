@@ -10,11 +10,12 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, TE};
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Uri, Version};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::ATTEMPT_TIMEOUT;
-use super::body::{Replay, ReplayBody};
+use super::body::ReplayBody;
 
+const AT_ONCE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// A `grpc.health.v1.Health/Check` request to the server of `uri`. `service` has at most 127 bytes.
@@ -31,25 +32,24 @@ pub fn grpc_health_check(uri: &Uri, service: &str) -> Request<ReplayBody> {
     request
 }
 
-/// Returns once the server neither takes more of `body` nor answers a health check, after 10 s at the earliest.
+/// Returns once the server has not answered a health check in 5 s. The first is sent after 5 s.
 ///
-/// `is_answered` sends the check to the call's server.
+/// `is_answered` sends the check to the server of the call to `uri`.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
-    uri: &Uri,
-    body: &Replay,
+    uri: Uri,
     mut is_answered: impl FnMut(Request<ReplayBody>) -> F,
 ) {
     let mut pause = ATTEMPT_TIMEOUT / 2;
     loop {
         sleep(pause).await;
-        let end = Instant::now() + ATTEMPT_TIMEOUT / 2;
-        if timeout_at(end, is_answered(grpc_health_check(uri, ""))).await == Ok(true) {
-            pause = PAUSE_MAX.min(2 * pause);
-            continue;
-        }
-        sleep_until(end).await;
-        if body.last_frame().is_none_or(|at| at.elapsed() >= ATTEMPT_TIMEOUT) {
+        let (start, check) = (Instant::now(), is_answered(grpc_health_check(&uri, "")));
+        // A server that is shutting down refuses the check at once, and still finishes its calls.
+        if !timeout(ATTEMPT_TIMEOUT / 2, check)
+            .await
+            .is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE)
+        {
             return;
         }
+        pause = PAUSE_MAX.min(2 * pause);
     }
 }

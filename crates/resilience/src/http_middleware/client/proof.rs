@@ -74,3 +74,16 @@ pub(super) fn is_timeout(error: &(dyn Error + 'static)) -> bool {
         cause.downcast_ref().is_some_and(hyper::Error::is_timeout)
     })
 }
+
+/// Whether the server stated that it did not process the request (RFC 9113, section 8.7).
+///
+/// h2 reports a graceful GOAWAY only to the streams above its last stream ID.
+#[cfg_attr(not(feature = "http2"), expect(unused_variables))]
+pub(super) fn is_refused_stream(error: &(dyn Error + 'static)) -> bool {
+    #[cfg(feature = "http2")]
+    if let Some(error) = error.downcast_ref::<h2::Error>() {
+        let reason = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+        return error.is_remote() && error.reason() == Some(reason);
+    }
+    false
+}

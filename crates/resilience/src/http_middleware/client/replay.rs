@@ -18,7 +18,7 @@ use super::error::{Summary, timed_out};
 use super::liveness::until_unresponsive;
 use super::{
     ATTEMPT_TIMEOUT, BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, Routed,
-    TIMEOUT, proof,
+    TIMEOUT, judge_response, proof,
 };
 use crate::http_middleware::{Classifier, GuardedBody};
 use crate::route::Route;
@@ -95,8 +95,12 @@ where
         let (clone, route) = (self.inner.clone(), Route::default());
         let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
         let inner = Routed { inner: std::mem::replace(&mut self.inner, clone), route };
-        let attempts =
-            Attempts { inner, wrap: *wrap, deadline, checks_liveness: is_grpc && without_timeouts.is_some() };
+        let attempts = Attempts {
+            inner,
+            wrap: *wrap,
+            deadline,
+            checks_liveness: limit.is_none() && without_timeouts.is_some(),
+        };
         let layer = without_timeouts
             .unwrap_or(&layer.pipelines)
             .get(is_idempotent)
@@ -150,7 +154,7 @@ struct Attempts<S, B> {
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
-    /// Whether an attempt ends if its server stops answering, in place of a timeout.
+    /// Whether an attempt ends if its server stops answering, because the call has no limit.
     checks_liveness: bool,
 }
 
@@ -177,6 +181,7 @@ where
         let (parts, replay) = request.into_parts();
         let clock = TokioClock::new();
         let (start, deadline, wrap) = (clock.now(), self.deadline, self.wrap);
+        let is_grpc = proof::is_grpc(&parts.headers);
         let uri = self.checks_liveness.then(|| parts.uri.clone());
         let (request, mut upload) = replay.request(parts, deadline.left(start));
         let response = self.inner.call(request.map(wrap));
@@ -187,8 +192,7 @@ where
         Box::pin(async move {
             let mut frozen = pin!(async move {
                 let Some((uri, server)) = server else { return std::future::pending().await };
-                until_unresponsive(&uri, &replay, move |check| is_answered(server.clone(), check, wrap))
-                    .await;
+                until_unresponsive(uri, move |check| is_answered(server.clone(), check, wrap)).await;
             });
             let mut response = pin!(response);
             let result = poll_fn(|cx| match response.as_mut().poll(cx) {
@@ -202,7 +206,8 @@ where
                     failure: Failure::timeout(),
                 });
             };
-            let response = result.map_err(|error| Failed { failure: upload.classify(&*error), error })?;
+            let response =
+                result.map_err(|error| Failed { failure: upload.classify(&*error, is_grpc), error })?;
             upload.answered();
             Ok(response)
         })
@@ -231,11 +236,9 @@ struct ByAttempt {
 impl<B> Judge<Response<B>, Failed> for ByAttempt {
     fn judge(&self, result: &Result<Response<B>, Failed>) -> Verdict {
         let verdict = match result {
-            Ok(response) => (self.classify)(response.status(), response.headers()),
+            Ok(response) => judge_response(response, self.classify, &self.route),
             Err(_) if self.body.has_failed() => Verdict::Neither,
-            Err(failed) => {
-                Verdict::Failure(failed.failure.with_untried_backend(self.route.lock().has_untried))
-            }
+            Err(failed) => Verdict::Failure(failed.failure),
         };
         match verdict {
             Verdict::Failure(failure) if !self.body.is_replayable() => {
@@ -243,6 +246,10 @@ impl<B> Judge<Response<B>, Failed> for ByAttempt {
             }
             verdict => verdict,
         }
+    }
+
+    fn balancer_route(&self) -> Option<Route> {
+        Some(self.route.clone())
     }
 }
 
