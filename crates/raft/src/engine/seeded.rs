@@ -21,8 +21,8 @@ pub(crate) struct Overview {
     pub(crate) address: Option<String>,
     /// On a leader: the peers that answer, but make no durable progress.
     pub(crate) stalled: BTreeSet<NodeId>,
-    /// How long ago a node last learned whether it may stop.
-    pub(crate) since_stop_check: Option<Duration>,
+    /// The nodes that a stop check has counted on, and how long ago. Each check counts on the leader.
+    pub(crate) counted: BTreeMap<NodeId, Duration>,
     /// On a leader that has heard from its peers.
     pub(crate) report: Option<Report>,
 }
@@ -54,7 +54,7 @@ impl Engine {
                 .copied()
                 .filter(|node| self.membership.is_stalled(state, *node))
                 .collect(),
-            since_stop_check: self.stop_checks.since_latest(state),
+            counted: self.stop_checks.counted(state),
             report: admin::answer_query(state),
         }
     }

@@ -8,11 +8,11 @@
 //! The leader hears it too, and makes no membership change that needs this node.
 //!
 //! A yes assumes that the voters stay the same until the node stops. So the leader hears of each check, also a learner's, and
-//! its autopilot then postpones the changes that can wait.
+//! its autopilot then postpones the changes that can wait, and leaves each voter that was ready its vote.
 
 mod survey;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
@@ -32,8 +32,8 @@ pub(super) struct StopChecks {
     next_poll: Time,
     /// A node steps down just before it stops, whether or not it has asked.
     stepping_down_until: Time,
-    /// When this node or a peer last asked.
-    last_request: Option<Time>,
+    /// When each other voter last said that it is ready. For this node: when it last heard of any check.
+    last_counted: BTreeMap<NodeId, Time>,
     /// Whether the node waits for its address to be recorded, or for its role.
     pub(super) is_unsettled: bool,
 }
@@ -63,9 +63,10 @@ impl StopChecks {
         state.now < state.reserved_until || self.checks.iter().any(Check::reserves)
     }
 
-    /// How long ago the latest check of any node has certainly ended.
-    pub(super) fn since_latest(&self, state: &State) -> Option<Duration> {
-        self.last_request.map(|at| state.now.since(at + state.config.election_timeout_max.saturating_mul(2)))
+    /// For each node that an answer may have counted on: how long ago that check has certainly ended.
+    pub(super) fn counted(&self, state: &State) -> BTreeMap<NodeId, Duration> {
+        let longest = state.config.election_timeout_max.saturating_mul(2);
+        self.last_counted.iter().map(|(node, at)| (*node, state.now.since(*at + longest))).collect()
     }
 
     pub(super) fn request(&mut self, state: &mut State, id: u64, reservation: Duration, is_removed: bool) {
@@ -88,7 +89,7 @@ impl StopChecks {
         if self.checks.is_empty() {
             self.next_poll = state.now + state.config.election_timeout_min;
         }
-        self.last_request = Some(state.now);
+        self.last_counted.insert(state.node(), state.now);
         check.ask(state);
         self.checks.push(check);
     }
@@ -120,9 +121,13 @@ impl StopChecks {
         step: StopCheck,
     ) {
         let (from, at) = (sender.node, self.checks.iter().position(|check| check.number == number));
+        if matches!(step, StopCheck::Ready { .. }) {
+            self.last_counted.retain(|node, _| state.configuration().members.contains(*node));
+            self.last_counted.insert(from, state.now);
+        }
         match (step, at.map(|at| &mut self.checks[at].survey)) {
             (StopCheck::Request { reserves }, _) => {
-                self.last_request = Some(state.now);
+                self.last_counted.insert(state.node(), state.now);
                 if reserves {
                     replication::peer_is_absent(state, from);
                 }

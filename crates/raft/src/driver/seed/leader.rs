@@ -22,8 +22,8 @@ pub(super) struct Leader {
     members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
-    /// Whether a node may be about to stop, on an answer that assumed the present voters.
-    expects_stop: bool,
+    /// Another node may be about to stop, on an answer that counted on these.
+    counted: Vec<NodeId>,
 }
 
 /// Since when each has been true without a break.
@@ -67,7 +67,8 @@ impl Leader {
 
     pub(super) fn observe(&mut self, report: &Report, overview: &Overview, window: Duration) {
         let (now, configuration) = (Instant::now(), &report.configuration);
-        self.expects_stop = overview.since_stop_check.is_some_and(|time| time < window);
+        self.counted =
+            overview.counted.iter().filter(|(_, ago)| **ago < window).map(|(node, _)| *node).collect();
         self.timers.retain(|node, _| configuration.members.contains(*node));
         for node in configuration.members.keys() {
             let replica = report.replicas.get(node).filter(|replica| replica.lag.is_some());
@@ -128,11 +129,11 @@ impl Leader {
             board.settled = members.iter().map(|member| member.id).collect();
         } else if !report.configuration.is_joint() {
             board.settled = planner.settled().collect();
-            let is_optional =
-                |reason| matches!(reason, Reason::Zones | Reason::Priority | Reason::TooManyVoters);
-            steps.extend(
-                planner.steps().into_iter().filter(|step| !(self.expects_stop && is_optional(step.1))),
-            );
+            steps.extend(planner.steps().into_iter().filter(|step| match step {
+                (_, Reason::Zones | Reason::Priority | Reason::TooManyVoters) => self.counted.is_empty(),
+                (Action::Swap { voter, .. }, _) => !self.counted.contains(voter),
+                _ => true,
+            }));
         }
         self.held.retain(|(action, since)| match action {
             Action::Keep(_) => steps.iter().any(|step| step.0 == *action),
