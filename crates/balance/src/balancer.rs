@@ -365,9 +365,15 @@ impl<T> Balancer<T> {
     }
 
     /// Tells a retry layer which backend its attempt goes to.
-    pub(crate) fn note_attempt(&self, route: &quorate_resilience::route::Route, pick: &Pick<T>) {
+    pub(crate) fn note_attempt(
+        &self,
+        route: &quorate_resilience::route::Route,
+        pick: &Pick<T>,
+        may_eject: bool,
+    ) {
         let mut history = route.lock();
         history.tried.push(pick.slot.id);
+        history.may_eject = may_eject;
         history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
     }
 

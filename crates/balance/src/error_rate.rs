@@ -1,64 +1,63 @@
 //! Errors that the request or the backend may have caused, such as HTTP 500. Only a comparison of backends tells which.
+//!
+//! All backends count their results over the same period, which begins with an error. If requests cause the errors, each
+//! backend gets a share of them that matches its share of the requests.
+
+use std::iter::Sum;
+use std::time::Duration;
 
 use quorate_resilience::Time;
 
-/// One backend's errors.
+/// One backend's results in the current period, or the sum of several.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Errors {
-    /// Counts of the last 128 to 256 results.
-    errors: f32,
-    total: f32,
-    /// The errors since the last success: the time of the first, and their number.
-    pub(crate) run: Option<(Time, u32)>,
+pub(crate) struct Counts {
+    pub(crate) errors: u32,
+    pub(crate) total: u32,
 }
 
-const WINDOW: f32 = 256.0;
+#[derive(Clone, Copy)]
+pub(crate) struct Period {
+    start: Time,
+    latest_error: Time,
+    errors: u32,
+}
 
-impl Errors {
-    pub(crate) fn succeeded(&mut self, successes: u32) {
-        self.run = None;
-        self.count(0.0, successes as f32);
+impl Period {
+    /// Counts an error. Returns whether it begins a new period: the last has been quiet for a minute, or has had a fair trial.
+    pub(crate) fn count_error(period: &mut Option<Self>, now: Time) -> bool {
+        period.take_if(|period| {
+            now.since(period.latest_error) >= Duration::from_secs(60)
+                || period.errors >= 256 && now.since(period.start) >= Duration::from_secs(10)
+        });
+        let period = period.get_or_insert(Self { start: now, latest_error: now, errors: 0 });
+        (period.latest_error, period.errors) = (now, period.errors.saturating_add(1));
+        period.errors == 1
+    }
+}
+
+impl Counts {
+    pub(crate) fn add(&mut self, errors: u32, total: u32) {
+        (self.errors, self.total) = (self.errors.saturating_add(errors), self.total.saturating_add(total));
     }
 
-    pub(crate) fn erred(&mut self, now: Time) {
-        let (_, length) = self.run.get_or_insert((now, 0));
-        *length = length.saturating_add(1);
-        self.count(1.0, 1.0);
+    /// Whether this error rate is at least 5 %, twice that of the `others`, and less likely than one in a million by chance.
+    pub(crate) fn is_outlier(self, others: Self) -> bool {
+        let [errors, total, other_errors, other_total] =
+            [self.errors, self.total, others.errors, others.total].map(f64::from);
+        // The Chernoff bound of the binomial distribution.
+        let expected = |total_of_one: f64| (errors + other_errors) * total_of_one / (total + other_total);
+        let surprise =
+            |errors: f64, total| if errors > 0.0 { errors * (errors / expected(total)).ln() } else { 0.0 };
+        20.0 * errors >= total
+            && errors * other_total > 2.0 * other_errors * total
+            && surprise(errors, total) + surprise(other_errors, other_total) > 1e6_f64.ln()
     }
+}
 
-    /// Whether it is worth comparing with the others.
-    pub(crate) fn is_suspect(&self, consecutive: u32) -> bool {
-        self.run.is_some_and(|(_, length)| length >= consecutive) || self.are_frequent()
-    }
-
-    /// Whether the backend is at fault. Each of the `others` comes with the time of its last answer.
-    ///
-    /// That is so if its run of errors is next to impossible at the rate of a backend that works, or if its rate is four times theirs.
-    pub(crate) fn is_outlier(&self, consecutive: u32, others: impl Iterator<Item = (Self, Time)>) -> bool {
-        let (since, length) = self.run.unwrap_or_default();
-        let (mut errors, mut total) = (0.0, 0.0);
-        for (other, answered_at) in others.filter(|(other, _)| other.total > 0.0) {
-            let works = other.run.is_none() && answered_at >= since;
-            if works && length >= consecutive && other.rate().powf(length as f32) < 1e-9 {
-                return true;
-            }
-            (errors, total) = (errors + other.errors, total + other.total);
-        }
-        self.are_frequent() && 2.0 * total >= self.total && 4.0 * errors < self.rate() * total
-    }
-
-    fn are_frequent(&self) -> bool {
-        self.errors >= 10.0 && self.rate() >= 0.2
-    }
-
-    fn rate(&self) -> f32 {
-        self.errors / self.total
-    }
-
-    fn count(&mut self, errors: f32, total: f32) {
-        (self.errors, self.total) = (self.errors + errors, self.total + total);
-        while self.total > WINDOW {
-            (self.errors, self.total) = (self.errors / 2.0, self.total / 2.0);
-        }
+impl Sum for Counts {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        let mut sum = Self::default();
+        counts.for_each(|counts| sum.add(counts.errors, counts.total));
+        sum
     }
 }

@@ -48,9 +48,6 @@ thread_local! {
     static RESPONSES: Cell<u32> = const { Cell::new(0) };
 }
 
-/// A request that has waited this long was not dropped for a little latency.
-const HEDGE_DELAY_MAX: std::time::Duration = std::time::Duration::from_secs(10);
-
 /// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes nothing.
 pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 
@@ -216,9 +213,7 @@ impl<T> Pick<T> {
         if is_timed {
             self.slot.observe(since, ending);
         }
-        let is_hedge_loser =
-            || responses != RESPONSES.get() && self.slot.clock.now().since(since) < HEDGE_DELAY_MAX;
-        if ending == Ending::Cancelled && !is_hedge_loser() {
+        if ending == Ending::Cancelled && responses == RESPONSES.get() {
             if let Some(shared) = self.slot.shared.upgrade() {
                 shared.record_abandoned(&self.slot, since);
             }

@@ -10,6 +10,7 @@ use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
 use crate::affinity::Affinity;
+use crate::error_rate::{Counts, Period};
 use crate::handle::{BalancerEvent, BalancerStatus};
 use crate::pick::Slot;
 use crate::results::{Results, Suspicion};
@@ -20,6 +21,7 @@ pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
     pub(crate) health: Health,
     is_panicking: bool,
+    error_period: Option<Period>,
     /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests too.
     pub(crate) are_all_failing: bool,
     /// `None` once the balancer has stopped.
@@ -54,6 +56,7 @@ impl<T> Registry<T> {
             entries: BTreeMap::new(),
             health,
             is_panicking: false,
+            error_period: None,
             are_all_failing: false,
             publisher: Some(publisher),
         }
@@ -117,14 +120,17 @@ impl<T> Registry<T> {
 
     /// Records an error that the request may have caused. Returns how many failures to record for it and earlier ones.
     pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<u32> {
-        let (errors, consecutive) =
-            (&mut self.record_rejection(now, slot, config)?.errors, config.outliers.consecutive);
-        errors.erred(now);
-        let errors = Some(*errors).filter(|errors| errors.is_suspect(consecutive))?;
+        if Period::count_error(&mut self.error_period, now) {
+            self.record_successes(now, config);
+            self.entries.values_mut().for_each(|entry| entry.results.counts = Counts::default());
+        }
+        let (counts, consecutive) =
+            (&mut self.record_rejection(now, slot, config)?.counts, config.outliers.consecutive.max(1));
+        counts.add(1, 1);
+        let counts = Some(*counts).filter(|counts| counts.errors >= consecutive)?;
         self.record_successes(now, config);
         let others = self.entries.values().filter(|other| other.slot.id != slot.id);
-        let others = others.map(|other| (other.results.errors, other.results.answered_at));
-        errors.is_outlier(consecutive, others).then_some(consecutive.max(1))
+        counts.is_outlier(others.map(|other| other.results.counts).sum()).then_some(consecutive)
     }
 
     /// The best backend outside `tried`, for a retry layer.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_resilience::Time;
 
-use crate::error_rate::Errors;
+use crate::error_rate::Counts;
 
 /// How far picks trust a backend. A slot holds it as a `u8`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) struct Results {
     pub(crate) failures_in_a_row: u32,
     /// A moving average over requests.
     failure_rate: f32,
-    pub(crate) errors: Errors,
+    pub(crate) counts: Counts,
     /// When an answer was last reported, which is up to one report after it arrived.
     pub(crate) answered_at: Time,
     silence: Option<Silence>,
@@ -43,7 +43,7 @@ impl Results {
         (self.answered_at, self.silence) = (now, None);
         if successes > 0 {
             self.failures_in_a_row = 0;
-            self.errors.succeeded(successes);
+            self.counts.add(0, successes);
             self.failure_rate *= KEPT.powf(successes as f32);
         }
     }
@@ -74,7 +74,7 @@ impl Results {
 
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
-        (self.failures_in_a_row, self.errors, self.silence) = (0, Errors::default(), None);
+        (self.failures_in_a_row, self.counts, self.silence) = (0, Counts::default(), None);
     }
 
     pub(crate) fn is_error_prone(&self) -> bool {

@@ -90,7 +90,7 @@ struct Refusal {
 const SKIPS_MAX: usize = 8;
 
 impl<T> Retrier<T> {
-    /// Creates rules that send a request at most `attempts` times.
+    /// Creates rules that send a request at most `attempts` times, apart from [stale connections](Retries::record_stale).
     ///
     /// # Errors
     ///
@@ -116,6 +116,7 @@ impl<T> Retrier<T> {
     /// Leaves all waiting to the caller, as a proxy should.
     ///
     /// There is no backoff, and no second attempt on a backend that answered or timed out. A budget of 0 % also limits failover.
+    /// Each failure counts towards an ejection, including 500.
     #[must_use]
     pub fn for_proxy(self) -> Self {
         Self { is_proxy: true, ..self }
@@ -171,9 +172,13 @@ impl<T> Retries<'_, T> {
         headers: &HeaderMap,
     ) -> Verdict {
         let verdict = (self.retrier.classify)(status, headers);
+        let (is_failure, is_throttled) =
+            (matches!(verdict, Verdict::Failure(_)), internal::is_throttled(status, headers));
+        if is_failure && !is_throttled && self.retrier.is_proxy {
+            pick.failure();
+        }
         pick.record_verdict(verdict, status, headers, self.tried.key);
-        if matches!(verdict, Verdict::Failure(_)) {
-            let is_throttled = internal::is_throttled(status, headers);
+        if is_failure {
             self.refusal = Some(Refusal { is_throttled, keeps_failing: pick.keeps_failing() });
             self.excluded.insert(pick.slot.id);
         }
@@ -200,8 +205,10 @@ impl<T> Retries<'_, T> {
         }
         self.has_resent = is_idempotent && !self.may_crash;
         let may_resend = self.has_resent || is_idempotent && self.count_resend();
-        if !may_resend {
-            pick.error();
+        match (may_resend, self.retrier.is_proxy) {
+            (true, _) => {}
+            (false, true) => pick.failure(),
+            (false, false) => pick.error(),
         }
         may_resend
     }

@@ -59,7 +59,7 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 ///
 /// A dropped future counts as cancelled, unless its backend has answered nothing for
 /// [`Config::silence_max`](crate::Config::silence_max) while others have. A timeout around this service therefore ejects
-/// a frozen backend. A hedged request that is dropped within 10 s because another one won does not count.
+/// a frozen backend. A hedged request that is dropped because another one won does not count.
 ///
 /// # Errors
 ///
@@ -72,6 +72,8 @@ pub struct Balance<S: Service<R>, R> {
     /// Saves two atomic operations per call. It is filled on the second call, because many clones make only one.
     routes: Option<RoutesCache<S>>,
     was_called: bool,
+    /// Whether a retry layer's classification may eject a backend.
+    trusts_layer: bool,
 }
 
 type RoutesCache<S> = Cache<Arc<ArcSwap<Routes<S>>>, Arc<Routes<S>>>;
@@ -100,20 +102,31 @@ pin_project! {
 
 impl<S: Service<R>, R> Balance<S, R> {
     /// Creates a service that counts errors as failures and responses as successes.
+    ///
+    /// Inside a `ClientLayer`, responses that the layer classifies as failures can eject a backend too. They do not once you call
+    /// [`failure_if`](Self::failure_if) or [`key_by`](Self::key_by).
     pub fn new(balancer: Balancer<S>) -> Self {
-        Self { balancer, is_failure: Result::is_err, key: None, tried: None, routes: None, was_called: false }
+        Self {
+            balancer,
+            is_failure: Result::is_err,
+            key: None,
+            tried: None,
+            routes: None,
+            was_called: false,
+            trusts_layer: true,
+        }
     }
 
     /// Sets which results count as a failure of the backend, such as errors and HTTP 5xx responses.
     #[must_use]
     pub fn failure_if(self, is_failure: fn(&Result<S::Response, S::Error>) -> bool) -> Self {
-        Self { is_failure, ..self }
+        Self { is_failure, trusts_layer: false, ..self }
     }
 
     /// Sets how to find a request's session key, for [`Policy::Affinity`](crate::Policy::Affinity).
     #[must_use]
     pub fn key_by(self, key: fn(&R) -> Option<KeyHash>) -> Self {
-        Self { key: Some(key), routes: None, ..self }
+        Self { key: Some(key), routes: None, trusts_layer: false, ..self }
     }
 
     /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
@@ -148,7 +161,7 @@ impl<S: Service<R>, R> Balance<S, R> {
     #[inline]
     fn send(&self, pick: Pick<S>, mut backend: S, request: R, route: Option<&Route>) -> State<S, R> {
         if let Some(route) = route {
-            self.balancer.note_attempt(route, &pick);
+            self.balancer.note_attempt(route, &pick, self.trusts_layer);
         }
         if let Some(tried) = self.shared_history(&request) {
             lock(tried).insert(pick.slot.id);

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::{Budget, ConfigError, Deadline, Quantile, Rate};
+use crate::{Budget, ConfigError, Quantile, Rate};
 
 /// Configuration for a [`HedgePolicy`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,8 +86,6 @@ pub struct HedgePolicy {
     config: HedgeConfig,
     quantile: Quantile,
     budget: Option<Budget>,
-    /// Whether a call also waits for a third of its remaining time.
-    is_patient: bool,
 }
 
 impl HedgePolicy {
@@ -99,7 +97,7 @@ impl HedgePolicy {
     pub fn new(config: HedgeConfig, budget: impl Into<Budget>) -> Result<Self, ConfigError> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
-        Ok(Self { config, quantile, budget: Some(budget.into()), is_patient: false })
+        Ok(Self { config, quantile, budget: Some(budget.into()) })
     }
 
     /// Creates a policy with no budget, for servers that this client cannot overload.
@@ -112,25 +110,13 @@ impl HedgePolicy {
     pub fn without_budget(config: HedgeConfig) -> Result<Self, ConfigError> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
-        Ok(Self { config, quantile, budget: None, is_patient: false })
+        Ok(Self { config, quantile, budget: None })
     }
 
     /// Returns how long to wait for a response before the next hedge.
     pub fn after(&self, now: Time) -> Duration {
         let HedgeConfig { least, most, .. } = self.config;
         self.quantile.get(now).map_or(most, |value| value.clamp(least, most))
-    }
-
-    /// A policy that replaces an attempt timeout: it starts another request, but does not end the slow one.
-    #[cfg(feature = "http")]
-    pub(crate) fn instead_of_timeout(timeout: Duration, hedges: u32) -> Result<Self, ConfigError> {
-        let config = HedgeConfig { least: timeout, most: timeout, hedges, ..HedgeConfig::default() };
-        Ok(Self { is_patient: true, ..Self::without_budget(config)? })
-    }
-
-    pub(crate) fn delay(&self, now: Time, deadline: Deadline) -> Duration {
-        let left = deadline.left(now).filter(|_| self.is_patient);
-        self.after(now).max(left.unwrap_or_default() / 3)
     }
 
     /// Charges one hedge. If this returns `false`, do not send it.

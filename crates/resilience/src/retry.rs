@@ -363,7 +363,7 @@ impl RetryState {
             Some(Hint::Stop) => return Err(NoRetry::Told),
             // An overloaded backend speaks only for itself.
             Some(Hint::After(pause)) if is_failover && failure.is_for_load() => {
-                self.postponed = now + pause;
+                self.postponed = self.postponed.max(now + pause);
                 Duration::ZERO
             }
             Some(Hint::After(least)) if policy.pauses.are_by_chance(&policy.config) => {
@@ -376,8 +376,9 @@ impl RetryState {
                 pause
             }
             None if is_failover => Duration::ZERO,
-            None => next_pause().saturating_add(self.postponed.since(now)),
+            None => next_pause(),
         };
+        let pause = if is_failover { pause } else { pause.max(self.postponed.since(now)) };
         if now + pause >= self.end {
             return Err(NoRetry::Deadline);
         }

@@ -29,7 +29,7 @@ pub trait Backends: Send + Sync {
     fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target;
 
     /// Records a response that the layer has classified as a failure.
-    fn record_error(&self, backend: NodeId, failure: &Failure);
+    fn record_error(&self, backend: NodeId, may_eject: bool);
 }
 
 /// Where one request has been sent. Clones share it.
@@ -45,6 +45,8 @@ pub struct History {
     pub latest: Option<(Weak<dyn Backends>, Time)>,
     /// The only backend that the request may go to.
     pub required: Option<NodeId>,
+    /// Whether the layer's classification may eject a backend.
+    pub may_eject: bool,
     /// The latest response asked this caller to slow down, so another backend is no remedy.
     is_throttled: bool,
 }
@@ -83,7 +85,11 @@ impl Route {
         if let (Some((balancer, _)), Some(backend), false) =
             (history.balancer(), history.tried.last(), is_throttled)
         {
-            balancer.record_error(*backend, failure);
+            // After the first attempt, a response may be that of a hedge. A backend that sheds a burst is working.
+            balancer.record_error(
+                *backend,
+                history.may_eject && history.tried.len() == 1 && failure.hint().is_none(),
+            );
         }
     }
 

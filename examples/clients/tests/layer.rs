@@ -151,7 +151,7 @@ async fn one_failing_url_and_a_long_body_do_not_affect_other_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn around_a_balancer_the_layer_leaves_and_ejects_a_backend_that_fails() {
-    for (code, is_post, failures_max) in [(503, false, 0), (500, true, 10)] {
+    for (code, is_post, failures_max) in [(503, false, 0), (500, true, 22)] {
         let balancer = Balancer::new(Policy::RoundRobin).unwrap();
         let backend = |name| {
             service_fn(move |_: Request<String>| {
@@ -162,7 +162,7 @@ async fn around_a_balancer_the_layer_leaves_and_ejects_a_backend_that_fails() {
         };
         balancer.update_with(["a", "b", "c"], backend).unwrap();
         let (client, mut failures) = (ClientLayer::new().layer(Balance::new(balancer)), 0);
-        for _ in 0..120 {
+        for _ in 0..240 {
             let request = Request::builder().method(if is_post { "POST" } else { "GET" }).body(String::new());
             failures += u32::from(client.clone().oneshot(request.unwrap()).await.unwrap().status() != 200);
         }

@@ -260,7 +260,7 @@ async fn backends_that_all_refuse_are_swept_once() {
 
 #[tokio::test(start_paused = true)]
 async fn errors_eject_a_backend_only_if_the_others_have_far_fewer() {
-    for (faulty, ejected) in [("a", 1), ("abcdef", 0)] {
+    for (faulty, ejected) in [("a", 1), ("bc", 1), ("abcdef", 0)] {
         let rng = std::sync::Mutex::new(quorate_resilience::Rng::from_seed(7));
         let client = mock(seeded(Policy::PowerOfTwo), move |host, _| {
             std::future::ready(status(if faulty.contains(host) && rng.lock().unwrap().index(4) == 0 {
@@ -269,7 +269,12 @@ async fn errors_eject_a_backend_only_if_the_others_have_far_fewer() {
                 200
             }))
         });
-        let client = client.backends(["a:1", "b:1", "c:1", "d:1", "e:1", "f:1"]).unwrap();
+        let backends = ["a:1", "b:1", "c:1", "d:1", "e:1", "f:1"].map(quorate_balance::Backend::new);
+        let client = client
+            .backends::<&str>(
+                backends.into_iter().zip([9, 1, 1, 1, 1, 1]).map(|(it, weight)| it.with_weight(weight)),
+            )
+            .unwrap();
         for _ in 0..10_000 {
             client.send(post("")).await.unwrap();
         }

@@ -50,6 +50,8 @@ pub(crate) struct UpstreamConfig {
     pub(crate) connect_timeout: Duration,
     #[serde(deserialize_with = "deserialize_duration")]
     pub(crate) timeout: Duration,
+    #[serde(deserialize_with = "deserialize_duration")]
+    pub(crate) silence_max: Duration,
     pub(crate) attempts: NonZeroU32,
     pub(crate) retry_budget: BudgetConfig,
     pub(crate) health_path: Option<String>,
@@ -150,6 +152,7 @@ impl Default for UpstreamConfig {
             ewma_decay: Duration::from_millis(500),
             connect_timeout: Duration::from_secs(1),
             timeout: Duration::from_secs(10),
+            silence_max: Duration::from_secs(5),
             attempts: const { NonZeroU32::new(3).expect("not zero") },
             retry_budget: BudgetConfig::default(),
             health_path: None,

@@ -43,7 +43,7 @@ impl RecentFailures {
         let has_failing_entries = |directory: &str| {
             let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak);
             let entries = weak.filter_map(|(failed, _)| failed.strip_prefix(directory)?.split('/').next());
-            BTreeSet::from_iter(entries).len() >= KEPT / 2
+            BTreeSet::from_iter(entries).len() >= 3
         };
         failures.iter().any(|(failed, evidence)| failed == path || *evidence == Evidence::Strong)
             || path.match_indices('/').any(|(at, _)| has_failing_entries(&path[..=at]))

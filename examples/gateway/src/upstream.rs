@@ -60,7 +60,7 @@ impl Upstream {
         (balance.slow_start, balance.checks, balance.outliers) =
             (config.slow_start, config.checks, config.outliers);
         balance.ewma_decay = config.ewma_decay;
-        balance.silence_max = SILENCE_MAX;
+        balance.silence_max = config.silence_max;
         if config.policy == Policy::RoundRobin && config.backends.iter().any(|entry| entry.weight > 1) {
             balance.policy = Policy::WeightedRoundRobin;
         }
@@ -256,6 +256,3 @@ async fn is_healthy(address: SocketAddr, path: Option<Uri>) -> bool {
     *request.uri_mut() = path;
     fetch(address, request).await.is_ok_and(|response| response.status().is_success())
 }
-
-/// How long a backend may answer nothing, while others answer, before the requests that clients abandon count against it.
-const SILENCE_MAX: Duration = Duration::from_secs(5);

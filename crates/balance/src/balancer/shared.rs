@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use arc_swap::ArcSwap;
 use quorate_driver::handle::{Observer, Stop, Task};
 use quorate_resilience::route::{Backends, Target};
-use quorate_resilience::{Clock, Failure, NodeId, Time, TokioClock};
+use quorate_resilience::{Clock, NodeId, Time, TokioClock};
 use tokio::sync::Notify;
 
 use super::lock;
@@ -173,14 +173,14 @@ impl<T: Send + Sync> Backends for Shared<T> {
         registry.target(tried, since)
     }
 
-    fn record_error(&self, backend: NodeId, failure: &Failure) {
+    fn record_error(&self, backend: NodeId, may_eject: bool) {
         let Some(slot) = self.registry().entries.get(&backend).map(|entry| entry.slot.clone()) else {
             return;
         };
-        match failure.hint() {
-            // A backend that sheds a burst is working.
-            Some(_) => _ = self.registry().record_rejection(self.clock.now(), &slot, &self.config),
-            None => Self::record_error(self, &slot),
+        if may_eject {
+            Self::record_error(self, &slot);
+        } else {
+            self.registry().record_rejection(self.clock.now(), &slot, &self.config);
         }
     }
 }

@@ -1,20 +1,18 @@
 //! One attempt: a request to one backend, its timeouts, and what the result says about that backend.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
-use futures_util::FutureExt;
 use http::Response;
 use http_body::Body;
-use quorate_resilience::http_middleware::internal::{self, Upload};
+use quorate_resilience::http_middleware::internal::{self, Check, Upload};
 use quorate_resilience::{Failure, Outcome, Verdict};
 use tokio::time::{Instant, timeout_at};
 
 use super::body::{Broken, Terms};
 use super::call::Call;
 use super::transport::{Incoming, Sending, Transport};
-use super::{BoxError, BoxFuture, Endpoint, ResponseBody};
+use super::{BoxError, Endpoint, ResponseBody};
 use crate::Pick;
 
 /// An attempt that a retry might improve on.
@@ -23,179 +21,116 @@ pub(super) struct Failed {
     pub(super) failure: Failure,
 }
 
-pub(super) enum Step {
-    Done(Response<ResponseBody>),
-    /// A reused connection has closed.
-    Resend(Pick<Endpoint>),
-    /// An attempt has failed or is overdue. If it `is_replaced`, it was overdue before.
-    Failed {
-        failed: Failed,
-        is_replaced: bool,
-    },
+/// A wait for a response head. The balancer counts an abandoned wait as the backend's silence.
+struct Waiting<'a> {
+    pick: &'a mut Pick<Endpoint>,
+    upload: &'a Upload,
+    transport: &'a Arc<Transport>,
+    /// When the wait began. `None` once it has a result.
+    start: Option<Instant>,
 }
 
-/// The attempts that wait for a response head, oldest first. The balancer counts an abandoned one as its backend's silence.
-#[derive(Default)]
-pub(super) struct OpenAttempts(Vec<Attempt>);
-
-struct Attempt {
-    sending: Sending,
-    /// Completes if the server stops answering health checks.
-    frozen: Option<BoxFuture<()>>,
-    pick: Pick<Endpoint>,
-    upload: Upload,
-    transport: Arc<Transport>,
-    start: Instant,
-    is_overdue: bool,
-}
-
-enum Ending {
-    Result(Result<Response<Incoming>, BoxError>),
-    TimedOut,
-    Frozen,
-}
-
-impl OpenAttempts {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<(Attempt, Ending)> {
-        let ended = self.0.iter_mut().enumerate().find_map(|(index, attempt)| match attempt.poll(cx) {
-            Poll::Ready(ending) => Some((index, ending)),
-            Poll::Pending => None,
-        });
-        ended.map_or(Poll::Pending, |(index, ending)| Poll::Ready((self.0.remove(index), ending)))
-    }
-}
-
-impl Drop for OpenAttempts {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.iter_mut().for_each(Attempt::abandon);
-    }
-}
-
-impl Attempt {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
-        if let Poll::Ready(result) = self.pick.track(self.sending.as_mut().poll(cx)) {
-            return Poll::Ready(Ending::Result(result));
-        }
-        ready!(self.frozen.as_mut().map_or(Poll::Pending, |frozen| frozen.as_mut().poll(cx)));
-        Poll::Ready(Ending::Frozen)
-    }
-
-    fn abandon(&mut self) {
         // A backend that waits for the caller's body is not silent.
-        match self.upload.waiting_since(self.start) {
-            Some(_) => self.pick.note_abandoned(&self.transport, self.start.elapsed()),
-            None => self.pick.excuse(),
+        if self.upload.waiting_since(Instant::now()).is_none() {
+            self.pick.excuse();
+        } else if let Some(start) = self.start {
+            self.pick.note_abandoned(self.transport, start.elapsed());
         }
     }
 }
 
 impl Call<'_> {
-    /// Starts an attempt on `pick`, if any, and waits until one ends or is overdue.
-    pub(super) async fn step(&mut self, open: &mut OpenAttempts, pick: Option<Pick<Endpoint>>) -> Step {
-        open.0.extend(pick.map(|pick| self.start(pick)));
+    pub(super) async fn attempt(
+        &mut self,
+        mut pick: Pick<Endpoint>,
+    ) -> Result<Response<ResponseBody>, Failed> {
         loop {
-            let (now, latest) = (Instant::now(), open.0.last_mut().expect("an attempt is open"));
-            let (end, overdue_at) = self.limits(latest, now);
-            if overdue_at.is_some_and(|at| at <= now && now < end) {
-                (latest.is_overdue, self.was_sent) = (true, true);
-                latest.pick.reconnect(&latest.transport);
-                let failed = Failed {
-                    result: Err(internal::timed_out(now - latest.start)),
-                    failure: Failure::timeout(),
-                };
-                return Step::Failed { failed, is_replaced: false };
-            }
-            let wake_at = overdue_at.map_or(end, |at| at.min(end));
-            let (attempt, ending) = match timeout_at(wake_at, poll_fn(|cx| open.poll(cx))).await {
-                Ok(ended) => ended,
-                Err(_) if now < end => continue,
-                Err(_) => (open.0.remove(0), Ending::TimedOut),
+            let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
+            pick.address(&mut head);
+            let check = self.checks_liveness().then(|| (Check::beside(&head), pick.value().clone()));
+            let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
+            let (request, upload) = self.body.request(head, left);
+            let mut sending = transport.send(request);
+            let frozen = async {
+                let Some((check, endpoint)) = &check else { return pending().await };
+                Box::pin(internal::until_unresponsive(self.limit(), || endpoint.answers(&transport, check)))
+                    .await;
             };
-            let is_replaced = attempt.is_overdue;
-            return match self.finish(attempt, ending).await {
-                Ok(step) => step,
-                Err(failed) => Step::Failed { failed, is_replaced },
+            let waiting =
+                Waiting { pick: &mut pick, upload: &upload, transport: &transport, start: Some(start) };
+            let (result, is_frozen) = tokio::select! {
+                biased;
+                result = self.wait(&mut sending, waiting) => (result, false),
+                () = frozen => (None, true),
             };
-        }
-    }
-
-    fn start(&self, pick: Pick<Endpoint>) -> Attempt {
-        let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
-        pick.address(&mut head);
-        let frozen = (self.is_patient() && self.limit().is_none()).then(|| {
-            let endpoint = pick.value().clone();
-            let is_answered =
-                move |check| endpoint.spare_transport().send(check).map(|result| result.is_ok());
-            internal::until_unresponsive(head.uri.clone(), is_answered).boxed()
-        });
-        let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
-        let (request, upload) = self.body.request(head, left);
-        Attempt {
-            sending: transport.send(request),
-            frozen,
-            pick,
-            upload,
-            transport,
-            start,
-            is_overdue: false,
-        }
-    }
-
-    /// When the attempt times out, and when another starts beside it. Both move while the request body streams.
-    fn limits(&self, attempt: &Attempt, now: Instant) -> (Instant, Option<Instant>) {
-        let (since, silence) =
-            (attempt.upload.waiting_since(attempt.start).unwrap_or(now), self.config.attempt_timeout);
-        if self.is_patient() {
-            let overdue_at = since + silence.max(self.limit().unwrap_or_default() / 3);
-            (self.deadline(), (self.is_idempotent && !attempt.is_overdue).then_some(overdue_at))
-        } else if self.is_idempotent || self.caller_deadline.is_none() {
-            (self.deadline().min(since + silence), None)
-        } else {
-            (self.deadline(), None)
-        }
-    }
-
-    async fn finish(&mut self, mut attempt: Attempt, ending: Ending) -> Result<Step, Failed> {
-        // A tonic server times the call too, and reports the expiry as `CANCELLED`.
-        let expired = self.caller_deadline.filter(|deadline| *deadline <= Instant::now());
-        let is_frozen = matches!(ending, Ending::Frozen);
-        let (error, failure) = match ending {
-            Ending::Result(Ok(response)) if expired.is_none() => {
-                self.was_sent = true;
-                return self.receive(response, attempt.upload, attempt.pick).await.map(Step::Done);
+            let is_direct = self.shared.dialer.is_direct || internal::is_native_grpc(&self.head.headers);
+            let (failure, error) = match result {
+                Some(Ok(response)) => {
+                    self.was_sent = true;
+                    return self.receive(response, upload, pick).await;
+                }
+                Some(Err(error)) => (upload.classify(&*error, is_direct), error),
+                None => (Failure::timeout(), internal::timed_out(start.elapsed())),
+            };
+            self.was_sent |= failure.outcome() != Outcome::NotDone;
+            // A caller's short deadline counts only as silence, as its own timeout would.
+            let is_short =
+                |deadline| deadline <= Instant::now() && deadline - self.start < self.config.attempt_timeout;
+            let is_up_to_caller =
+                upload.waiting_since(self.start).is_none() || self.caller_deadline.is_some_and(is_short);
+            if self.body.has_failed() || failure.is_timeout() && is_up_to_caller && !is_frozen {
+                return Err(Failed { result: Err(error), failure });
             }
-            Ending::Result(Err(error)) if expired.is_none() => {
-                let failure = attempt.upload.classify(&*error, self.is_grpc || self.shared.dialer.is_direct);
-                (error, failure)
+            if failure.outcome() != Outcome::NotDone {
+                pick.reconnect(&transport);
             }
-            _ => {
-                attempt.abandon();
-                (internal::timed_out(attempt.start.elapsed()), Failure::timeout())
+            let may_repeat = self.may_repeat(failure.outcome());
+            if !pick.is_stale(&*error) {
+                tracing::debug!(backend = pick.name(), %error, "an attempt failed");
+                self.retries.record_failure(&mut pick, failure);
+            } else if self.retries.record_stale(&mut pick, may_repeat) {
+                self.attempts += 1;
+                pick.close_stale_connections(&self.head, self.deadline()).await;
+                continue;
             }
-        };
-        let Attempt { mut pick, upload, transport, .. } = attempt;
-        self.was_sent |= failure.outcome() != Outcome::NotDone;
-        // A caller's short deadline counts only as silence, as its own timeout would.
-        let is_short = expired.is_some_and(|deadline| deadline - self.start < self.config.attempt_timeout);
-        let is_up_to_caller = is_short || upload.waiting_since(self.start).is_none() && !is_frozen;
-        if self.body.has_failed() || failure.is_timeout() && is_up_to_caller {
             return Err(Failed { result: Err(error), failure });
         }
-        if failure.outcome() != Outcome::NotDone {
-            pick.reconnect(&transport);
+    }
+
+    /// Whether an attempt ends if its server stops answering: it can be retried, or has no limit.
+    fn checks_liveness(&self) -> bool {
+        self.is_patient() && (self.is_idempotent || self.limit().is_none())
+    }
+
+    /// Waits for the response head, until a timeout.
+    async fn wait(
+        &self,
+        sending: &mut Sending,
+        mut waiting: Waiting<'_>,
+    ) -> Option<Result<Response<Incoming>, BoxError>> {
+        let (start, upload) = (Instant::now(), waiting.upload);
+        let is_limited = !self.is_patient() && (self.is_idempotent || self.caller_deadline.is_none());
+        // Both limits move while the request body streams.
+        let end = |now| {
+            let silent_until = upload.waiting_since(start).unwrap_or(now) + self.config.attempt_timeout;
+            if is_limited { self.deadline().min(silent_until) } else { self.deadline() }
+        };
+        let mut now = start;
+        while now < end(now) {
+            let result =
+                timeout_at(end(now), poll_fn(|cx| waiting.pick.track(sending.as_mut().poll(cx)))).await;
+            now = Instant::now();
+            // A tonic server times the call too, and reports the expiry as `CANCELLED`.
+            if let (Ok(result), false) =
+                (result, self.caller_deadline.is_some_and(|deadline| deadline <= now))
+            {
+                waiting.start = None;
+                return Some(result);
+            }
         }
-        if !pick.is_stale(&*error) {
-            tracing::debug!(backend = pick.name(), %error, "an attempt failed");
-            self.retries.record_failure(&mut pick, failure);
-        } else if self.retries.record_stale(&mut pick, self.may_repeat(failure.outcome())) {
-            pick.close_stale_connections(&self.head.uri, self.deadline()).await;
-            return Ok(Step::Resend(pick));
-        }
-        Err(Failed { result: Err(error), failure })
+        None
     }
 
     async fn receive(
@@ -208,8 +143,11 @@ impl Call<'_> {
         pick.note_connection(&response);
         let verdict = self.retries.record_response(&mut pick, response.status(), response.headers());
         let length = response.body().size_hint().exact();
-        let silence =
-            self.limit().filter(|_| self.is_patient()).unwrap_or_default().max(self.config.attempt_timeout);
+        let is_buffered = self.may_repeat(Outcome::Unknown)
+            && length.is_some_and(|length| length <= self.config.response_buffer as u64);
+        // A short body that stalls must leave time for a retry.
+        let limit = self.limit().filter(|_| self.is_patient()).unwrap_or_default();
+        let silence = self.config.attempt_timeout.max(if is_buffered { limit / 3 } else { limit });
         let idle_timeout = length.map_or(self.config.stream_idle_timeout, |_| silence);
         let terms = Terms {
             idle_timeout: Some(idle_timeout).filter(|limit| !limit.is_zero()),
@@ -225,9 +163,7 @@ impl Call<'_> {
             return Err(Failed { result: Ok(response), failure });
         }
         response.body_mut().release_if_ended();
-        if self.may_repeat(Outcome::Unknown)
-            && length.is_some_and(|length| length <= self.config.response_buffer as u64)
-        {
+        if is_buffered {
             // At the deadline, the caller gets the body as it is.
             if let Ok(Err(Broken { error, is_timeout })) =
                 timeout_at(self.deadline(), response.body_mut().buffer()).await

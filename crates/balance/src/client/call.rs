@@ -11,7 +11,7 @@ use quorate_resilience::{Failure, NoRetry, Outcome};
 use quorate_ring::KeyHash;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempt::{Failed, OpenAttempts, Step};
+use super::attempt::Failed;
 use super::endpoint::Dialer;
 use super::{ClientConfig, ClientError, Endpoint, ResponseBody};
 use crate::Tried;
@@ -125,41 +125,28 @@ impl Call<'_> {
                 timeout_at(self.deadline().min(self.start + self.config.attempt_timeout), balancer.ready())
                     .await;
         }
-        let mut next = Some(self.retries.pick());
-        if self.deadline() <= Instant::now() {
-            let cause = next
-                .and_then(Result::err)
-                .map_or_else(|| internal::timed_out(self.deadline() - self.start), Into::into);
+        let (mut next, mut retry_until) = (self.retries.pick(), self.deadline());
+        if retry_until <= Instant::now() {
+            let cause = next.map_or_else(Into::into, |_| internal::timed_out(retry_until - self.start));
             return Err(Summary { is_timeout: true, ..Summary::not_started(self.is_grpc) }.because(cause));
         }
-        let (mut open, mut retry_until) = (OpenAttempts::default(), self.deadline());
         loop {
-            self.attempts += u32::from(next.is_some());
-            let (failed, is_replaced) = match next.take().transpose() {
-                Ok(pick) => match self.step(&mut open, pick).await {
-                    Step::Done(response) => return Ok(response),
-                    Step::Failed { failed, is_replaced } => (failed, is_replaced),
-                    Step::Resend(pick) => {
-                        next = Some(Ok(pick));
-                        continue;
-                    }
+            self.attempts += 1;
+            let failed = match next {
+                Ok(pick) => match self.attempt(pick).await {
+                    Ok(response) => return Ok(response),
+                    Err(failed) => failed,
                 },
-                Err(none) => {
-                    (Failed { result: Err(none.into()), failure: Failure::new(Outcome::NotDone) }, false)
-                }
+                Err(none) => Failed { result: Err(none.into()), failure: Failure::new(Outcome::NotDone) },
             };
-            if is_replaced && !open.is_empty() {
-                continue;
-            }
-            // A call without a limit may be quiet for long, but does not search for a backend for ever.
+            // A gRPC call without a limit may be quiet for long, but does not search for a backend for ever.
             if failed.failure.outcome() != Outcome::NotDone || !self.is_grpc {
                 retry_until = self.deadline();
             }
-            match self.retry(failed.failure, retry_until).await {
-                Ok(()) => next = Some(self.retries.pick()),
-                Err(reason) if open.is_empty() => return self.give_up(failed, reason),
-                Err(_) => {}
+            if let Err(reason) = self.retry(failed.failure, retry_until).await {
+                return self.give_up(failed, reason);
             }
+            next = self.retries.pick();
         }
     }
 

@@ -96,9 +96,6 @@ impl ClientConfig {
         let default = Self::default();
         self.chosen.timeout |= self.timeout != default.timeout;
         self.chosen.attempt_timeout |= self.attempt_timeout != default.attempt_timeout;
-        if !self.chosen.attempt_timeout {
-            self.attempt_timeout = self.attempt_timeout.max(2 * self.connect_timeout);
-        }
         if !self.chosen.timeout {
             let of_transport = of_transport.unwrap_or_default().min(DAY);
             self.timeout = self.timeout.max(self.attempt_timeout).max(of_transport);

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::header::{CONNECTION, HOST};
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Extensions, HeaderName, HeaderValue, Request, Response, Uri, Version};
+use http::{Extensions, HeaderName, HeaderValue, Response, Uri, Version};
 use hyper_util::client::legacy::{self, connect::HttpInfo};
-use quorate_resilience::http_middleware::internal::causes;
-use tokio::time::{Instant, timeout_at};
+use quorate_resilience::http_middleware::internal::{Check, causes};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::ClientConfig;
 use super::transport::{Connect, Transport};
-use super::{ClientConfig, ReplayBody};
 use crate::balancer::lock;
 
 /// A backend of a [`Client`](super::Client), with its connections.
@@ -31,8 +31,6 @@ struct State {
     used_ports: Mutex<BTreeSet<u16>>,
     /// How long callers have waited and then given up, since the last response.
     abandoned: Mutex<Duration>,
-    /// The connections for liveness checks. Quiet calls may have taken all streams of the others.
-    spare: OnceLock<Transport>,
 }
 
 /// How all backends are reached.
@@ -49,6 +47,8 @@ pub(super) struct Dialer {
 }
 
 pub(super) const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+/// A check that has not been sent by then is waiting for a free stream.
+const QUEUED_MAX: Duration = Duration::from_secs(2);
 const USED_PORTS_MAX: usize = 1024;
 /// After this much abandoned waiting, a connection may be dead.
 const ABANDONED_MAX: Duration = Duration::from_secs(1);
@@ -82,8 +82,8 @@ pub(super) fn path_of(uri: &Uri) -> Uri {
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, abandoned, spare) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, spare }))
+        let (used_ports, abandoned) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned }))
     }
 
     /// Completes a request's URI for this backend.
@@ -118,9 +118,18 @@ impl Endpoint {
         self.0.transport.load_full()
     }
 
-    pub(super) fn spare_transport(&self) -> &Transport {
-        let State { address, dialer, spare, .. } = &*self.0;
-        spare.get_or_init(|| (dialer.connect)(address, &dialer.config))
+    /// Whether the server answers on `transport`, or on a new one if slow requests have taken all its streams.
+    pub(super) async fn answers(&self, transport: &Arc<Transport>, check: &Check) -> bool {
+        let (request, upload) = check.request();
+        let mut sending = transport.send(request);
+        if let Ok(result) = timeout(QUEUED_MAX, &mut sending).await {
+            return result.is_ok();
+        }
+        if !upload.was_read() {
+            self.reconnect(transport);
+            sending = self.transport().send(check.request().0);
+        }
+        sending.await.is_ok()
     }
 
     /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight continue.
@@ -154,18 +163,15 @@ impl Endpoint {
     }
 
     /// Uses up the stale connections in reqwest's pool with `OPTIONS /`, so that they cost the request no attempts.
-    pub(super) async fn close_stale_connections(&self, uri: &Uri, deadline: Instant) {
+    pub(super) async fn close_stale_connections(&self, request: &Parts, deadline: Instant) {
         let Dialer { config, is_reqwest, .. } = &*self.0.dialer;
-        let end = deadline.min(Instant::now() + config.connect_timeout);
-        let mut root = uri.clone().into_parts();
-        root.path_and_query = Some(PathAndQuery::from_static("/"));
-        let root = self.uri(&Uri::from_parts(root).unwrap_or_default());
-        let options = || Request::options(&root).header(CONNECTION, "close").body(ReplayBody::default());
-        while let (true, Ok(request)) = (*is_reqwest, options()) {
-            let result = timeout_at(end, self.transport().send(request)).await;
-            if !result.is_ok_and(|result| result.is_err_and(|error| self.is_stale(&*error))) {
-                return;
-            }
+        let (end, mut is_stale) = (deadline.min(Instant::now() + config.connect_timeout), *is_reqwest);
+        while is_stale {
+            let mut check = Check::beside(request).request().0;
+            *check.uri_mut() = self.uri(check.uri());
+            check.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            let result = timeout_at(end, self.transport().send(check)).await;
+            is_stale = result.is_ok_and(|result| result.is_err_and(|error| self.is_stale(&*error)));
         }
     }
 

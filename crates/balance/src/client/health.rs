@@ -6,7 +6,7 @@ use std::sync::{Arc, Once};
 
 use http::{HeaderMap, Request, Uri, Version};
 use http_body::Body;
-use quorate_resilience::http_middleware::internal::grpc_health_check;
+use quorate_resilience::http_middleware::internal::Check;
 
 use super::transport::Transport;
 use super::{BoxError, Endpoint, ReplayBody};
@@ -57,7 +57,7 @@ impl HealthCheck {
         let version = if is_http2 { Version::HTTP_2 } else { Version::HTTP_11 };
         let request = match &self {
             Self::Http(uri) => Request::get(endpoint.uri(uri)).version(version).body(ReplayBody::default())?,
-            Self::Grpc(service, _) => grpc_health_check(&endpoint.uri(&Uri::default()), service),
+            Self::Grpc(service, _) => Check::grpc(&endpoint.uri(&Uri::default()), service).request().0,
         };
         let response = transport.send(request).await?;
         endpoint.note_connection(&response);

@@ -11,7 +11,7 @@ use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
 use tower_service::Service;
 
 use super::{Balance, BoxError, ResponseFuture};
-use crate::{Balancer, Pick};
+use crate::{Balancer, Pick, Policy};
 
 /// A [`Balance`] for HTTP whose requests are in flight until the response body ends; see [`Balance::until_body_ends`].
 pub struct StreamingBalance<S: Service<R>, R>(Balance<S, R>);
@@ -32,7 +32,8 @@ impl<T: Send + Sync + 'static> Pick<T> {
         self.responded();
         GuardedBody::on_end(body, move |end| match end {
             BodyEnd::Failed => self.failure(),
-            BodyEnd::Trailers(trailers) if trailers.contains_key("grpc-status") => {
+            // With affinity, one session's bad requests would look like a fault of its backend.
+            BodyEnd::Trailers(trailers) if trailers.contains_key("grpc-status") && !self.has_affinity() => {
                 self.record_verdict(
                     ByStatus::classify(StatusCode::OK, trailers),
                     StatusCode::OK,
@@ -42,6 +43,12 @@ impl<T: Send + Sync + 'static> Pick<T> {
             }
             _ => {}
         })
+    }
+}
+
+impl<T> Pick<T> {
+    fn has_affinity(&self) -> bool {
+        self.slot.shared.upgrade().is_some_and(|shared| shared.config.policy == Policy::Affinity)
     }
 }
 

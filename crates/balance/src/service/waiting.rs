@@ -33,6 +33,7 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Waiting<S, R> {
         route: Option<Route>,
     ) -> Box<Self> {
         let mut tried = service.history(&request);
+        route.iter().for_each(|route| route.lock().tried.iter().for_each(|id| tried.insert(*id)));
         tried.insert(pick.slot.id);
         let (candidates, error) = match readiness {
             Poll::Ready(Err(error)) => {

@@ -25,8 +25,8 @@ use tower_service::Service;
 use super::{ByStatus, Classifier, ClientError, ReplayBody, ReplayLayer};
 use crate::route::Route;
 use crate::{
-    BudgetConfig, CallError, Failure, HedgePolicy, Judge, Pipeline, PipelineLayer, PipelineService,
-    RetryBudget, RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
+    BudgetConfig, CallError, Failure, Judge, Pipeline, PipelineLayer, PipelineService, RetryBudget,
+    RetryConfig, RetryPolicy, StageError, Stages, TokioClock, Verdict,
 };
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -73,17 +73,17 @@ pub struct ClientLayer {
     classify: Classifier,
 }
 
-/// The stages for other requests and for idempotent ones.
+/// The same stages for other requests and for idempotent ones.
 #[derive(Clone, Debug)]
 struct Pipelines([PipelineLayer<TokioClock>; 2]);
 
 impl Pipelines {
-    fn new(other: Stages, idempotent: Stages) -> Result<Self, StageError> {
+    fn new(stages: Stages) -> Result<Self, StageError> {
         let layer = |stages| {
             let pipeline = Pipeline::new("http client", TokioClock::new(), stages)?;
             Ok(PipelineLayer::new(Arc::new(pipeline)))
         };
-        Ok(Self([layer(other)?, layer(idempotent.idempotent())?]))
+        Ok(Self([layer(stages.clone())?, layer(stages.idempotent())?]))
     }
 
     fn get(&self, is_idempotent: bool) -> PipelineLayer<TokioClock> {
@@ -95,17 +95,15 @@ impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts of 10 s each within 30 s, with the default backoff and retry budget.
     ///
     /// These timeouts yield to a longer one of reqwest, and do not apply to gRPC calls through
-    /// [`with_body`](Self::with_body). A slow attempt of such a request goes on, and if it is idempotent another starts beside it.
+    /// [`with_body`](Self::with_body). An attempt then ends early only if its server stops answering.
     /// The layer has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
         let budget = RetryBudget::new(BudgetConfig::default()).expect("the default is valid");
         let retry = RetryPolicy::new(RetryConfig::default())
             .expect("the default is valid")
             .with_budget(Arc::new(budget));
-        let hedge = HedgePolicy::instead_of_timeout(ATTEMPT_TIMEOUT, 2).expect("it is valid");
-        let bare = Stages::new().retry(retry.clone());
         let without_timeouts =
-            Some(Pipelines::new(bare.clone(), bare.hedge(Arc::new(hedge))).expect("these stages are valid"));
+            Some(Pipelines::new(Stages::new().retry(retry.clone())).expect("these stages are valid"));
         let stages = Stages::new().timeout(TIMEOUT).retry(retry).timeout(ATTEMPT_TIMEOUT);
         Self { without_timeouts, ..Self::with_stages(stages).expect("these stages are valid") }
     }
@@ -119,11 +117,7 @@ impl ClientLayer {
     ///
     /// [`StageError`] if the stages are invalid.
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
-        Ok(Self {
-            pipelines: Pipelines::new(stages.clone(), stages)?,
-            without_timeouts: None,
-            classify: ByStatus::classify,
-        })
+        Ok(Self { pipelines: Pipelines::new(stages)?, without_timeouts: None, classify: ByStatus::classify })
     }
 
     /// Replaces the [`Classifier`], which decides which responses are failures.

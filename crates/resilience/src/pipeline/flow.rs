@@ -238,7 +238,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.hedges.push(passage);
         self.hedges_made += 1;
         if self.hedges_made < policy.config().hedges {
-            self.hedge_at = now + policy.delay(now, self.deadline);
+            self.hedge_at = now + policy.after(now);
         }
         self.tell(EventKind::Hedged);
         Some(self.context(self.hedges_made, end))

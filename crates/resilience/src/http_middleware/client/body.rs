@@ -168,14 +168,19 @@ impl Upload {
         let is_before_sending = || proof::causes(error).any(proof::is_before_sending);
         let declared = proof::declares_not_sent(error);
         let is_refused =
-            is_direct && declared.is_none() && proof::causes(error).any(proof::is_refused_stream);
-        if is_refused || !lock(&self.0).was_read && declared.unwrap_or_else(is_before_sending) {
+            is_direct && declared.is_none() && !self.has_failed() && proof::is_refused_stream(error);
+        if is_refused || !self.was_read() && declared.unwrap_or_else(is_before_sending) {
             Failure::new(Outcome::NotDone)
         } else if proof::is_timeout(error) {
             Failure::timeout()
         } else {
             Failure::new(Outcome::Unknown)
         }
+    }
+
+    /// Whether the inner client has begun to send the request.
+    pub fn was_read(&self) -> bool {
+        lock(&self.0).was_read
     }
 
     /// Since when the attempt has waited for the server, or `None` while it waits for the caller's body.

@@ -1,55 +1,82 @@
-//! Tells a quiet gRPC call from a frozen server.
+//! Tells a slow request from a frozen server, where a default timeout must not end the request.
 //!
-//! A streaming call may wait for its response head without limit, and looks like a unary one. HTTP/2 pings would show
-//! whether the server runs, but servers close a connection that pings more often than each 5 minutes (gRPC proposal A8).
-//! So the client sends a health check. Any response shows that the server runs, including `UNIMPLEMENTED`.
+//! That is so under a longer limit of the user's, and for gRPC, where a quiet stream looks like a unary call. HTTP/2 pings would
+//! show whether the server runs, but servers close a connection that pings more often than each 5 minutes (gRPC proposal A8).
+//! So the client sends a harmless request. Any response shows that the server runs, including 404 and `UNIMPLEMENTED`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, TE};
+use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Uri, Version};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ATTEMPT_TIMEOUT;
-use super::body::ReplayBody;
+use super::body::{Replay, ReplayBody, Upload};
+use super::proof::is_grpc;
 
+/// The time for an answer to a check, and the shortest pause before one.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const AT_ONCE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A `grpc.health.v1.Health/Check` request to the server of `uri`. `service` has at most 127 bytes.
-pub fn grpc_health_check(uri: &Uri, service: &str) -> Request<ReplayBody> {
-    // No compression, the message's length, and field 1 as a string.
-    let prefix = [0, 0, 0, 0, service.len() as u8 + 2, 0x0a, service.len() as u8];
-    let mut request = Request::new(Bytes::from([&prefix, service.as_bytes()].concat()).into());
-    let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(PathAndQuery::from_static("/grpc.health.v1.Health/Check"));
-    *request.uri_mut() = Uri::from_parts(parts).unwrap_or_default();
-    (*request.method_mut(), *request.version_mut()) = (Method::POST, Version::HTTP_2);
-    request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    request.headers_mut().insert(TE, HeaderValue::from_static("trailers"));
-    request
+/// A harmless request to a server.
+#[derive(Clone, Debug)]
+pub struct Check {
+    head: Parts,
+    body: Bytes,
 }
 
-/// Returns once the server has not answered a health check in 5 s. The first is sent after 5 s.
-///
-/// `is_answered` sends the check to the server of the call to `uri`.
+impl Check {
+    /// `grpc.health.v1.Health/Check`, for the server of `uri`. `service` has at most 127 bytes.
+    pub fn grpc(uri: &Uri, service: &str) -> Self {
+        let mut head = head(Method::POST, uri, "/grpc.health.v1.Health/Check", Version::HTTP_2);
+        head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+        head.headers.insert(TE, HeaderValue::from_static("trailers"));
+        // No compression, the message's length, and field 1 as a string.
+        let prefix = [0, 0, 0, 0, service.len() as u8 + 2, 0x0a, service.len() as u8];
+        Self { head, body: [&prefix, service.as_bytes()].concat().into() }
+    }
+
+    /// A gRPC health check or `OPTIONS /`, for the server of this request.
+    pub fn beside(request: &Parts) -> Self {
+        if is_grpc(&request.headers) {
+            return Self::grpc(&request.uri, "");
+        }
+        Self { head: head(Method::OPTIONS, &request.uri, "/", request.version), body: Bytes::new() }
+    }
+
+    /// The request, and its progress.
+    pub fn request(&self) -> (Request<ReplayBody>, Upload) {
+        let (request, mut upload) = Replay::from_bytes(self.body.clone()).request(self.head.clone(), None);
+        upload.answered();
+        (request, upload)
+    }
+}
+
+fn head(method: Method, server: &Uri, path: &'static str, version: Version) -> Parts {
+    let (mut head, mut uri) = (Request::new(()).into_parts().0, server.clone().into_parts());
+    uri.path_and_query = Some(PathAndQuery::from_static(path));
+    (head.method, head.uri, head.version) = (method, Uri::from_parts(uri).unwrap_or_default(), version);
+    head
+}
+
+/// Returns once the server has not answered a check in 5 s. That is after a third of `limit` at the earliest, within 10 to 20 s.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
-    uri: Uri,
-    mut is_answered: impl FnMut(Request<ReplayBody>) -> F,
+    limit: Option<Duration>,
+    mut is_answered: impl FnMut() -> F,
 ) {
-    let mut pause = ATTEMPT_TIMEOUT / 2;
+    let mut pause =
+        (limit.unwrap_or_default() / 3).clamp(2 * CHECK_TIMEOUT, 4 * CHECK_TIMEOUT) - CHECK_TIMEOUT;
     loop {
         sleep(pause).await;
-        let (start, check) = (Instant::now(), is_answered(grpc_health_check(&uri, "")));
-        // A server that is shutting down refuses the check at once, and still finishes its calls.
-        if !timeout(ATTEMPT_TIMEOUT / 2, check)
-            .await
-            .is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE)
-        {
+        let start = Instant::now();
+        // A server that is shutting down refuses the check at once, and still finishes its requests.
+        let result = timeout(CHECK_TIMEOUT, is_answered()).await;
+        if !result.is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE) {
             return;
         }
-        pause = PAUSE_MAX.min(2 * pause);
+        pause = limit.map_or(PAUSE_MAX.min(2 * pause), |_| pause);
     }
 }

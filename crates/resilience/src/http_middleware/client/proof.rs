@@ -21,6 +21,11 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
+/// Whether the request is a gRPC call, whose clients follow no redirects. gRPC-Web's do.
+pub fn is_native_grpc(headers: &HeaderMap) -> bool {
+    is_grpc(headers) && !headers[CONTENT_TYPE].as_bytes().starts_with(b"application/grpc-web")
+}
+
 /// The request's `grpc-timeout`, if any.
 pub fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
     Deadline::from_grpc_timeout(Time::ZERO, headers.get("grpc-timeout")?.to_str().ok()?)?.left(Time::ZERO)
@@ -78,10 +83,15 @@ pub(super) fn is_timeout(error: &(dyn Error + 'static)) -> bool {
 /// Whether the server stated that it did not process the request (RFC 9113, section 8.7).
 ///
 /// h2 reports a graceful GOAWAY only to the streams above its last stream ID.
-#[cfg_attr(not(feature = "http2"), expect(unused_variables))]
+#[cfg_attr(not(any(feature = "http2", feature = "reqwest")), expect(unused_variables))]
 pub(super) fn is_refused_stream(error: &(dyn Error + 'static)) -> bool {
+    // It may have followed a redirect.
+    #[cfg(feature = "reqwest")]
+    if causes(error).any(|cause| cause.is::<reqwest::Error>()) {
+        return false;
+    }
     #[cfg(feature = "http2")]
-    if let Some(error) = error.downcast_ref::<h2::Error>() {
+    if let Some(error) = causes(error).find_map(|cause| cause.downcast_ref::<h2::Error>()) {
         let reason = if error.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
         return error.is_remote() && error.reason() == Some(reason);
     }

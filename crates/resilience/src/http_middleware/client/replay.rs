@@ -15,7 +15,7 @@ use tower_service::Service;
 
 use super::body::Replay;
 use super::error::{Summary, timed_out};
-use super::liveness::until_unresponsive;
+use super::liveness::{Check, until_unresponsive};
 use super::{
     ATTEMPT_TIMEOUT, BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, Routed,
     TIMEOUT, judge_response, proof,
@@ -99,7 +99,7 @@ where
             inner,
             wrap: *wrap,
             deadline,
-            checks_liveness: limit.is_none() && without_timeouts.is_some(),
+            checks_liveness: without_timeouts.is_some() && (is_idempotent || limit.is_none()),
         };
         let layer = without_timeouts
             .unwrap_or(&layer.pipelines)
@@ -154,7 +154,7 @@ struct Attempts<S, B> {
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
-    /// Whether an attempt ends if its server stops answering, because the call has no limit.
+    /// Whether an attempt ends if its server stops answering: it can be retried, or has no limit.
     checks_liveness: bool,
 }
 
@@ -181,18 +181,18 @@ where
         let (parts, replay) = request.into_parts();
         let clock = TokioClock::new();
         let (start, deadline, wrap) = (clock.now(), self.deadline, self.wrap);
-        let is_grpc = proof::is_grpc(&parts.headers);
-        let uri = self.checks_liveness.then(|| parts.uri.clone());
+        let is_direct = proof::is_native_grpc(&parts.headers);
+        let check = self.checks_liveness.then(|| Check::beside(&parts));
         let (request, mut upload) = replay.request(parts, deadline.left(start));
         let response = self.inner.call(request.map(wrap));
-        let same_server = |uri| {
-            (uri, Routed { inner: self.inner.inner.clone(), route: self.inner.route.to_same_backend() })
-        };
-        let server = uri.map(same_server);
+        let server = check.map(|check| (check, self.inner.clone()));
         Box::pin(async move {
             let mut frozen = pin!(async move {
-                let Some((uri, server)) = server else { return std::future::pending().await };
-                until_unresponsive(uri, move |check| is_answered(server.clone(), check, wrap)).await;
+                let Some((check, server)) = server else { return std::future::pending().await };
+                until_unresponsive(deadline.left(start), move || {
+                    is_answered(server.clone(), check.request().0, wrap)
+                })
+                .await;
             });
             let mut response = pin!(response);
             let result = poll_fn(|cx| match response.as_mut().poll(cx) {
@@ -207,7 +207,7 @@ where
                 });
             };
             let response =
-                result.map_err(|error| Failed { failure: upload.classify(&*error, is_grpc), error })?;
+                result.map_err(|error| Failed { failure: upload.classify(&*error, is_direct), error })?;
             upload.answered();
             Ok(response)
         })
@@ -219,6 +219,7 @@ async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(
     request: Request<ReplayBody>,
     wrap: fn(ReplayBody) -> B,
 ) -> bool {
+    server.route = server.route.to_same_backend();
     if poll_fn(|cx| server.poll_ready(cx)).await.is_err() {
         return false;
     }

@@ -107,7 +107,7 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
             }
         }
         self.hedge_at = match &self.plan.hedge {
-            Some(policy) if !self.is_once => now + policy.delay(now, self.deadline),
+            Some(policy) if !self.is_once => now + policy.after(now),
             _ => Time::MAX,
         };
         self.hedges_made = 0;
