@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::Response;
 use http_body::Body;
-use quorate_resilience::http_middleware::internal::{self, Check, Upload};
+use quorate_resilience::http_middleware::internal::{self, CHECKED_WITHIN, Check, Upload};
 use quorate_resilience::{Failure, Outcome, Verdict};
 use tokio::time::{Instant, timeout_at};
 
@@ -99,9 +99,14 @@ impl Call<'_> {
         }
     }
 
-    /// Whether an attempt ends if its server stops answering: it can be retried, or has no limit.
+    /// Whether an attempt ends if its server stops answering. Under the user's limit, it is left only for another backend.
     fn checks_liveness(&self) -> bool {
-        self.is_patient() && (self.is_idempotent || self.limit().is_none())
+        let may_move = || {
+            self.is_idempotent
+                && self.shared.retrier.balancer().len() > 1
+                && self.start.elapsed() < CHECKED_WITHIN
+        };
+        self.is_patient() && (self.limit().is_none() || may_move())
     }
 
     /// Waits for the response head, until a timeout.

@@ -62,6 +62,10 @@ fn head(method: Method, server: &Uri, path: &'static str, version: Version) -> P
     head
 }
 
+/// Under a user's limit, only an attempt that begins this soon is checked. A server may just be slow to answer checks, and
+/// the next attempt must then have the rest of the time.
+pub const CHECKED_WITHIN: Duration = Duration::from_secs(10);
+
 /// Returns once the server has not answered a check in 5 s. That is after a third of `limit` at the earliest, within 10 to 20 s.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
     limit: Option<Duration>,

@@ -15,13 +15,13 @@ use tower_service::Service;
 
 use super::body::Replay;
 use super::error::{Summary, timed_out};
-use super::liveness::{Check, until_unresponsive};
+use super::liveness::{CHECKED_WITHIN, Check, until_unresponsive};
 use super::{
     ATTEMPT_TIMEOUT, BoxError, BoxFuture, ClientError, ClientLayer, REPLAY_LIMIT, ReplayBody, Routed,
     TIMEOUT, judge_response, proof,
 };
 use crate::http_middleware::{Classifier, GuardedBody};
-use crate::route::Route;
+use crate::route::{Route, Target};
 use crate::{CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, TokioClock, Verdict};
 
 /// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
@@ -90,17 +90,18 @@ where
         if without_timeouts.is_some() {
             limit = limit.or(inner_timeout.map(|timeout| timeout.max(TIMEOUT)));
         }
-        let deadline = limit.map(|limit| Deadline::after(TokioClock::new().now(), limit)).unwrap_or_default();
+        let now = TokioClock::new().now();
+        let deadline = limit.map(|limit| Deadline::after(now, limit)).unwrap_or_default();
+        let checked_until = match limit {
+            _ if without_timeouts.is_none() => None,
+            Some(_) => is_idempotent.then(|| now + CHECKED_WITHIN),
+            None => Some(Time::MAX),
+        };
         let context = move |_: Time, _: &Request<Replay>| (Caller::default(), deadline);
         let (clone, route) = (self.inner.clone(), Route::default());
         let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
         let inner = Routed { inner: std::mem::replace(&mut self.inner, clone), route };
-        let attempts = Attempts {
-            inner,
-            wrap: *wrap,
-            deadline,
-            checks_liveness: without_timeouts.is_some() && (is_idempotent || limit.is_none()),
-        };
+        let attempts = Attempts { inner, wrap: *wrap, deadline, checked_until };
         let layer = without_timeouts
             .unwrap_or(&layer.pipelines)
             .get(is_idempotent)
@@ -154,8 +155,8 @@ struct Attempts<S, B> {
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
-    /// Whether an attempt ends if its server stops answering: it can be retried, or has no limit.
-    checks_liveness: bool,
+    /// An attempt that begins before then ends if its server stops answering.
+    checked_until: Option<Time>,
 }
 
 struct Failed {
@@ -182,15 +183,16 @@ where
         let clock = TokioClock::new();
         let (start, deadline, wrap) = (clock.now(), self.deadline, self.wrap);
         let is_direct = proof::is_native_grpc(&parts.headers);
-        let check = self.checks_liveness.then(|| Check::beside(&parts));
+        let check = (self.checked_until > Some(start)).then(|| Check::beside(&parts));
         let (request, mut upload) = replay.request(parts, deadline.left(start));
         let response = self.inner.call(request.map(wrap));
         let server = check.map(|check| (check, self.inner.clone()));
         Box::pin(async move {
             let mut frozen = pin!(async move {
                 let Some((check, server)) = server else { return std::future::pending().await };
-                until_unresponsive(deadline.left(start), move || {
-                    is_answered(server.clone(), check.request().0, wrap)
+                let limit = deadline.left(start);
+                until_unresponsive(limit, move || {
+                    is_answered(server.clone(), check.request().0, wrap, limit.is_some())
                 })
                 .await;
             });
@@ -218,7 +220,12 @@ async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(
     mut server: Routed<S>,
     request: Request<ReplayBody>,
     wrap: fn(ReplayBody) -> B,
+    has_limit: bool,
 ) -> bool {
+    // Under the user's limit, the attempt is left only for another backend.
+    if has_limit && server.route.target(&Failure::timeout()) == Target::Same {
+        return true;
+    }
     server.route = server.route.to_same_backend();
     if poll_fn(|cx| server.poll_ready(cx)).await.is_err() {
         return false;
