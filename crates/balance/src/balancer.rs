@@ -357,11 +357,10 @@ impl<T> Balancer<T> {
         self.shared.random.next()
     }
 
-    /// Picks one backend, whatever its health.
+    /// Picks one backend that has a request in flight, even if it is draining or has left the list.
     pub(crate) fn pick_by_id(&self, id: quorate_resilience::NodeId) -> Result<Pick<T>, NoBackend> {
-        let routes = self.shared.routes.load();
-        let member = routes.tiers.iter().chain(&routes.last_resort).find_map(|tier| tier.member(id));
-        member.and_then(|member| Pick::start(&member.slot, None)).ok_or(NoBackend::Unavailable)
+        let slot = self.shared.registry().slot(id).ok_or(NoBackend::Unavailable)?;
+        Ok(Pick::beside_others(slot))
     }
 
     /// Tells a retry layer which backend its attempt goes to.

@@ -85,6 +85,13 @@ impl<T> Pick<T> {
         slot.in_flight.enter().then_some(pick)
     }
 
+    /// Starts a request on behalf of those in flight, so a drain does not prevent it.
+    #[cfg(feature = "tower")]
+    pub(crate) fn beside_others(slot: Arc<Slot<T>>) -> Self {
+        slot.in_flight.enter();
+        Self { slot, progress: Progress::Started }
+    }
+
     /// The backend's value.
     pub fn value(&self) -> &T {
         &self.slot.value

@@ -1,8 +1,8 @@
 //! The backend list with its health, from which routes are built. Picks never touch it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
 use quorate_driver::handle::Publisher;
 use quorate_resilience::route::Target;
@@ -19,6 +19,8 @@ use crate::{Backend, BackendState, BackendStatus, Config, Error, Policy};
 
 pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
+    /// Backends that have left the list, and may still have requests in flight.
+    departed: Vec<(NodeId, Weak<Slot<T>>)>,
     pub(crate) health: Health,
     is_panicking: bool,
     error_period: Option<Period>,
@@ -54,6 +56,7 @@ impl<T> Registry<T> {
     pub(crate) fn new(health: Health, publisher: Publisher<BalancerStatus, BalancerEvent>) -> Self {
         Self {
             entries: BTreeMap::new(),
+            departed: Vec::new(),
             health,
             is_panicking: false,
             error_period: None,
@@ -73,7 +76,9 @@ impl<T> Registry<T> {
         let gone: Vec<NodeId> =
             self.entries.keys().copied().filter(|id| !backends.contains_key(id)).collect();
         gone.iter().for_each(|id| self.health.remove(*id));
-        let gone = gone.iter().filter_map(|id| self.entries.remove(id)).collect();
+        let gone = Vec::from_iter(gone.iter().filter_map(|id| self.entries.remove(id)));
+        self.departed.retain(|(_, slot)| slot.strong_count() > 0);
+        self.departed.extend(gone.iter().map(|entry| (entry.slot.id, Arc::downgrade(&entry.slot))));
         for (id, Backend { name, value, weight, zone, priority }) in backends {
             let entry = self.entries.entry(id).or_insert_with(|| Entry {
                 slot: Arc::new(create(id, name, value)),
@@ -94,6 +99,13 @@ impl<T> Registry<T> {
             self.health.set_draining(now, id, entry.is_draining());
         }
         gone
+    }
+
+    /// A backend of the list, or one that has left it and is still in use.
+    #[cfg(feature = "tower")]
+    pub(crate) fn slot(&self, id: NodeId) -> Option<Arc<Slot<T>>> {
+        let departed = || self.departed.iter().filter(|it| it.0 == id).find_map(|it| it.1.upgrade());
+        self.entries.get(&id).map(|entry| entry.slot.clone()).or_else(departed)
     }
 
     pub(crate) fn set_drained(
@@ -148,15 +160,12 @@ impl<T> Registry<T> {
             let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
             is_sound && since.is_none_or(|since| results.answered_at >= since)
         };
-        match untried.peek() {
-            None => Target::Same,
-            Some(_) => {
-                if untried.any(works) {
-                    Target::Working
-                } else {
-                    Target::Failing
-                }
-            }
+        if untried.peek().is_none() {
+            Target::Same
+        } else if untried.any(works) {
+            Target::Working
+        } else {
+            Target::Failing
         }
     }
 
@@ -174,6 +183,15 @@ impl<T> Registry<T> {
             slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
         }
         Some(&mut entry.results)
+    }
+
+    /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the backend serves
+    /// next to nothing else.
+    pub(crate) fn keeps_shedding(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> bool {
+        entry_of(&mut self.entries, slot).is_some_and(|entry| {
+            entry.report_successes(&mut self.health, now, config);
+            entry.results.shed(now)
+        })
     }
 
     /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.

@@ -28,8 +28,8 @@ pub trait Backends: Send + Sync {
     /// The best backend outside `tried`. With `since`, one works only if it has answered since then.
     fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target;
 
-    /// Records a response that the layer has classified as a failure.
-    fn record_error(&self, backend: NodeId, may_eject: bool);
+    /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
+    fn record_error(&self, backend: NodeId, may_eject: bool, is_shed: bool);
 }
 
 /// Where one request has been sent. Clones share it.
@@ -85,11 +85,9 @@ impl Route {
         if let (Some((balancer, _)), Some(backend), false) =
             (history.balancer(), history.tried.last(), is_throttled)
         {
-            // After the first attempt, a response may be that of a hedge. A backend that sheds a burst is working.
-            balancer.record_error(
-                *backend,
-                history.may_eject && history.tried.len() == 1 && failure.hint().is_none(),
-            );
+            // After the first attempt, a response may be that of a hedge.
+            let may_eject = history.may_eject && history.tried.len() == 1;
+            balancer.record_error(*backend, may_eject, failure.hint().is_some());
         }
     }
 

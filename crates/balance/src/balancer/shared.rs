@@ -173,11 +173,13 @@ impl<T: Send + Sync> Backends for Shared<T> {
         registry.target(tried, since)
     }
 
-    fn record_error(&self, backend: NodeId, may_eject: bool) {
+    fn record_error(&self, backend: NodeId, may_eject: bool, is_shed: bool) {
         let Some(slot) = self.registry().entries.get(&backend).map(|entry| entry.slot.clone()) else {
             return;
         };
-        if may_eject {
+        // A backend that sheds a burst is working.
+        let is_burst = is_shed && !self.registry().keeps_shedding(self.clock.now(), &slot, &self.config);
+        if may_eject && !is_burst {
             Self::record_error(self, &slot);
         } else {
             self.registry().record_rejection(self.clock.now(), &slot, &self.config);

@@ -47,8 +47,9 @@ impl Call<'_> {
         mut pick: Pick<Endpoint>,
     ) -> Result<Response<ResponseBody>, Failed> {
         loop {
-            let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
-            pick.address(&mut head);
+            let mut head = self.head.clone();
+            pick.address(&mut head, self.deadline()).await;
+            let (transport, start) = (pick.transport(), Instant::now());
             let check = self.checks_liveness().then(|| (Check::beside(&head), pick.value().clone()));
             let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
             let (request, upload) = self.body.request(head, left);
@@ -146,6 +147,7 @@ impl Call<'_> {
     ) -> Result<Response<ResponseBody>, Failed> {
         upload.answered();
         pick.note_connection(&response);
+        pick.note_version(&self.head, &response);
         let verdict = self.retries.record_response(&mut pick, response.status(), response.headers());
         let length = response.body().size_hint().exact();
         let is_buffered = self.may_repeat(Outcome::Unknown)

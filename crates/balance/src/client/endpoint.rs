@@ -31,6 +31,7 @@ struct State {
     used_ports: Mutex<BTreeSet<u16>>,
     /// How long callers have waited and then given up, since the last response.
     abandoned: Mutex<Duration>,
+    negotiated: Mutex<Option<Version>>,
 }
 
 /// How all backends are reached.
@@ -82,8 +83,8 @@ pub(super) fn path_of(uri: &Uri) -> Uri {
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, abandoned) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned }))
+        let (used_ports, abandoned, negotiated) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, negotiated }))
     }
 
     /// Completes a request's URI for this backend.
@@ -98,19 +99,40 @@ impl Endpoint {
     }
 
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1).
-    pub(super) fn address(&self, head: &mut Parts) {
+    pub(super) async fn address(&self, head: &mut Parts, deadline: Instant) {
         head.uri = self.uri(&head.uri);
-        let is_http2 = head.version == Version::HTTP_2;
-        let Some((host, authority)) =
-            head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| is_http2)
-        else {
+        let other_name =
+            head.headers.get(HOST).zip(head.uri.authority()).filter(|(host, name)| *host != name.as_str());
+        let Some(name) = other_name.and_then(|(_, name)| HeaderValue::from_str(name.as_str()).ok()) else {
             return;
         };
-        if let Some(authority) =
-            HeaderValue::from_str(authority.as_str()).ok().filter(|authority| authority != *host)
-        {
-            let original = std::mem::replace(host, authority);
+        if Box::pin(self.uses_http2(head, deadline)).await {
+            let original = head.headers.insert(HOST, name).expect("it differs from the name");
             head.headers.entry(X_FORWARDED_HOST).or_insert(original);
+        }
+    }
+
+    /// Whether `request` will go over HTTP/2. Only a response shows what TLS negotiates, so the first is that to `OPTIONS /`.
+    async fn uses_http2(&self, request: &Parts, deadline: Instant) -> bool {
+        if request.version == Version::HTTP_2 || request.uri.scheme() != Some(&Scheme::HTTPS) {
+            return request.version == Version::HTTP_2;
+        }
+        if lock(&self.0.negotiated).is_none() {
+            let end = deadline.min(Instant::now() + self.0.dialer.config.connect_timeout);
+            if let Ok(Ok(response)) =
+                timeout_at(end, self.transport().send(Check::beside(request).request().0)).await
+            {
+                self.note_connection(&response);
+                self.note_version(request, &response);
+            }
+        }
+        *lock(&self.0.negotiated) == Some(Version::HTTP_2)
+    }
+
+    /// Notes what TLS has negotiated, if `request` left that open.
+    pub(super) fn note_version<B>(&self, request: &Parts, response: &Response<B>) {
+        if self.0.dialer.has_tls && request.version != Version::HTTP_2 {
+            *lock(&self.0.negotiated) = Some(response.version());
         }
     }
 

@@ -1,7 +1,6 @@
 //! What an attempt's result says about its backend.
 
 use std::mem::replace;
-use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
 use quorate_resilience::Verdict;
@@ -9,6 +8,7 @@ use quorate_resilience::http_middleware::internal::is_throttled;
 use tokio::time::Instant;
 
 use crate::balancer::lock;
+use crate::results::BURST_MAX;
 use crate::{KeyHash, Pick};
 
 /// What has gone wrong since a backend's last good response.
@@ -19,9 +19,6 @@ pub(crate) struct Trouble {
     /// The session of the latest error. A good response keeps it.
     key: Option<KeyHash>,
 }
-
-/// Trouble that lasts this long is not a burst.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 impl<T> Pick<T> {
     /// Records a response head or trailers. `key` is the request's session.
@@ -68,7 +65,7 @@ impl<T> Pick<T> {
 
     /// Whether all attempts have failed for longer than a burst lasts.
     pub(super) fn keeps_failing(&self) -> bool {
-        lock(&self.slot.trouble).since.is_some_and(|since| since.elapsed() >= PATIENCE)
+        lock(&self.slot.trouble).since.is_some_and(|since| since.elapsed() >= BURST_MAX)
     }
 
     /// Whether the latest attempt timed out.
