@@ -9,6 +9,8 @@ mod command;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;
 mod dispatch;
+#[cfg(feature = "driver")]
+mod driven;
 mod election;
 pub(crate) mod event;
 mod flush;
@@ -347,6 +349,7 @@ impl Engine {
                 Availability::Ready | Availability::CommitStalled if self.verification.is_starting() => {
                     Availability::CatchingUp
                 }
+                Availability::Ready if self.proposals.keep_timing_out(state) => Availability::CommitStalled,
                 availability => availability,
             },
         }
@@ -375,51 +378,6 @@ impl Engine {
         self.sleep.is_asleep()
     }
 
-    /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
-    /// behind it is, for [`Status::availability`], and entries leave the cache early.
-    #[cfg(feature = "driver")]
-    pub(crate) fn run_in_node(&mut self, heals: bool) {
-        self.state.attachment.heals = heals;
-        (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
-    }
-
-    /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.
-    #[cfg(feature = "driver")]
-    pub(crate) fn bind_cluster(
-        &mut self,
-        transport: &dyn quorate_transport::Transport,
-    ) -> Result<(), Misconfiguration> {
-        let configured = transport.local().cluster;
-        self.state.attachment.name = configured.is_named().then_some(configured);
-        let configured = transport.adopted_cluster().unwrap_or(configured);
-        let other = self.state.identity().name.filter(|stored| *stored != configured);
-        other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
-    }
-
-    /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.
-    #[cfg(feature = "driver")]
-    pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
-        self.stop_checks.is_unsettled = is_unsettled;
-    }
-
-    #[cfg(feature = "driver")]
-    pub(crate) fn is_quarantined(&self) -> bool {
-        self.state.is_quarantined()
-    }
-
-    /// Frees the empty queues of a sleeping group. A process may hold thousands.
-    #[cfg(feature = "driver")]
-    pub(crate) fn free_buffers(&mut self) {
-        self.state.outbox.free_buffers();
-        self.state.log.free_buffers();
-        self.proposals.free_buffers();
-    }
-
-    #[cfg(feature = "driver")]
-    pub(crate) fn config(&self) -> &Config {
-        &self.state.config
-    }
-
     /// The instances that a cluster restored from this one replaces.
     pub(crate) fn lineage(&self) -> Vec<Instance> {
         self.state
@@ -429,12 +387,6 @@ impl Engine {
             .copied()
             .chain(self.state.identity().instance)
             .collect()
-    }
-
-    /// Whether this process has voted in its cluster's first election.
-    #[cfg(all(feature = "driver", feature = "typed"))]
-    pub(crate) fn has_formed_cluster(&self) -> bool {
-        self.state.has_formed_cluster
     }
 
     fn input(&mut self, input: Input) {

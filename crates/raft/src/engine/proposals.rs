@@ -4,6 +4,7 @@
 //! that is applied at that index has the leader's term, the command is committed. Otherwise it never will be.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
@@ -40,6 +41,10 @@ pub(super) struct Proposals {
     paused: Option<Time>,
     /// The leader waits to hear that no forward is in flight.
     draining: bool,
+    /// When a proposal last succeeded.
+    succeeded: Time,
+    /// Whether one has timed out while none succeeded.
+    has_timed_out: bool,
     /// On a leader: the newest forward from each process.
     received: BTreeMap<(NodeId, BootId), u64>,
 }
@@ -48,6 +53,12 @@ pub(super) struct Proposals {
 struct Ticket {
     id: ProposalId,
     deadline: Time,
+}
+
+impl Ticket {
+    fn has_waited(&self, state: &State, time: Duration) -> bool {
+        self.deadline + time <= state.now + state.config.proposal_timeout
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -71,10 +82,22 @@ impl Proposals {
 
     /// Whether the leader has left a forward unanswered for an election timeout.
     pub(super) fn awaits_leader(&self, state: &State) -> bool {
-        let oldest = self.forwarded.values().flat_map(|forwarded| &forwarded.tickets).flatten().next();
-        oldest.is_some_and(|ticket| {
-            ticket.deadline + state.config.election_timeout_max <= state.now + state.config.proposal_timeout
-        })
+        self.oldest_forwarded()
+            .is_some_and(|ticket| ticket.has_waited(state, state.config.election_timeout_max))
+    }
+
+    /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have changed meanwhile.
+    #[inline]
+    pub(super) fn keep_timing_out(&self, state: &State) -> bool {
+        let waiting = || self.waiting.front().map(|waiting| &waiting.ticket);
+        let appended = || self.appended.front().map(|(_, ticket)| ticket);
+        let is_slow = |ticket: &Ticket| ticket.has_waited(state, state.config.election_timeout_min);
+        self.has_timed_out
+            && [waiting(), self.oldest_forwarded(), appended()].into_iter().flatten().any(is_slow)
+    }
+
+    fn oldest_forwarded(&self) -> Option<&Ticket> {
+        self.forwarded.values().flat_map(|forwarded| &forwarded.tickets).flatten().next()
     }
 
     /// Holds proposals back for a leadership transfer.
@@ -373,6 +396,7 @@ impl Proposals {
                 self.appended.pop_front();
                 if EntryId::new(term, index) == entry.id {
                     self.count -= 1;
+                    (self.succeeded, self.has_timed_out) = (state.now, false);
                     entry.proposal = Some(ticket.id);
                 } else {
                     self.fail(state, ticket.id, ProposeError::LeaderChanged);
@@ -394,7 +418,7 @@ impl Proposals {
         if self.sweep.is_none_or(|sweep| sweep > now) {
             return;
         }
-        let late = |ticket: &Ticket| ticket.deadline <= now;
+        let (late, pending) = (|ticket: &Ticket| ticket.deadline <= now, self.count);
         while self.waiting.front().is_some_and(|waiting| late(&waiting.ticket)) {
             if let Some(waiting) = self.next_waiting() {
                 let error = match state.leader() {
@@ -419,6 +443,8 @@ impl Proposals {
             !late(ticket)
         });
         self.fail_all(state, timed_out, ProposeError::TimedOut);
+        self.has_timed_out |=
+            self.count < pending && now.since(self.succeeded) >= state.config.proposal_timeout;
         let next = now + state.config.proposal_timeout / 16;
         self.sweep = (self.count > 0).then_some(next);
     }

@@ -69,8 +69,8 @@ pub enum Availability {
     Quarantined,
     /// None of the node's pending writes has become durable for [`disk_stall_max`](crate::Config::disk_stall_max).
     DiskStalled,
-    /// The node knows a leader, but none of its pending entries has been committed for `proposal_timeout`. The disks of a
-    /// majority may have stalled. Reads may still succeed.
+    /// The node knows a leader, but none of its pending entries or proposals has been committed for `proposal_timeout`. The
+    /// disks of a majority may have stalled. Reads may still succeed.
     CommitStalled,
     /// The node hears a leader, which has not answered it for `proposal_timeout`. Their link may work in one direction only.
     LeaderUnreachable,

@@ -73,7 +73,7 @@ impl<S: StateMachine> Handle for Node<S> {
                 "no write has become durable within `disk_stall_max`; check this node's disk"
             }
             Availability::CommitStalled => {
-                "no entry has been committed within `proposal_timeout`; check the voters' disks and connections"
+                "writes are not committed within `proposal_timeout`; check the voters' disks and connections"
             }
             Availability::Quarantined => {
                 "this node's state is corrupt or has diverged, and is quarantined until a leader rebuilds it; if no \

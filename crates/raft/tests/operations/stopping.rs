@@ -12,7 +12,7 @@ use quorate_raft::{Change, Config, Memory, Node, RestoreError, StateMachine};
 use quorate_transport::{Faults, MemoryNetwork};
 use tokio::time::{advance, sleep, timeout};
 
-use super::fleet::{Fleet, pass, three};
+use super::fleet::{Fleet, command, pass, three};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -125,6 +125,23 @@ async fn health_fails_steadily_while_calls_do_not_reach_a_sleeping_leader() {
         assert!(!matches!(timeout(SECOND / 10, fleet[follower].read(|_| ())).await, Ok(Ok(()))));
         assert!(tenths < 62 || fleet[follower].health().is_err(), "{tenths}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn health_fails_while_proposals_time_out_although_the_link_works_between_them() {
+    let fleet = Fleet::formed(1, three).await;
+    let [leader, follower, _] = fleet.roles();
+    for second in 0..20 {
+        fleet.links[&follower].faulty.partition([leader.into()]);
+        let node = fleet[follower].clone();
+        tokio::spawn(async move { node.propose(command("lost")).await });
+        sleep(SECOND / 10).await;
+        fleet.links[&follower].faulty.heal();
+        sleep(9 * SECOND / 10).await;
+        assert_eq!(fleet[follower].health().is_err(), second >= 5, "{second}");
+    }
+    fleet.write(follower).await;
+    assert_eq!(fleet[follower].health(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,51 @@
+//! What the driver of a `Node` may read and change, beyond the public interface.
+
+use quorate_transport::Transport;
+
+use super::Engine;
+use crate::config::Config;
+use crate::error::Misconfiguration;
+
+impl Engine {
+    /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
+    /// behind it is, for `Status::availability`, and entries leave the cache early.
+    pub(crate) fn run_in_node(&mut self, heals: bool) {
+        self.state.attachment.heals = heals;
+        (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
+    }
+
+    /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.
+    pub(crate) fn bind_cluster(&mut self, transport: &dyn Transport) -> Result<(), Misconfiguration> {
+        let configured = transport.local().cluster;
+        self.state.attachment.name = configured.is_named().then_some(configured);
+        let configured = transport.adopted_cluster().unwrap_or(configured);
+        let other = self.state.identity().name.filter(|stored| *stored != configured);
+        other.map_or(Ok(()), |stored| Err(Misconfiguration::WrongCluster { stored, configured }))
+    }
+
+    /// Has the peers' stop checks count this node as unhealthy, for a reason that only its seed task knows.
+    pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
+        self.stop_checks.is_unsettled = is_unsettled;
+    }
+
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.state.is_quarantined()
+    }
+
+    /// Frees the empty queues of a sleeping group. A process may hold thousands.
+    pub(crate) fn free_buffers(&mut self) {
+        self.state.outbox.free_buffers();
+        self.state.log.free_buffers();
+        self.proposals.free_buffers();
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.state.config
+    }
+
+    /// Whether this process has voted in its cluster's first election.
+    #[cfg(feature = "typed")]
+    pub(crate) fn has_formed_cluster(&self) -> bool {
+        self.state.has_formed_cluster
+    }
+}
