@@ -101,6 +101,33 @@ async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_voter_that_has_just_recovered_keeps_its_vote_once_a_stop_check_counts_on_it() {
+    let mut stops = 0;
+    for quarters in 40..60 {
+        let mut cluster = Cluster::formed().await;
+        let leader = cluster.leader().unwrap();
+        let [recovering, stopping] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        cluster.list(1..=4);
+        cluster.start([4]).await;
+        sleep(15 * SECOND).await;
+        cluster.network.isolate(recovering.into());
+        sleep(quarters * SECOND / 4).await;
+        cluster.network.mend_all();
+        if cluster.nodes[&stopping].safe_to_stop().await.is_err() {
+            continue;
+        }
+        cluster.crash(stopping);
+        if cluster.nodes[&4].safe_to_stop().await.is_ok() {
+            sleep(2 * SECOND).await;
+            cluster.crash(4);
+            stops += 1;
+        }
+        until(10, async || cluster.nodes[&leader].propose(7u64).await.is_ok()).await;
+    }
+    assert!(stops > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_vote_moves_for_priority_only_a_while_after_a_node_was_told_that_it_may_stop() {
     let mut cluster = Cluster::formed().await;
     cluster.list(1..=4);
