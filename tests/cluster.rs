@@ -59,24 +59,25 @@ impl Cluster {
         Self { child, lines, errors, reading }
     }
 
+    /// The next line, or `None` at the end of the output. A busy machine is slow, so only silence is a failure.
+    async fn next_line(&mut self, seen: &[String]) -> Option<String> {
+        match timeout(PATIENCE, self.lines.next_line()).await {
+            Ok(line) => line.unwrap(),
+            Err(_) => panic!("the cluster is silent after {seen:#?}, with {}", self.errors.lock().unwrap()),
+        }
+    }
+
     /// Reads up to the line that begins with `start`, and gives all lines so far.
     async fn until(&mut self, start: &str) -> Vec<String> {
         let mut seen = Vec::new();
-        let read = async {
-            while let Some(line) = self.lines.next_line().await.unwrap() {
-                let found = line.starts_with(start);
-                seen.push(line);
-                if found {
-                    return true;
-                }
+        while let Some(line) = self.next_line(&seen).await {
+            let found = line.starts_with(start);
+            seen.push(line);
+            if found {
+                return seen;
             }
-            false
-        };
-        let found = timeout(PATIENCE, read).await;
-        let errors = self.errors.lock().unwrap();
-        assert_eq!(found, Ok(true), "no line begins with {start:?} in {seen:#?}, but {errors}");
-        drop(errors);
-        seen
+        }
+        panic!("no line begins with {start:?} in {seen:#?}, but {}", self.errors.lock().unwrap());
     }
 
     async fn signal(&self, name: &str) {
@@ -341,16 +342,17 @@ async fn a_soak_loses_nothing_and_converges() {
 async fn a_soak_finds_an_injected_loss() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&SOAK, dir.path());
-    let lines = cluster.until("seed=").await;
+    let mut lines = cluster.until("seed=").await;
+    let ports = ports(&lines);
     let run = lines.last().unwrap().split_once("run=").unwrap().1;
     let keys = (0..32).flat_map(|client| [1, 3].map(|key| format!(" plain:{run}:{client}:{key}")));
     let request = format!("DEL{}\r\n", keys.collect::<String>());
     // Delete at every fault and through every node, because some are down. The replies are ignored.
     let mut open = Vec::new();
-    while let Some(line) = timeout(PATIENCE, cluster.lines.next_line()).await.unwrap().unwrap() {
+    while let Some(line) = cluster.next_line(&lines).await {
         if line.starts_with("second=") || line == "healing" {
-            for port in ports(&lines) {
-                if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)).await {
+            for port in &ports {
+                if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", *port)).await {
                     let _ = stream.write_all(request.as_bytes()).await;
                     open.push(stream);
                 }
@@ -359,6 +361,7 @@ async fn a_soak_finds_an_injected_loss() {
         if line == "healing" {
             break;
         }
+        lines.push(line);
     }
     let (code, lines, errors) = cluster.end().await;
     let text = lines.join("\n");

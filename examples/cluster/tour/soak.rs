@@ -100,7 +100,7 @@ pub async fn soak(
     console.line(format_args!("seed={seed} run={run}"));
     let mut clients = Clients::start(cluster, run, &mut rng);
     let (begun, mut kills, mut halts) = (Instant::now(), 0, 0);
-    let (mut operator, mut changes) = (Operator::start(cluster, rng.fork()), 0);
+    let (mut operator, mut changes) = (Operator::start(cluster, rng.fork(), console.clone()), 0);
     let last = loop {
         sleep(rng.duration(Duration::ZERO..CALM_MAX)).await;
         let second = begun.elapsed();

@@ -10,44 +10,48 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::choose;
+use crate::console::Console;
 use crate::supervisor::{Cluster, ClusterError, View};
 use crate::tour::client::connect;
 
 /// Dropping it ends it.
 pub(super) struct Operator {
     is_ending: Arc<AtomicBool>,
-    task: JoinSet<usize>,
+    /// The number of changes so far. It closes when the work ends.
+    changes: watch::Receiver<usize>,
+    _task: JoinSet<()>,
 }
 
 impl Operator {
-    pub(super) fn start(cluster: &Cluster, mut rng: Rng) -> Self {
+    pub(super) fn start(cluster: &Cluster, mut rng: Rng, console: Console) -> Self {
         let (view, is_ending) = (cluster.watch(), Arc::<AtomicBool>::default());
         let (nodes, ends) = (Vec::from_iter(cluster.view().nodes.into_keys()), Arc::clone(&is_ending));
+        let (count, changes) = watch::channel(0);
         let work = async move {
-            let mut changes = 0;
             while !ends.load(Ordering::Relaxed) {
                 let chosen = choose(&nodes, nodes.len().saturating_sub(1).min(2), &mut rng);
-                for verb in ["REMOVE", "ADD"] {
+                for (verb, done) in [("REMOVE", "removed"), ("ADD", "added")] {
                     for node in &chosen {
                         // The caller may be killed, and then another node takes the call over.
                         while !change(&view, verb, *node, &mut rng).await {
                             sleep(PAUSE).await;
                         }
-                        changes += 1;
+                        console.line(format_args!("{done}={node}"));
+                        count.send_modify(|count| *count += 1);
                     }
                 }
                 sleep(PAUSE).await;
             }
-            changes
         };
-        Self { is_ending, task: JoinSet::from_iter([work]) }
+        Self { is_ending, changes, _task: JoinSet::from_iter([work]) }
     }
 
     /// Waits until all nodes are members again, and returns the number of changes.
     pub(super) async fn finish(&mut self) -> Result<usize, ClusterError> {
         self.is_ending.store(true, Ordering::Relaxed);
-        let changes = timeout(FINISH_MAX, self.task.join_next()).await.ok().flatten().and_then(Result::ok);
-        changes.ok_or(ClusterError::Slow("the membership changes end"))
+        let too_slow = |_| ClusterError::Slow("a membership change ends");
+        while timeout(CHANGE_MAX, self.changes.changed()).await.map_err(too_slow)?.is_ok() {}
+        Ok(*self.changes.borrow())
     }
 }
 
@@ -60,4 +64,5 @@ async fn change(view: &watch::Receiver<View>, verb: &str, node: u64, rng: &mut R
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
-const FINISH_MAX: Duration = Duration::from_secs(60);
+/// For one change. Under full load on a busy machine, each can take a quarter of this.
+const CHANGE_MAX: Duration = Duration::from_secs(60);
