@@ -358,9 +358,12 @@ impl<T> Balancer<T> {
     }
 
     /// Picks one backend that has a request in flight, even if it is draining or has left the list.
-    pub(crate) fn pick_by_id(&self, id: quorate_resilience::NodeId) -> Result<Pick<T>, NoBackend> {
-        let slot = self.shared.registry().slot(id).ok_or(NoBackend::Unavailable)?;
-        Ok(Pick::beside_others(slot))
+    pub(crate) fn pick_again(
+        &self,
+        backend: quorate_resilience::route::Backend,
+    ) -> Result<Pick<T>, NoBackend> {
+        let slot = self.shared.registry().slot(backend).ok_or(NoBackend::Unavailable)?;
+        Ok(Pick::unrecorded(slot))
     }
 
     /// Tells a retry layer which backend its attempt goes to.
@@ -372,6 +375,10 @@ impl<T> Balancer<T> {
     ) {
         let mut history = route.lock();
         history.tried.push(pick.slot.id);
+        history.backend = Some(quorate_resilience::route::Backend {
+            id: pick.slot.id,
+            address: Arc::as_ptr(&pick.slot).addr(),
+        });
         history.may_eject = may_eject;
         history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
     }

@@ -23,10 +23,11 @@ pub(crate) struct Period {
 }
 
 impl Period {
-    /// Counts an error. Returns whether it begins a new period: the last has been quiet for a minute, or has had a fair trial.
-    pub(crate) fn count_error(period: &mut Option<Self>, now: Time) -> bool {
+    /// Counts an error. Returns whether it begins a new period: the last has had a fair trial, by its errors or
+    /// by its `results` and a quiet minute.
+    pub(crate) fn count_error(period: &mut Option<Self>, now: Time, results: impl Fn() -> Counts) -> bool {
         period.take_if(|period| {
-            now.since(period.latest_error) >= Duration::from_secs(60)
+            now.since(period.latest_error) >= Duration::from_secs(60) && results().total >= 256
                 || period.errors >= 256 && now.since(period.start) >= Duration::from_secs(10)
         });
         let period = period.get_or_insert(Self { start: now, latest_error: now, errors: 0 });
@@ -41,9 +42,16 @@ impl Counts {
     }
 
     /// Whether this error rate is at least 5 %, twice that of the `others`, and less likely than one in a million by chance.
+    ///
+    /// The others may get too few requests for that, as standbys do. So 85 % of 50 requests are enough, as in gRPC proposal
+    /// A50, unless the others fail most of theirs too.
     pub(crate) fn is_outlier(self, others: Self) -> bool {
-        let [errors, total, other_errors, other_total] =
-            [self.errors, self.total, others.errors, others.total].map(f64::from);
+        // A streamed response joins the total only when it ends.
+        let [[errors, total], [other_errors, other_total]] =
+            [self, others].map(|counts| [counts.errors, counts.total.max(counts.errors)].map(f64::from));
+        if total >= 50.0 && errors >= 0.85 * total && 2.0 * other_errors <= other_total {
+            return true;
+        }
         // The Chernoff bound of the binomial distribution.
         let expected = |total_of_one: f64| (errors + other_errors) * total_of_one / (total + other_total);
         let surprise =

@@ -85,11 +85,11 @@ impl<T> Pick<T> {
         slot.in_flight.enter().then_some(pick)
     }
 
-    /// Starts a request on behalf of those in flight, so a drain does not prevent it.
+    /// Starts a check on behalf of a request in flight. A drain does not prevent it, and its result does not count.
     #[cfg(feature = "tower")]
-    pub(crate) fn beside_others(slot: Arc<Slot<T>>) -> Self {
+    pub(crate) fn unrecorded(slot: Arc<Slot<T>>) -> Self {
         slot.in_flight.enter();
-        Self { slot, progress: Progress::Started }
+        Self { slot, progress: Progress::Recorded }
     }
 
     /// The backend's value.
@@ -151,7 +151,7 @@ impl<T> Pick<T> {
     #[cfg(feature = "http")]
     pub(crate) fn error(&mut self) {
         if let (true, Some(shared)) = (self.record(Ending::Failure), self.slot.shared.upgrade()) {
-            shared.record_error(&self.slot);
+            shared.record_error(&self.slot, false);
         }
     }
 

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use quorate_driver::handle::Publisher;
-use quorate_resilience::route::Target;
+use quorate_resilience::route::{self, Target};
 use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
 use quorate_ring::KeyHash;
 
@@ -20,7 +21,7 @@ use crate::{Backend, BackendState, BackendStatus, Config, Error, Policy};
 pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
     /// Backends that have left the list, and may still have requests in flight.
-    departed: Vec<(NodeId, Weak<Slot<T>>)>,
+    departed: Vec<Weak<Slot<T>>>,
     pub(crate) health: Health,
     is_panicking: bool,
     error_period: Option<Period>,
@@ -77,8 +78,8 @@ impl<T> Registry<T> {
             self.entries.keys().copied().filter(|id| !backends.contains_key(id)).collect();
         gone.iter().for_each(|id| self.health.remove(*id));
         let gone = Vec::from_iter(gone.iter().filter_map(|id| self.entries.remove(id)));
-        self.departed.retain(|(_, slot)| slot.strong_count() > 0);
-        self.departed.extend(gone.iter().map(|entry| (entry.slot.id, Arc::downgrade(&entry.slot))));
+        self.departed.retain(|slot| slot.strong_count() > 0);
+        self.departed.extend(gone.iter().map(|entry| Arc::downgrade(&entry.slot)));
         for (id, Backend { name, value, weight, zone, priority }) in backends {
             let entry = self.entries.entry(id).or_insert_with(|| Entry {
                 slot: Arc::new(create(id, name, value)),
@@ -103,9 +104,18 @@ impl<T> Registry<T> {
 
     /// A backend of the list, or one that has left it and is still in use.
     #[cfg(feature = "tower")]
-    pub(crate) fn slot(&self, id: NodeId) -> Option<Arc<Slot<T>>> {
-        let departed = || self.departed.iter().filter(|it| it.0 == id).find_map(|it| it.1.upgrade());
-        self.entries.get(&id).map(|entry| entry.slot.clone()).or_else(departed)
+    pub(crate) fn slot(&self, backend: route::Backend) -> Option<Arc<Slot<T>>> {
+        let departed =
+            || self.departed.iter().find(|slot| slot.as_ptr().addr() == backend.address)?.upgrade();
+        self.entry(backend).map(|entry| entry.slot.clone()).or_else(departed)
+    }
+
+    fn entry(&self, backend: route::Backend) -> Option<&Entry<T>> {
+        self.entries.get(&backend.id).filter(|entry| Arc::as_ptr(&entry.slot).addr() == backend.address)
+    }
+
+    pub(crate) fn has_answered_within(&self, backend: route::Backend, now: Time, time: Duration) -> bool {
+        self.entry(backend).is_some_and(|entry| now.since(entry.results.answered_at) < time)
     }
 
     pub(crate) fn set_drained(
@@ -131,15 +141,24 @@ impl<T> Registry<T> {
     }
 
     /// Records an error that the request may have caused. Returns how many failures to record for it and earlier ones.
-    pub(crate) fn record_error(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<u32> {
-        if Period::count_error(&mut self.error_period, now) {
+    ///
+    /// `is_counted` says that the response is also reported as a success.
+    pub(crate) fn record_error(
+        &mut self,
+        now: Time,
+        slot: &Arc<Slot<T>>,
+        is_counted: bool,
+        config: &Config,
+    ) -> Option<u32> {
+        let results = || self.entries.values().map(|entry| entry.results.counts).sum();
+        if Period::count_error(&mut self.error_period, now, results) {
             self.record_successes(now, config);
             self.entries.values_mut().for_each(|entry| entry.results.counts = Counts::default());
         }
         let (counts, consecutive) =
             (&mut self.record_rejection(now, slot, config)?.counts, config.outliers.consecutive.max(1));
-        counts.add(1, 1);
-        let counts = Some(*counts).filter(|counts| counts.errors >= consecutive)?;
+        counts.add(1, (!is_counted).into());
+        let counts = Some(*counts).filter(|counts| counts.errors >= consecutive && self.entries.len() > 1)?;
         self.record_successes(now, config);
         let others = self.entries.values().filter(|other| other.slot.id != slot.id);
         counts.is_outlier(others.map(|other| other.results.counts).sum()).then_some(consecutive)

@@ -31,8 +31,9 @@ pub(crate) struct Results {
 /// A time in which a retry layer has seen little else than requests to come back later.
 struct Shedding {
     since: Time,
-    /// The responses that were no such request. The layer reports a little later than `Balance`, so it is not exact.
-    served: u32,
+    shed: u32,
+    /// All responses. `Balance` and the layer report at different times, so the two counts can be a little apart.
+    total: u32,
 }
 
 /// The requests that callers have given up on since the backend's last answer.
@@ -52,7 +53,7 @@ impl Results {
         if successes > 0 {
             self.failures_in_a_row = 0;
             self.counts.add(0, successes);
-            self.shedding.iter_mut().for_each(|it| it.served = it.served.saturating_add(successes));
+            self.shedding.iter_mut().for_each(|it| it.total = it.total.saturating_add(successes));
             self.failure_rate *= KEPT.powf(successes as f32);
         }
     }
@@ -70,9 +71,10 @@ impl Results {
     /// Records that a response which counted as a success asked the caller to come back later. Returns whether that has
     /// lasted longer than a burst.
     pub(crate) fn shed(&mut self, now: Time) -> bool {
-        self.shedding.take_if(|shedding| shedding.served > SERVED_MAX);
-        let shedding = self.shedding.get_or_insert(Shedding { since: now, served: 0 });
-        shedding.served = shedding.served.saturating_sub(1);
+        self.shedding
+            .take_if(|shedding| shedding.total.saturating_sub(shedding.shed) > 1 + shedding.shed / 8);
+        let shedding = self.shedding.get_or_insert(Shedding { since: now, shed: 0, total: 1 });
+        shedding.shed = shedding.shed.saturating_add(1);
         now.since(shedding.since) >= BURST_MAX
     }
 
@@ -103,6 +105,5 @@ impl Results {
 
 /// Trouble that lasts this long is not a burst.
 pub(crate) const BURST_MAX: Duration = Duration::from_secs(1);
-const SERVED_MAX: u32 = 8;
 /// The average covers about 16 requests: two failures close together make a backend error-prone, and one does not.
 const KEPT: f32 = 15.0 / 16.0;

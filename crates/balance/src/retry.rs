@@ -45,7 +45,7 @@ use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy,
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::blame::Trouble;
+pub(crate) use self::blame::{Origin, Trouble};
 use crate::{Balancer, Error, NoBackend, Pick, Tried};
 
 /// The retry rules of one service: its balancer, attempt limit, retry budget and classifier.
@@ -66,6 +66,7 @@ pub struct Retries<'a, T> {
     retrier: &'a Retrier<T>,
     attempts: Attempts<'a>,
     tried: Tried,
+    origin: Origin,
     /// The backends that a proxy does not try again.
     excluded: Tried,
     /// The backend that a retry has chosen.
@@ -135,6 +136,7 @@ impl<T> Retrier<T> {
         Retries {
             retrier: self,
             attempts,
+            origin: Origin { session: tried.key, is_retry: false },
             excluded: tried.clone(),
             tried,
             next,
@@ -177,7 +179,7 @@ impl<T> Retries<'_, T> {
         if is_failure && !is_throttled && self.retrier.is_proxy {
             pick.failure();
         }
-        pick.record_verdict(verdict, status, headers, self.tried.key);
+        pick.record_verdict(verdict, status, headers, self.origin);
         if is_failure {
             self.refusal = Some(Refusal { is_throttled, keeps_failing: pick.keeps_failing() });
             self.excluded.insert(pick.slot.id);
@@ -208,7 +210,7 @@ impl<T> Retries<'_, T> {
         match (may_resend, self.retrier.is_proxy) {
             (true, _) => {}
             (false, true) => pick.failure(),
-            (false, false) => pick.error(),
+            (false, false) => pick.record_ambiguous(self.origin),
         }
         may_resend
     }
@@ -261,13 +263,20 @@ impl<T> Retries<'_, T> {
         if next.is_none() {
             self.tried.clear();
         }
+        self.origin.is_retry |= is_sent;
         self.next = next;
         Ok(())
     }
 
     #[cfg(feature = "client")]
-    pub(crate) fn key(&self) -> Option<crate::KeyHash> {
-        self.tried.key
+    pub(crate) fn origin(&self) -> Origin {
+        self.origin
+    }
+
+    /// Whether a retry would go to a backend that works, and so be free.
+    #[cfg(feature = "client")]
+    pub(crate) fn can_fail_over(&self) -> bool {
+        self.pick_another().is_some_and(|pick| !pick.has_just_failed())
     }
 
     fn suspect_crash(&mut self) {

@@ -184,8 +184,8 @@ impl<S: Service<R>, R> Balance<S, R> {
 
     #[inline(never)]
     fn pick_for_retry_layer(&mut self, request: &R, route: &Route) -> Result<Pick<S>, NoBackend> {
-        if let Some(id) = route.lock().required {
-            return self.balancer.pick_by_id(id);
+        if let Some(backend) = route.lock().required {
+            return self.balancer.pick_again(backend);
         }
         let mut tried = self.history(request);
         route.lock().tried.iter().for_each(|id| tried.insert(*id));

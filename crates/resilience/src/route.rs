@@ -5,6 +5,7 @@
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
@@ -28,8 +29,20 @@ pub trait Backends: Send + Sync {
     /// The best backend outside `tried`. With `since`, one works only if it has answered since then.
     fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target;
 
+    /// Whether the backend has sent a response in this time, up to now.
+    fn has_answered_within(&self, backend: Backend, time: Duration) -> bool;
+
     /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
     fn record_error(&self, backend: NodeId, may_eject: bool, is_shed: bool);
+}
+
+/// One stay of a backend in the list. One that leaves and returns has other connections.
+#[derive(Clone, Copy, Debug)]
+pub struct Backend {
+    /// The hash of its name.
+    pub id: NodeId,
+    /// The address of its state, which a request in flight keeps in place.
+    pub address: usize,
 }
 
 /// Where one request has been sent. Clones share it.
@@ -43,8 +56,10 @@ pub struct History {
     pub tried: Vec<NodeId>,
     /// The balancer of the latest attempt, and when that began.
     pub latest: Option<(Weak<dyn Backends>, Time)>,
+    /// The backend of the latest attempt.
+    pub backend: Option<Backend>,
     /// The only backend that the request may go to.
-    pub required: Option<NodeId>,
+    pub required: Option<Backend>,
     /// Whether the layer's classification may eject a backend.
     pub may_eject: bool,
     /// The latest response asked this caller to slow down, so another backend is no remedy.
@@ -74,7 +89,7 @@ impl Route {
     /// A route that leads only to the backend of the latest attempt.
     #[must_use]
     pub fn to_same_backend(&self) -> Self {
-        let required = self.lock().tried.last().copied();
+        let required = self.lock().backend;
         Self(Arc::new(Mutex::new(History { required, ..History::default() })))
     }
 
@@ -89,6 +104,15 @@ impl Route {
             let may_eject = history.may_eject && history.tried.len() == 1;
             balancer.record_error(*backend, may_eject, failure.hint().is_some());
         }
+    }
+
+    /// Whether the latest attempt's backend has answered another request in this time, up to now.
+    pub fn has_answered_within(&self, time: Duration) -> bool {
+        let history = self.lock();
+        history
+            .balancer()
+            .zip(history.backend)
+            .is_some_and(|((all, _), one)| all.has_answered_within(one, time))
     }
 
     /// Its content.

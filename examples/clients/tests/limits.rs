@@ -1,7 +1,5 @@
 //! Whose timeout applies, and gRPC calls that are quiet or fail late.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -90,21 +88,24 @@ async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
         let mut client = OrdersClient::new(Client::builder().backends([&address]).unwrap());
         let mut layered = OrdersClient::new(layer.layer(connect(&address)));
         let mut balanced = OrdersClient::new(layer.layer(Balance::new(balancer.clone())));
-        let mut streaming = client.clone();
-        let (a, b, c, d, ()) = tokio::join!(
+        let (a, b, c, ()) = tokio::join!(
             client.place(BOOK),
             layered.place(BOOK),
             balanced.place(BOOK),
-            streaming.track(futures_util::stream::pending()),
             // A working backend must not answer for the frozen one.
             async {
                 sleep(SECOND).await;
                 balancer.update_with([&address, &other], connect).unwrap();
             },
         );
-        let results = [a.map(drop), b.map(drop), c.map(drop), d.map(drop)]
-            .map(|result| result.map_err(|status| status.code()));
-        assert_eq!((results, start.elapsed().as_secs()), ([expected; 4], seconds));
+        let results =
+            [a.map(drop), b.map(drop), c.map(drop)].map(|result| result.map_err(|status| status.code()));
+        assert_eq!((results, start.elapsed().as_secs()), ([expected; 3], seconds));
+
+        let start = Instant::now();
+        let result =
+            client.track(futures_util::stream::pending()).await.map(drop).map_err(|status| status.code());
+        assert_eq!((result, start.elapsed().as_secs()), (expected, seconds.max(30)));
     }
 }
 
@@ -127,44 +128,6 @@ async fn quiet_calls_survive_a_full_connection_and_a_removed_backend() {
         balancer.update_with([&address; 0], connect).unwrap();
     });
     result.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_layered_call_to_a_frozen_backend_ends_after_that_has_left_the_list() {
-    step_clock();
-    let (frozen, working) = (server(Script::Freeze).await, server(Script::Work).await);
-    let (balancer, connect) =
-        (Balancer::new(Policy::RoundRobin).unwrap(), |address| channel(&format!("http://{address}")));
-    balancer.update_with([&frozen], connect).unwrap();
-    let mut orders =
-        OrdersClient::new(ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone())));
-    let (result, ()) = tokio::join!(tokio::time::timeout(11 * SECOND, orders.place(BOOK)), async {
-        sleep(SECOND).await;
-        balancer.update_with([&working], connect).unwrap();
-    });
-    assert_eq!(result.unwrap().unwrap_err().code(), Code::DeadlineExceeded);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_layer_ejects_a_backend_that_sheds_everything_but_not_one_that_sheds_bursts() {
-    for (shed_of_100, expected) in [(100, BackendState::Ejected), (20, BackendState::Healthy)] {
-        let (balancer, calls) = (Balancer::new(Policy::RoundRobin).unwrap(), Arc::new(AtomicU32::new(0)));
-        let connect = |name: &'static str| {
-            let calls = calls.clone();
-            tower::service_fn(move |_: http::Request<_>| {
-                let sheds = name == "a" && calls.fetch_add(1, Ordering::Relaxed) % 100 < shed_of_100;
-                let response = http::Response::builder().status(if sheds { 503 } else { 200 });
-                std::future::ready(response.header("retry-after", "1").body(()))
-            })
-        };
-        balancer.update_with(["a", "b", "c"], connect).unwrap();
-        let service = ClientLayer::new().layer(Balance::new(balancer.clone()));
-        for _ in 0..900 {
-            service.clone().oneshot(post("")).await.unwrap();
-            sleep(SECOND / 100).await;
-        }
-        assert_eq!(balancer.status().iter().find(|it| it.name == "a").unwrap().state, expected);
-    }
 }
 
 #[tokio::test(start_paused = true)]

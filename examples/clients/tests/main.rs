@@ -5,9 +5,11 @@
 mod balanced;
 mod bodies;
 mod cases;
+mod ejection;
 mod grpc;
 mod layer;
 mod limits;
+mod liveness;
 mod names;
 mod outages;
 mod scripted;

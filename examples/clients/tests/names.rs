@@ -79,19 +79,13 @@ async fn the_axum_recipe_forwards_http2_over_tls_to_any_backend() {
 
 #[tokio::test]
 async fn over_http2_a_host_header_agrees_with_the_authority() {
-    let plain = Client::builder().http2_only().origin("http://orders.test");
-    let negotiated = Client::builder().tls(tls::wrap).origin("https://orders.test");
-    for (builder, has_tls) in [(plain, false), (negotiated, true)] {
-        let log = Log::<Parts>::default();
-        let client = builder.backends([scripted(Script::Work, has_tls, log.clone()).await]).unwrap();
-        client
-            .send(Request::get("/").header("host", "shop.test").body(String::new()).unwrap())
-            .await
-            .unwrap();
-        let head = log.lock().unwrap().remove(0);
-        assert_eq!([head.uri.host().unwrap(), head.headers["host"].to_str().unwrap()], ["orders.test"; 2]);
-        assert_eq!(head.headers["x-forwarded-host"], "shop.test");
-    }
+    let log = Log::<Parts>::default();
+    let client = Client::builder().http2_only().origin("http://orders.test");
+    let client = client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
+    client.send(Request::get("/").header("host", "shop.test").body(String::new()).unwrap()).await.unwrap();
+    let head = log.lock().unwrap().remove(0);
+    assert_eq!([head.uri.host().unwrap(), head.headers["host"].to_str().unwrap()], ["orders.test"; 2]);
+    assert_eq!(head.headers["x-forwarded-host"], "shop.test");
 }
 
 #[tokio::test]

@@ -10,13 +10,15 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http::Response;
 use http_body_util::{BodyExt, Full};
 use quorate_balance::client::{Builder, ReplayBody};
-use quorate_balance::{BackendState, Client, Policy};
+use quorate_balance::{BackendState, Balancer, Client, Policy};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
+use tower::util::BoxCloneSyncService;
 use tower::{BoxError, service_fn};
 
 #[derive(Clone, Default)]
@@ -129,6 +131,30 @@ where
             async move { Ok::<_, BoxError>(response.await) }
         })
     })
+}
+
+pub(crate) type Mock = BoxCloneSyncService<Request, Response<Body>, BoxError>;
+
+/// The same for a `Balance`, in round robin.
+pub(crate) fn mock_backends<F>(
+    names: &[&'static str],
+    answer: impl Fn(&str, Request) -> F + Clone + Send + Sync + 'static,
+) -> Balancer<Mock>
+where
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
+    let balancer = Balancer::new(Policy::RoundRobin).unwrap();
+    let connect = |name: &'static str| {
+        let answer = answer.clone();
+        Mock::new(service_fn(move |request| answer(name, request).map(Ok)))
+    };
+    balancer.update_with(names.to_vec(), connect).unwrap();
+    balancer
+}
+
+/// The names of the backends that are out of service.
+pub(crate) fn ejected<T>(balancer: &Balancer<T>) -> Vec<String> {
+    balancer.status().into_iter().filter(|it| it.state != BackendState::Healthy).map(|it| it.name).collect()
 }
 
 pub(crate) fn status(code: u16) -> Response<Body> {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use quorate_driver::handle::{Observer, Stop, Task};
-use quorate_resilience::route::{Backends, Target};
+use quorate_resilience::route::{self, Backends, Target};
 use quorate_resilience::{Clock, NodeId, Time, TokioClock};
 use tokio::sync::Notify;
 
@@ -136,8 +137,8 @@ impl<T> Shared<T> {
     }
 
     /// Records an error that the request may have caused.
-    pub(crate) fn record_error(&self, slot: &Arc<Slot<T>>) {
-        let failures = self.registry().record_error(self.clock.now(), slot, &self.config);
+    pub(crate) fn record_error(&self, slot: &Arc<Slot<T>>, is_counted: bool) {
+        let failures = self.registry().record_error(self.clock.now(), slot, is_counted, &self.config);
         (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
     }
 
@@ -173,6 +174,12 @@ impl<T: Send + Sync> Backends for Shared<T> {
         registry.target(tried, since)
     }
 
+    fn has_answered_within(&self, backend: route::Backend, time: Duration) -> bool {
+        let (mut registry, now) = (self.registry(), self.clock.now());
+        registry.record_successes(now, &self.config);
+        registry.has_answered_within(backend, now, time)
+    }
+
     fn record_error(&self, backend: NodeId, may_eject: bool, is_shed: bool) {
         let Some(slot) = self.registry().entries.get(&backend).map(|entry| entry.slot.clone()) else {
             return;
@@ -180,7 +187,7 @@ impl<T: Send + Sync> Backends for Shared<T> {
         // A backend that sheds a burst is working.
         let is_burst = is_shed && !self.registry().keeps_shedding(self.clock.now(), &slot, &self.config);
         if may_eject && !is_burst {
-            Self::record_error(self, &slot);
+            Self::record_error(self, &slot, true);
         } else {
             self.registry().record_rejection(self.clock.now(), &slot, &self.config);
         }

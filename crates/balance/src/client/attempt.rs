@@ -47,17 +47,17 @@ impl Call<'_> {
         mut pick: Pick<Endpoint>,
     ) -> Result<Response<ResponseBody>, Failed> {
         loop {
-            let mut head = self.head.clone();
-            pick.address(&mut head, self.deadline()).await;
-            let (transport, start) = (pick.transport(), Instant::now());
+            let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
+            pick.address(&mut head);
             let check = self.checks_liveness().then(|| (Check::beside(&head), pick.value().clone()));
             let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
             let (request, upload) = self.body.request(head, left);
             let mut sending = transport.send(request);
             let frozen = async {
                 let Some((check, endpoint)) = &check else { return pending().await };
-                Box::pin(internal::until_unresponsive(self.limit(), || endpoint.answers(&transport, check)))
-                    .await;
+                let may_end = |since| !transport.has_answered(since) && self.may_leave(&transport);
+                let ask = || endpoint.answers(&transport, check);
+                Box::pin(internal::until_unresponsive(self.limit(), &upload, may_end, ask)).await;
             };
             let waiting =
                 Waiting { pick: &mut pick, upload: &upload, transport: &transport, start: Some(start) };
@@ -70,6 +70,7 @@ impl Call<'_> {
             let (failure, error) = match result {
                 Some(Ok(response)) => {
                     self.was_sent = true;
+                    transport.note_answer(response.version());
                     return self.receive(response, upload, pick).await;
                 }
                 Some(Err(error)) => (upload.classify(&*error, is_direct), error),
@@ -100,14 +101,16 @@ impl Call<'_> {
         }
     }
 
-    /// Whether an attempt ends if its server stops answering. Under the user's limit, it is left only for another backend.
+    /// Whether an attempt can end because its server stops answering.
     fn checks_liveness(&self) -> bool {
-        let may_move = || {
-            self.is_idempotent
-                && self.shared.retrier.balancer().len() > 1
-                && self.start.elapsed() < CHECKED_WITHIN
-        };
-        self.is_patient() && (self.limit().is_none() || may_move())
+        self.is_patient()
+            && (self.limit().is_none() || self.is_idempotent && self.start.elapsed() < CHECKED_WITHIN)
+    }
+
+    /// Under the user's limit, an attempt ends early only for a better one: on another backend, or on a new HTTP/2 connection.
+    fn may_leave(&self, transport: &Transport) -> bool {
+        let may_retry = self.body.is_replayable() && self.attempts < self.config.attempts;
+        self.limit().is_none() || may_retry && (transport.is_http2() || self.retries.can_fail_over())
     }
 
     /// Waits for the response head, until a timeout.
@@ -147,14 +150,14 @@ impl Call<'_> {
     ) -> Result<Response<ResponseBody>, Failed> {
         upload.answered();
         pick.note_connection(&response);
-        pick.note_version(&self.head, &response);
         let verdict = self.retries.record_response(&mut pick, response.status(), response.headers());
         let length = response.body().size_hint().exact();
         let is_buffered = self.may_repeat(Outcome::Unknown)
             && length.is_some_and(|length| length <= self.config.response_buffer as u64);
-        // A short body that stalls must leave time for a retry.
+        // A short body that stalls must leave time for another backend.
+        let may_move = is_buffered && self.attempts == 1 && self.shared.retrier.balancer().len() > 1;
         let limit = self.limit().filter(|_| self.is_patient()).unwrap_or_default();
-        let silence = self.config.attempt_timeout.max(if is_buffered { limit / 3 } else { limit });
+        let silence = self.config.attempt_timeout.max(if may_move { limit / 3 } else { limit });
         let idle_timeout = length.map_or(self.config.stream_idle_timeout, |_| silence);
         let terms = Terms {
             idle_timeout: Some(idle_timeout).filter(|limit| !limit.is_zero()),
@@ -163,7 +166,7 @@ impl Call<'_> {
             attempts: self.attempts,
             is_grpc: self.is_grpc,
             classify: self.shared.retrier.classifier(),
-            key: self.retries.key(),
+            origin: self.retries.origin(),
         };
         let mut response = response.map(|incoming| ResponseBody::new(incoming, pick, terms));
         if let Verdict::Failure(failure) = verdict {

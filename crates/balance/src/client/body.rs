@@ -17,9 +17,9 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::transport::Incoming;
 use super::{BoxError, ClientError, Endpoint};
+use crate::Pick;
 use crate::balancer::lock;
-use crate::retry::Classifier;
-use crate::{KeyHash, Pick};
+use crate::retry::{Classifier, Origin};
 
 /// The body of a [`Client`](super::Client)'s response. The request is in flight until the body ends or is dropped.
 ///
@@ -46,7 +46,7 @@ pub(super) struct Terms {
     pub(super) attempts: u32,
     pub(super) is_grpc: bool,
     pub(super) classify: Classifier,
-    pub(super) key: Option<KeyHash>,
+    pub(super) origin: Origin,
 }
 
 /// Why a body ended early.
@@ -120,7 +120,7 @@ impl Open {
     fn record_trailers(&mut self, trailers: &http::HeaderMap) {
         if !self.is_expired() {
             let verdict = (self.terms.classify)(StatusCode::OK, trailers);
-            self.pick.record_verdict(verdict, StatusCode::OK, trailers, self.terms.key);
+            self.pick.record_verdict(verdict, StatusCode::OK, trailers, self.terms.origin);
         }
     }
 

@@ -31,7 +31,6 @@ struct State {
     used_ports: Mutex<BTreeSet<u16>>,
     /// How long callers have waited and then given up, since the last response.
     abandoned: Mutex<Duration>,
-    negotiated: Mutex<Option<Version>>,
 }
 
 /// How all backends are reached.
@@ -83,8 +82,8 @@ pub(super) fn path_of(uri: &Uri) -> Uri {
 impl Endpoint {
     pub(super) fn new(address: Authority, dialer: Arc<Dialer>) -> Self {
         let transport = ArcSwap::from_pointee((dialer.connect)(&address, &dialer.config));
-        let (used_ports, abandoned, negotiated) = Default::default();
-        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned, negotiated }))
+        let (used_ports, abandoned) = Default::default();
+        Self(Arc::new(State { address, dialer, transport, used_ports, abandoned }))
     }
 
     /// Completes a request's URI for this backend.
@@ -99,40 +98,19 @@ impl Endpoint {
     }
 
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1).
-    pub(super) async fn address(&self, head: &mut Parts, deadline: Instant) {
+    pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let other_name =
-            head.headers.get(HOST).zip(head.uri.authority()).filter(|(host, name)| *host != name.as_str());
-        let Some(name) = other_name.and_then(|(_, name)| HeaderValue::from_str(name.as_str()).ok()) else {
+        let is_http2 = head.version == Version::HTTP_2;
+        let Some((host, authority)) =
+            head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| is_http2)
+        else {
             return;
         };
-        if Box::pin(self.uses_http2(head, deadline)).await {
-            let original = head.headers.insert(HOST, name).expect("it differs from the name");
+        if let Some(authority) =
+            HeaderValue::from_str(authority.as_str()).ok().filter(|authority| authority != *host)
+        {
+            let original = std::mem::replace(host, authority);
             head.headers.entry(X_FORWARDED_HOST).or_insert(original);
-        }
-    }
-
-    /// Whether `request` will go over HTTP/2. Only a response shows what TLS negotiates, so the first is that to `OPTIONS /`.
-    async fn uses_http2(&self, request: &Parts, deadline: Instant) -> bool {
-        if request.version == Version::HTTP_2 || request.uri.scheme() != Some(&Scheme::HTTPS) {
-            return request.version == Version::HTTP_2;
-        }
-        if lock(&self.0.negotiated).is_none() {
-            let end = deadline.min(Instant::now() + self.0.dialer.config.connect_timeout);
-            if let Ok(Ok(response)) =
-                timeout_at(end, self.transport().send(Check::beside(request).request().0)).await
-            {
-                self.note_connection(&response);
-                self.note_version(request, &response);
-            }
-        }
-        *lock(&self.0.negotiated) == Some(Version::HTTP_2)
-    }
-
-    /// Notes what TLS has negotiated, if `request` left that open.
-    pub(super) fn note_version<B>(&self, request: &Parts, response: &Response<B>) {
-        if self.0.dialer.has_tls && request.version != Version::HTTP_2 {
-            *lock(&self.0.negotiated) = Some(response.version());
         }
     }
 
@@ -142,16 +120,22 @@ impl Endpoint {
 
     /// Whether the server answers on `transport`, or on a new one if slow requests have taken all its streams.
     pub(super) async fn answers(&self, transport: &Arc<Transport>, check: &Check) -> bool {
+        if transport.shares_check().await {
+            return true;
+        }
         let (request, upload) = check.request();
         let mut sending = transport.send(request);
-        if let Ok(result) = timeout(QUEUED_MAX, &mut sending).await {
-            return result.is_ok();
-        }
-        if !upload.was_read() {
-            self.reconnect(transport);
-            sending = self.transport().send(check.request().0);
-        }
-        sending.await.is_ok()
+        let result = match timeout(QUEUED_MAX, &mut sending).await {
+            Ok(result) => result,
+            Err(_) if upload.was_read() => sending.await,
+            Err(_) => {
+                self.reconnect(transport);
+                // New requests could fill the replacement too.
+                let State { address, dialer, .. } = &*self.0;
+                (dialer.connect)(address, &dialer.config).send(check.request().0).await
+            }
+        };
+        result.map(|response| transport.note_answer(response.version())).is_ok()
     }
 
     /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight continue.

@@ -1,7 +1,7 @@
 //! The connections to one backend.
 
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,18 +16,27 @@ use hyper_util::client::legacy::connect::{Connection, HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use quorate_resilience::http_middleware::internal::timed_out;
 use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep};
 use tower_service::Service;
 
 use super::{BoxError, BoxFuture, ClientConfig, ReplayBody};
+use crate::balancer::lock;
 
 pub(super) type Incoming = UnsyncBoxBody<Bytes, BoxError>;
 pub(super) type Sending = BoxFuture<Result<Response<Incoming>, BoxError>>;
 
 /// The default of gRPC proposal A8.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+const SHARED_WITHIN: Duration = Duration::from_millis(250);
 
 /// Sends requests to one backend.
-pub(super) struct Transport(Box<dyn Fn(Request<ReplayBody>) -> Sending + Send + Sync>);
+pub(super) struct Transport {
+    send: Box<dyn Fn(Request<ReplayBody>) -> Sending + Send + Sync>,
+    /// The time and version of the latest response.
+    answered: Mutex<Option<(Instant, Version)>>,
+    /// When the latest liveness check began.
+    checked: Mutex<Option<Instant>>,
+}
 
 /// Creates the transport for an address.
 pub(super) type Connect = Arc<dyn Fn(&Authority, &ClientConfig) -> Transport + Send + Sync>;
@@ -42,8 +51,35 @@ pub struct Connector {
 }
 
 impl Transport {
+    fn new(send: impl Fn(Request<ReplayBody>) -> Sending + Send + Sync + 'static) -> Self {
+        Self { send: Box::new(send), answered: Mutex::default(), checked: Mutex::default() }
+    }
+
     pub(super) fn send(&self, request: Request<ReplayBody>) -> Sending {
-        self.0(request)
+        (self.send)(request)
+    }
+
+    pub(super) fn note_answer(&self, version: Version) {
+        *lock(&self.answered) = Some((Instant::now(), version));
+    }
+
+    pub(super) fn has_answered(&self, since: Instant) -> bool {
+        lock(&self.answered).is_some_and(|(at, _)| at >= since)
+    }
+
+    pub(super) fn is_http2(&self) -> bool {
+        lock(&self.answered).is_some_and(|(_, version)| version == Version::HTTP_2)
+    }
+
+    /// Waits briefly for a liveness check that has just begun. Returns whether that makes another needless.
+    pub(super) async fn shares_check(&self) -> bool {
+        let now = Instant::now();
+        let Some(began) = lock(&self.checked).replace(now).filter(|began| now - *began < SHARED_WITHIN)
+        else {
+            return false;
+        };
+        sleep(SHARED_WITHIN).await;
+        self.has_answered(began)
     }
 
     pub(super) fn from_service<S, B>(service: S) -> Self
@@ -52,13 +88,13 @@ impl Transport {
         S: Clone + Send + Sync + 'static,
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        Self(Box::new(move |request| {
+        Self::new(move |request| {
             let mut service = service.clone();
             Box::pin(async move {
                 poll_fn(|cx| service.poll_ready(cx)).await.map_err(Into::into)?;
                 Ok(service.call(request).await.map_err(Into::into)?.map(erase))
             })
-        }))
+        })
     }
 
     /// Two pools: requests of version 2, which include gRPC calls, need HTTP/2 even without TLS to negotiate it.
@@ -73,10 +109,10 @@ impl Transport {
         builder.http2_keep_alive_interval(keepalive).http2_keep_alive_timeout(KEEPALIVE_TIMEOUT);
         let any = builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).build(connector.clone());
         let http2 = builder.http2_only(true).build(connector);
-        Self(Box::new(move |request| {
+        Self::new(move |request| {
             let response = if request.version() == Version::HTTP_2 { &http2 } else { &any }.request(request);
             Box::pin(async move { Ok(response.await?.map(erase)) })
-        }))
+        })
     }
 }
 

@@ -1,7 +1,5 @@
 //! What an attempt's result says about its backend.
 
-use std::mem::replace;
-
 use http::{HeaderMap, StatusCode};
 use quorate_resilience::Verdict;
 use quorate_resilience::http_middleware::internal::is_throttled;
@@ -16,32 +14,51 @@ use crate::{KeyHash, Pick};
 pub(crate) struct Trouble {
     since: Option<Instant>,
     has_timed_out: bool,
-    /// The session of the latest error. A good response keeps it.
-    key: Option<KeyHash>,
+    /// The sessions of the latest errors. A good response keeps them.
+    keys: [Option<KeyHash>; 8],
+}
+
+/// What tells a request that fails anywhere from a fault of its backend.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Origin {
+    pub(crate) session: Option<KeyHash>,
+    /// Whether the request has failed before. A standby may get no other requests.
+    pub(crate) is_retry: bool,
+}
+
+impl Trouble {
+    /// Notes a session's error. Returns whether it has had one lately.
+    fn repeats(&mut self, key: KeyHash) -> bool {
+        let known = self.keys.iter().position(|known| *known == Some(key));
+        let last = known.unwrap_or(self.keys.len() - 1);
+        self.keys[..=last].rotate_right(1);
+        self.keys[0] = Some(key);
+        known.is_some()
+    }
 }
 
 impl<T> Pick<T> {
-    /// Records a response head or trailers. `key` is the request's session.
+    /// Records a response head or trailers.
     pub(crate) fn record_verdict(
         &mut self,
         verdict: Verdict,
         status: StatusCode,
         headers: &HeaderMap,
-        key: Option<KeyHash>,
+        origin: Origin,
     ) {
+        let grpc_status = headers.get("grpc-status").map(|status| status.as_bytes());
         match verdict {
             Verdict::Failure(failure) if !is_throttled(status, headers) => {
                 self.note_trouble(false);
-                // With affinity, the other backends do not see one session's bad requests.
-                let is_same_session = key.is_some() && replace(&mut lock(&self.slot.trouble).key, key) == key;
-                match (status.as_u16(), headers.get("grpc-status").map(|status| status.as_bytes())) {
+                match (status.as_u16(), grpc_status) {
                     // A backend that sheds a burst is working.
                     _ if failure.hint().is_some() && !self.keeps_failing() => self.note_rejection(),
                     (502..=504, _) | (200, Some(b"14")) => self.failure(),
-                    _ if is_same_session => self.note_rejection(),
-                    _ => self.error(),
+                    _ => self.record_ambiguous(origin),
                 }
             }
+            // `UNIMPLEMENTED` from one backend alone is a server of another service, which passes its health checks.
+            _ if grpc_status == Some(b"12") => self.record_ambiguous(origin),
             verdict => {
                 lock(&self.slot.trouble).since = None;
                 if matches!(verdict, Verdict::Failure(_)) {
@@ -50,6 +67,13 @@ impl<T> Pick<T> {
                 self.responded();
             }
         }
+    }
+
+    /// Records an error that the request may have caused.
+    pub(super) fn record_ambiguous(&mut self, origin: Origin) {
+        // With affinity, the other backends do not see one session's bad requests.
+        let is_known_session = origin.session.is_some_and(|key| lock(&self.slot.trouble).repeats(key));
+        if origin.is_retry || is_known_session { self.note_rejection() } else { self.error() }
     }
 
     /// Records a failure without a complete response.

@@ -11,6 +11,7 @@ use quorate_resilience::http_middleware::{BodyEnd, ByStatus, GuardedBody};
 use tower_service::Service;
 
 use super::{Balance, BoxError, ResponseFuture};
+use crate::retry::Origin;
 use crate::{Balancer, Pick, Policy};
 
 /// A [`Balance`] for HTTP whose requests are in flight until the response body ends; see [`Balance::until_body_ends`].
@@ -38,7 +39,7 @@ impl<T: Send + Sync + 'static> Pick<T> {
                     ByStatus::classify(StatusCode::OK, trailers),
                     StatusCode::OK,
                     trailers,
-                    None,
+                    Origin::default(),
                 );
             }
             _ => {}

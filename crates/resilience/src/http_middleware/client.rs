@@ -68,8 +68,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct ClientLayer {
     pipelines: Pipelines,
-    /// The default stages without their timeouts, for gRPC calls and requests with a limit of their own.
-    without_timeouts: Option<Pipelines>,
+    /// The default stages without their timeouts: for requests with a limit of their own, and for other gRPC calls.
+    without_timeouts: Option<Arc<[Pipelines; 2]>>,
     classify: Classifier,
 }
 
@@ -98,13 +98,15 @@ impl ClientLayer {
     /// [`with_body`](Self::with_body). An attempt then ends early only if its server stops answering.
     /// The layer has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
-        let budget = RetryBudget::new(BudgetConfig::default()).expect("the default is valid");
-        let retry = RetryPolicy::new(RetryConfig::default())
-            .expect("the default is valid")
-            .with_budget(Arc::new(budget));
-        let without_timeouts =
-            Some(Pipelines::new(Stages::new().retry(retry.clone())).expect("these stages are valid"));
-        let stages = Stages::new().timeout(TIMEOUT).retry(retry).timeout(ATTEMPT_TIMEOUT);
+        let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the default is valid"));
+        let retry = |total| {
+            let policy = RetryPolicy::new(RetryConfig { total, ..RetryConfig::default() });
+            policy.expect("the default is valid").with_budget(budget.clone())
+        };
+        let untimed =
+            |total| Pipelines::new(Stages::new().retry(retry(total))).expect("these stages are valid");
+        let without_timeouts = Some(Arc::new([Duration::MAX, TIMEOUT].map(untimed)));
+        let stages = Stages::new().timeout(TIMEOUT).retry(retry(TIMEOUT)).timeout(ATTEMPT_TIMEOUT);
         Self { without_timeouts, ..Self::with_stages(stages).expect("these stages are valid") }
     }
 

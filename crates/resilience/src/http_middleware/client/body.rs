@@ -189,6 +189,11 @@ impl Upload {
         progress.waker.is_none().then(|| progress.last_frame.unwrap_or(start))
     }
 
+    /// When the inner client last took a part of the body.
+    pub(super) fn last_frame(&self) -> Option<Instant> {
+        lock(&self.0).last_frame
+    }
+
     /// Whether the request body returned an error to this attempt.
     pub fn has_failed(&self) -> bool {
         lock(&self.0).has_failed

@@ -11,8 +11,9 @@ use http::header::{CONTENT_TYPE, TE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Uri, Version};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::TIMEOUT;
 use super::body::{Replay, ReplayBody, Upload};
 use super::proof::is_grpc;
 
@@ -67,19 +68,37 @@ fn head(method: Method, server: &Uri, path: &'static str, version: Version) -> P
 pub const CHECKED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns once the server has not answered a check in 5 s. That is after a third of `limit` at the earliest, within 10 to 20 s.
+///
+/// A check can wait in a busy server's queue, so it decides only if there is no other sign of life. `may_end` is asked before
+/// and after each. It gets the time since which another response would be such a sign.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
     limit: Option<Duration>,
+    upload: &Upload,
+    may_end: impl Fn(Instant) -> bool,
     mut is_answered: impl FnMut() -> F,
 ) {
+    let sent = Instant::now();
+    // An upload that advances is another sign. A stream whose caller has nothing to send gets longer.
+    let due = || match upload.waiting_since(sent) {
+        Some(since) => since + CHECK_TIMEOUT,
+        None => upload.last_frame().unwrap_or(sent) + (TIMEOUT - CHECK_TIMEOUT),
+    };
     let mut pause =
         (limit.unwrap_or_default() / 3).clamp(2 * CHECK_TIMEOUT, 4 * CHECK_TIMEOUT) - CHECK_TIMEOUT;
     loop {
         sleep(pause).await;
+        while due() > Instant::now() {
+            sleep_until(due()).await;
+        }
         let start = Instant::now();
-        // A server that is shutting down refuses the check at once, and still finishes its requests.
-        let result = timeout(CHECK_TIMEOUT, is_answered()).await;
-        if !result.is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE) {
-            return;
+        let since = start - AT_ONCE;
+        if may_end(since) {
+            // A server that is shutting down refuses the check at once, and still finishes its requests.
+            let result = timeout(CHECK_TIMEOUT, is_answered()).await;
+            let is_alive = result.is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE);
+            if !is_alive && due() <= start && may_end(since) {
+                return;
+            }
         }
         pause = limit.map_or(PAUSE_MAX.min(2 * pause), |_| pause);
     }

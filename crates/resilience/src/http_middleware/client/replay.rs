@@ -10,6 +10,7 @@ use http::request::Parts;
 use http::{Request, Response};
 use http_body::Body;
 use quorate_core::{Outcome, Time};
+use tokio::time::Instant;
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -85,8 +86,9 @@ where
         let is_grpc = proof::is_grpc(&parts.headers);
         let mut limit = proof::grpc_timeout(&parts.headers);
         let inner_timeout = inner_timeout.filter(|timeout| *timeout > ATTEMPT_TIMEOUT);
-        let without_timeouts =
-            layer.without_timeouts.as_ref().filter(|_| is_grpc || limit.or(inner_timeout).is_some());
+        let without_timeouts = layer.without_timeouts.as_deref().and_then(|[with_limit, without_limit]| {
+            limit.or(inner_timeout).map(|_| with_limit).or(is_grpc.then_some(without_limit))
+        });
         if without_timeouts.is_some() {
             limit = limit.or(inner_timeout.map(|timeout| timeout.max(TIMEOUT)));
         }
@@ -188,21 +190,32 @@ where
         let response = self.inner.call(request.map(wrap));
         let server = check.map(|check| (check, self.inner.clone()));
         Box::pin(async move {
-            let mut frozen = pin!(async move {
-                let Some((check, server)) = server else { return std::future::pending().await };
-                let limit = deadline.left(start);
-                until_unresponsive(limit, move || {
-                    is_answered(server.clone(), check.request().0, wrap, limit.is_some())
+            let result = {
+                let upload = &upload;
+                let mut frozen = pin!(async move {
+                    let Some((check, server)) = server else { return std::future::pending().await };
+                    let (limit, route) = (deadline.left(start), server.route.clone());
+                    // Under the user's limit, the attempt is left only for another backend.
+                    let may_move =
+                        || replay.is_replayable() && route.target(&Failure::timeout()) != Target::Same;
+                    let may_end = |since: Instant| {
+                        !route.has_answered_within(since.elapsed()) && (limit.is_none() || may_move())
+                    };
+                    let ask = move || is_answered(server.clone(), check.request().0, wrap);
+                    until_unresponsive(limit, upload, may_end, ask).await;
+                });
+                let mut response = pin!(response);
+                poll_fn(|cx| {
+                    // The response comes last, because `Balance` takes a request that is dropped after another has
+                    // completed for the loser of a hedge.
+                    let verdict = frozen.as_mut().poll(cx).map(|()| None);
+                    let result = response.as_mut().poll(cx).map(Some);
+                    if result.is_ready() { result } else { verdict }
                 })
-                .await;
-            });
-            let mut response = pin!(response);
-            let result = poll_fn(|cx| match response.as_mut().poll(cx) {
-                Poll::Pending => frozen.as_mut().poll(cx).map(|()| None),
-                ready => ready.map(Some),
-            });
+                .await
+            };
             // tonic's channel and server time the call too, and report the expiry as `CANCELLED`.
-            let Some(result) = result.await.filter(|_| !deadline.is_past(clock.now())) else {
+            let Some(result) = result.filter(|_| !deadline.is_past(clock.now())) else {
                 return Err(Failed {
                     error: timed_out(clock.now().since(start)),
                     failure: Failure::timeout(),
@@ -220,12 +233,7 @@ async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(
     mut server: Routed<S>,
     request: Request<ReplayBody>,
     wrap: fn(ReplayBody) -> B,
-    has_limit: bool,
 ) -> bool {
-    // Under the user's limit, the attempt is left only for another backend.
-    if has_limit && server.route.target(&Failure::timeout()) == Target::Same {
-        return true;
-    }
     server.route = server.route.to_same_backend();
     if poll_fn(|cx| server.poll_ready(cx)).await.is_err() {
         return false;

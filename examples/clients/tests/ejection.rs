@@ -1,0 +1,104 @@
+//! Errors that the request or the backend may have caused, and which of them eject a backend.
+
+use std::future::ready;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures_util::future::join_all;
+use http::{Request, Response};
+use quorate_balance::{Backend, Balance, KeyHash, Policy};
+use quorate_resilience::http_middleware::ClientLayer;
+use tokio::time::sleep;
+use tower::{Layer, ServiceExt};
+
+use crate::support::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const NONE: [&str; 0] = [];
+
+fn primary_and_standby() -> [Backend<&'static str>; 2] {
+    [Backend::from("a:1"), Backend::from("b:1").with_priority(1)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_url_that_fails_everywhere_does_not_eject_the_standby_that_gets_its_retries() {
+    let answer =
+        |_: &str, request: Request<_>| ready(status(if request.uri().path() == "/bad" { 500 } else { 200 }));
+    let client = mock(round_robin(), answer).backends::<&str>(primary_and_standby()).unwrap();
+    for index in 0..2000 {
+        client.get(if index % 20 == 0 { "/bad" } else { "/" }).await.unwrap();
+        sleep(SECOND / 50).await;
+        assert_eq!(ejected(client.balancer()), NONE);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_primary_that_fails_each_post_is_ejected_although_its_standby_gets_none() {
+    let builder = mock(round_robin(), |host, _| ready(status(if host == "a" { 500 } else { 200 })));
+    let client = builder.backends::<&str>(primary_and_standby()).unwrap();
+    for index in 0..100 {
+        assert_eq!(client.send(post("")).await.unwrap().status(), if index < 50 { 500 } else { 200 });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_of_another_service_is_ejected_also_at_a_low_rate() {
+    let answer = |host: &str, _| {
+        let response = Response::builder().header("grpc-status", if host == "a" { "12" } else { "0" });
+        ready(response.body(Body::empty()).unwrap())
+    };
+    let client = mock(round_robin(), answer).backends(["a:1", "b:1", "c:1"]).unwrap();
+    for _ in 0..60 {
+        sleep(25 * SECOND).await;
+        client.send(post("")).await.unwrap();
+        if ejected(client.balancer()) == ["a:1"] {
+            return;
+        }
+    }
+    panic!("it stays in service");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bad_requests_of_a_few_sessions_eject_no_backend() {
+    let builder =
+        round_robin().config(Policy::Affinity).key_by(|head| Some(KeyHash::of(head.uri.path().as_bytes())));
+    let answer = |host: &str, request: Request<_>| {
+        let response = Response::builder().status(if request.uri().query().is_some() { 500 } else { 200 });
+        ready(response.header("server", host).body(Body::empty()).unwrap())
+    };
+    let (client, mut sessions) = (mock(builder, answer).backends(["a:1", "b:1"]).unwrap(), Vec::new());
+    let send =
+        async |uri: String| client.send(Request::post(uri).body(Body::empty()).unwrap()).await.unwrap();
+    for session in 0..30 {
+        sessions.extend((send(format!("/{session}")).await.headers()["server"] == "a").then_some(session));
+    }
+    for index in 0..200 {
+        send(format!("/{}?bad", sessions[index % 3])).await;
+        send(format!("/{}", index % 30)).await;
+        assert_eq!(ejected(client.balancer()), NONE);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_layer_ejects_a_backend_that_sheds_everything_and_no_other() {
+    for (shed, out_of, at_once, is_ejected) in
+        [(1, 1, 1, true), (1, 1, 30, true), (1, 2, 1, false), (20, 100, 30, false)]
+    {
+        let calls = Count::default();
+        let balancer = mock_backends(&["a", "b", "c"], move |name, _| {
+            let response = Response::builder().status(if name == "a" && calls.add() % out_of < shed {
+                503
+            } else {
+                200
+            });
+            ready(response.header("retry-after", "1").body(Body::from("text")).unwrap())
+        });
+        let service =
+            ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone()).until_body_ends());
+        for _ in 0..150 {
+            join_all((0..at_once).map(|_| service.clone().oneshot(post("")))).await;
+            sleep(SECOND / 10).await;
+        }
+        assert_eq!(ejected(&balancer) == ["a"], is_ejected, "{shed} of {out_of}, {at_once} at once");
+    }
+}
