@@ -106,7 +106,7 @@ pub async fn soak(
         let second = begun.elapsed();
         let is_last = second >= lasting;
         if is_last {
-            changes = operator.finish().await?;
+            changes = clients.make_room_for(operator.finish()).await?;
         }
         let fault = if is_last { Fault::last(&nodes, &mut rng) } else { Fault::draw(&nodes, &mut rng) };
         let Fault { killed, halted, .. } = &fault;

@@ -7,6 +7,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use quorate_core::{Outcome, Rng};
@@ -16,7 +17,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::supervisor::{Cluster, View};
 use crate::tour::client::{connect, is_broken, outcome};
@@ -26,6 +27,7 @@ use crate::tour::verify::{CHUNK, Reader};
 pub(super) struct Clients {
     recorder: Recorder,
     tasks: JoinSet<()>,
+    is_held: watch::Sender<bool>,
 }
 
 impl Clients {
@@ -41,8 +43,24 @@ impl Clients {
             own: (0..KEYS).collect(),
             written: 0,
         };
-        let tasks = (0..CLIENTS).map(client).map(|client| client.work(cluster.watch())).collect();
-        Self { recorder, tasks }
+        let is_held = watch::Sender::new(false);
+        let tasks = (0..CLIENTS)
+            .map(client)
+            .map(|client| client.work(cluster.watch(), is_held.subscribe()))
+            .collect();
+        Self { recorder, tasks, is_held }
+    }
+
+    /// Awaits `work`. If that takes long, the clients wait too, because on a busy machine they leave it no time.
+    pub(super) async fn make_room_for<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = pin!(work);
+        if let Ok(result) = timeout(LOADED_MAX, &mut work).await {
+            return result;
+        }
+        self.is_held.send_replace(true);
+        let result = work.await;
+        self.is_held.send_replace(false);
+        result
     }
 
     /// Stops the load immediately. Operations in flight keep an unknown outcome.
@@ -83,11 +101,11 @@ struct Client {
 }
 
 impl Client {
-    async fn work(mut self, view: watch::Receiver<View>) {
+    async fn work(mut self, view: watch::Receiver<View>, mut is_held: watch::Receiver<bool>) {
         // A client that rotates through the nodes soon blocks on a paused one. The other clients keep up the load.
         let moves = if self.process % 2 == 0 { 1_000_000 } else { 10_000 };
         let (mut connections, mut last) = (BTreeMap::new(), None);
-        loop {
+        while is_held.wait_for(|is_held| !is_held).await.is_ok() {
             sleep(self.rng.duration(Duration::ZERO..PAUSE_MAX)).await;
             let nodes = view.borrow().serving();
             let address = match last.take() {
@@ -152,6 +170,7 @@ impl Client {
 }
 
 const CLIENTS: u64 = 32;
+const LOADED_MAX: Duration = Duration::from_secs(10);
 /// The process in the history that reads every key in the end.
 pub(super) const LAST_READER: u64 = CLIENTS;
 /// The key prefixes.

@@ -64,5 +64,4 @@ async fn change(view: &watch::Receiver<View>, verb: &str, node: u64, rng: &mut R
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// For one change. Under full load on a busy machine, each can take a quarter of this.
 const CHANGE_MAX: Duration = Duration::from_secs(60);
