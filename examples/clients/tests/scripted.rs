@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response};
+use http::{HeaderMap, Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -14,7 +14,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
-use tower::{BoxError, service_fn};
+use tower::{BoxError, ServiceExt, service_fn};
 
 use crate::support::{Log, raw};
 use crate::tls;
@@ -100,6 +100,9 @@ pub(crate) fn connector() -> hyper_rustls::HttpsConnector<HttpConnector> {
     tls::wrap(tcp)
 }
 
+/// Only the connector gets an https URL. If another package turns on tonic's TLS, tonic would want to add its own.
 pub(crate) fn channel(url: &str) -> Channel {
-    Endpoint::from_shared(url.to_owned()).unwrap().connect_with_connector_lazy(connector())
+    let uri: Uri = url.parse().unwrap();
+    let endpoint = Endpoint::from_shared(url.replace("https:", "http:")).unwrap().origin(uri.clone());
+    endpoint.connect_with_connector_lazy(connector().map_request(move |_: Uri| uri.clone()))
 }
