@@ -1,3 +1,4 @@
+use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::handle::Replicated;
 use quorate_raft::seed::{Action, Doubt, Reason};
 use quorate_raft::{Handle, Outcome};
@@ -102,17 +103,20 @@ async fn a_learner_that_may_stop_gets_no_vote_while_a_stopped_voter_is_unnoticed
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_has_just_recovered_keeps_its_vote_once_a_stop_check_counts_on_it() {
-    let mut stops = 0;
-    for quarters in 40..60 {
-        let mut cluster = Cluster::formed().await;
+    let (_seeded, mut stops) = (simulation::enter(1), 0);
+    for quarters in 40..64 {
+        let (mut cluster, stall) = (Cluster::formed().await, DiskStall::default());
         let leader = cluster.leader().unwrap();
         let [recovering, stopping] = [leader % 3 + 1, (leader + 1) % 3 + 1];
+        cluster.crash(recovering);
+        stall.scope(cluster.start([recovering])).await;
         cluster.list(1..=4);
         cluster.start([4]).await;
         sleep(15 * SECOND).await;
-        cluster.network.isolate(recovering.into());
+        stall.set(true);
+        cluster.nodes[&leader].propose(7u64).await.unwrap();
         sleep(quarters * SECOND / 4).await;
-        cluster.network.mend_all();
+        stall.set(false);
         if cluster.nodes[&stopping].safe_to_stop().await.is_err() {
             continue;
         }
