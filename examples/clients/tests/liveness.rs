@@ -1,4 +1,4 @@
-//! How a busy server is told from a frozen one, where no default timeout applies.
+//! Liveness checks, which distinguish a busy server from a frozen one when no default timeout applies.
 
 use std::future::pending;
 use std::sync::Arc;
