@@ -7,6 +7,8 @@
 
 #[cfg(feature = "alloc")]
 extern crate alloc;
+#[cfg(feature = "schema")]
+extern crate std;
 
 mod backoff;
 mod cluster_name;
@@ -24,6 +26,8 @@ mod outcome;
 mod placement;
 mod protocol;
 mod rng;
+#[doc(hidden)]
+pub mod schema;
 #[cfg(feature = "svg")]
 #[doc(hidden)]
 pub mod svg;
@@ -50,5 +54,7 @@ pub use placement::Placement;
 #[doc(alias("sans-IO"))]
 pub use protocol::Core;
 pub use rng::Rng;
+#[doc(inline)]
+pub use schema::Schema;
 pub use text::ParseIdError;
 pub use time::Time;

@@ -22,6 +22,9 @@ pub use self::bincode::Bincode;
 pub use self::postcard::Postcard;
 #[cfg(feature = "self-describing")]
 pub use self::self_describing::SelfDescribing;
+#[cfg(feature = "self-describing")]
+#[doc(no_inline)]
+pub use quorate_core::Schema;
 
 /// Serializes serde values to and from message bodies.
 ///

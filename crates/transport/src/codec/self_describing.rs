@@ -4,17 +4,24 @@ mod decoder;
 mod digest;
 mod encoder;
 mod error;
+mod layout;
 mod token;
 
 use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use self::decoder::Decoded;
 use super::{Bincode, Codec, CodecError};
 
 /// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or `Option`. The
 /// fifth byte is the version.
 const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
+
+/// The stored name of a field that holds what was the content of a newtype.
+const NEWTYPE: &str = "(newtype)";
 
 /// The name of a collection's type without its path and parameters, such as `Vec`, or `[` for a slice. Serde presents a
 /// `Vec` and a `HashSet` alike, so only this tells them apart.
@@ -32,10 +39,12 @@ fn collection_name<T>() -> &'static str {
 /// - A variant is inserted or moved.
 /// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
 /// - `T` changes to `Option<T>`, unless `T` is an `Option`. The older type can still read `Some`.
+/// - A newtype becomes a struct whose first field has `#[serde(rename = "(newtype)")]`. While its other fields are
+///   skipped with `skip_serializing_if`, it is stored as the newtype was. Inside `flatten`, `tag` and `untagged`, it is not.
 ///
 /// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
-/// another, so keep the stored name with `#[serde(rename)]`. Tuple fields have no names, so keep their order and do
-/// not skip any.
+/// another, so keep the stored name with `#[serde(rename)]`. [`decode_checked`](Self::decode_checked) reports or refuses a
+/// removal that drops data. Tuple fields have no names, so keep their order and do not skip any.
 ///
 /// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms, such as
 /// `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not canonical: compare
@@ -89,14 +98,86 @@ impl SelfDescribing {
     ///
     /// As for [`decode`](Codec::decode). A well-formed value that does not fit `T` is never tried as bincode.
     pub fn decode_stored<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
+        self.or_bincode(bytes, || self.decode(bytes))
+    }
+
+    /// Like [`decode_stored`](Self::decode_stored), but applies `schema` to stored fields that `T` lacks. A lenient one logs a
+    /// warning, once for each type and field. Values with `flatten`, `tag` or `untagged` are encoded again for the check.
+    ///
+    /// # Errors
+    ///
+    /// As for `decode_stored`. Under a strict schema, [`CodecError::Decode`] names the fields.
+    pub fn decode_checked<T: Serialize + DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+        schema: Schema,
+    ) -> Result<T, CodecError> {
+        let mut dropped = Dropped::new(schema);
+        let value = self.decode_noting(bytes, &mut dropped)?;
+        dropped.enforce::<T>().map(|()| value).map_err(CodecError::Decode)
+    }
+
+    /// Like `decode_checked`, but leaves the decision to the caller.
+    #[doc(hidden)]
+    pub fn decode_noting<T: Serialize + DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+        dropped: &mut Dropped,
+    ) -> Result<T, CodecError> {
+        self.or_bincode(bytes, || {
+            let (value, is_buffered) = self.decode_once(bytes, dropped)?;
+            if let Some(kept) =
+                is_buffered.then(|| self.encode(&value).ok()).flatten().filter(|kept| kept != bytes)
+            {
+                let count = |bytes: &[u8], counter: quorate_core::schema::Counter<'_>| {
+                    decoder::count(&bytes[PREFIX.len()..], self.depth_max, counter)
+                };
+                dropped.compare(|counter| count(bytes, counter), |counter| count(&kept, counter));
+            }
+            Ok(value)
+        })
+    }
+
+    /// Also returns whether serde has buffered a part of the value. Fields that it drops there are not noted.
+    #[doc(hidden)]
+    pub fn decode_once<T: DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+        dropped: &mut Dropped,
+    ) -> Result<(T, bool), CodecError> {
+        let Some(body) = bytes.strip_prefix(&PREFIX) else {
+            return Err(CodecError::Decode("the prefix of the self-describing encoding is missing".into()));
+        };
+        match decoder::decode(body, self.depth_max, dropped) {
+            Ok(Decoded { value, trailing: 0, is_buffered }) => Ok((value, is_buffered)),
+            Ok(Decoded { trailing: count, .. }) => Err(CodecError::Trailing { count }),
+            Err(error) => Err(error.into_codec(CodecError::Decode)),
+        }
+    }
+
+    fn or_bincode<T: DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+        decode: impl FnOnce() -> Result<T, CodecError>,
+    ) -> Result<T, CodecError> {
         let bincode = || Bincode { limit: Bincode::LIMIT_MAX }.decode_nested(bytes, self.depth_max);
         if !Self::has_prefix(bytes) {
             return bincode();
         }
-        self.decode(bytes).or_else(|error| match self.decode::<IgnoredAny>(bytes) {
+        decode().or_else(|error| match self.decode::<IgnoredAny>(bytes) {
             Ok(_) | Err(CodecError::TooDeep { .. }) => Err(error),
             Err(_) => bincode().map_err(|_| error),
         })
+    }
+
+    /// A hash of `T`'s fields, variants and options. Where the type hides its fields, those in `value` count instead.
+    #[doc(hidden)]
+    pub fn layout<T: Serialize + DeserializeOwned>(&self, value: Option<&T>) -> Result<u64, CodecError> {
+        let layout = layout::of::<T>();
+        let hidden = value
+            .filter(|_| !layout.is_complete)
+            .map(|value| digest::fields(value, self.depth_max, &layout.names));
+        Ok(layout.hash ^ hidden.unwrap_or(Ok(0)).map_err(|error| error.into_codec(CodecError::Encode))?)
     }
 
     /// A hash for comparing replicas, stable across processes, platforms and releases. It is not cryptographic.
@@ -143,13 +224,6 @@ impl Codec for SelfDescribing {
     }
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {
-        let Some(body) = bytes.strip_prefix(&PREFIX) else {
-            return Err(CodecError::Decode("the prefix of the self-describing encoding is missing".into()));
-        };
-        match decoder::decode(body, self.depth_max) {
-            Ok((value, 0)) => Ok(value),
-            Ok((_, count)) => Err(CodecError::Trailing { count }),
-            Err(error) => Err(error.into_codec(CodecError::Decode)),
-        }
+        self.decode_once(bytes, &mut Dropped::default()).map(|(value, _)| value)
     }
 }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod digest;
+mod dropped;
 mod limits;
 mod round_trips;
 

@@ -4,29 +4,44 @@
 
 mod access;
 
+use quorate_core::Schema;
+use quorate_core::schema::{Counter, Dropped};
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{Deserialize, Deserializer, Error as _, Expected, Visitor};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
 
-use self::access::{Fields, Items, Variant, VariantEntry};
+use self::access::{Fields, Items, Named, Variant, VariantEntry};
+use super::NEWTYPE;
 use super::error::{Depth, Error, Result};
 use super::token::{self, NAME_MAX, Reader, Token};
 
-/// Returns the value and the number of bytes that follow it.
-pub(super) fn decode<'de, T: Deserialize<'de>>(input: &'de [u8], depth_max: usize) -> Result<(T, usize)> {
-    // A visitor that was written for bincode may accept a struct only as a sequence.
-    decode_as(input, depth_max, false).or_else(|error| decode_as(input, depth_max, true).map_err(|_| error))
+pub(super) struct Decoded<T> {
+    pub(super) value: T,
+    /// The number of bytes that follow the value.
+    pub(super) trailing: usize,
+    pub(super) is_buffered: bool,
 }
 
-fn decode_as<'de, T: Deserialize<'de>>(
+pub(super) fn decode<'de, T: Deserialize<'de>>(
     input: &'de [u8],
     depth_max: usize,
-    in_order: bool,
-) -> Result<(T, usize)> {
-    let mut decoder =
-        Decoder { reader: Reader::new(input), depth: Depth::new(depth_max), text: "", in_order };
-    let value = T::deserialize(&mut decoder)?;
-    decoder.depth.finish()?;
-    Ok((value, decoder.reader.finish()?))
+    dropped: &mut Dropped,
+) -> Result<Decoded<T>> {
+    let mut decode_as = |in_order| {
+        let mut decoder = Decoder::new(input, depth_max, dropped.schema, in_order);
+        let value = T::deserialize(&mut decoder)?;
+        decoder.depth.finish()?;
+        let trailing = decoder.reader.finish()?;
+        if !decoder.dropped.is_empty() {
+            *dropped = decoder.dropped;
+        }
+        Ok(Decoded { value, trailing, is_buffered: decoder.is_buffered })
+    };
+    // A visitor that was written for bincode may accept a struct only as a sequence.
+    decode_as(false).or_else(|error| decode_as(true).map_err(|_: Error| error))
+}
+
+pub(super) fn count(input: &[u8], depth_max: usize, counter: Counter<'_>) -> bool {
+    counter.deserialize(&mut Decoder::new(input, depth_max, Schema::lenient(), false)).is_ok()
 }
 
 struct Decoder<'de> {
@@ -36,9 +51,20 @@ struct Decoder<'de> {
     text: &'de str,
     /// Whether structs are presented as sequences. Their stored names must then be the expected ones, in order.
     in_order: bool,
+    dropped: Dropped,
+    /// If the type has just ignored a value: whether that held data.
+    ignored: Option<bool>,
+    /// Whether serde has copied fields into a buffer, from which it drops them unseen.
+    is_buffered: bool,
 }
 
 impl<'de> Decoder<'de> {
+    #[inline]
+    fn new(input: &'de [u8], depth_max: usize, schema: Schema, in_order: bool) -> Self {
+        let (reader, depth, dropped) = (Reader::new(input), Depth::new(depth_max), Dropped::new(schema));
+        Self { reader, depth, text: "", in_order, dropped, ignored: None, is_buffered: false }
+    }
+
     /// Reads a token, and enters the level that it opens. The caller leaves that level unless it fails.
     #[inline]
     fn token(&mut self) -> Result<Token<'de>> {
@@ -86,17 +112,54 @@ impl<'de> Decoder<'de> {
     }
 
     fn sequence<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
-        let mut items = Items { decoder: self, ended: false, named: false, key: "" };
+        let mut items = Items { decoder: self, ended: false, key: "" };
         let mut result = visitor.visit_seq(&mut items);
         items.close(&mut result);
         result
     }
 
-    fn map<V: Visitor<'de>>(&mut self, named: bool, visitor: V) -> Result<V::Value> {
-        let mut items = Items { decoder: self, ended: false, named, key: "" };
+    fn map<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        let mut items = Items { decoder: self, ended: false, key: "" };
         let mut result = visitor.visit_map(&mut items);
         items.close(&mut result);
         result
+    }
+
+    fn named<V: Visitor<'de>>(&mut self, fields: usize, visitor: V) -> Result<V::Value> {
+        let mut named = Named::new(self);
+        let mut result = visitor.visit_map(&mut named);
+        named.close(fields, &mut result);
+        result
+    }
+
+    /// Presents a value as the first field of the struct that has replaced its newtype.
+    fn newtype_as_struct<V: Visitor<'de>>(&mut self, visitor: V) -> Result<V::Value> {
+        self.depth.enter()?;
+        visitor.visit_map(VariantEntry { decoder: self, name: NEWTYPE, key_read: false })
+    }
+
+    /// Skips a value, and returns whether it held data.
+    fn skip(&mut self) -> Result<bool> {
+        let mut has_data = false;
+        match self.token()? {
+            Token::Some => has_data = self.skip()? | true,
+            Token::Variant => has_data = self.name().and_then(|_| self.skip())? | true,
+            Token::Sequence => {
+                while !self.reader.skip(token::END) {
+                    has_data = self.skip()? | true;
+                }
+            }
+            Token::Map => {
+                while !self.reader.skip(token::END) {
+                    // The keys of a map are data, unlike the names of a struct.
+                    has_data |= !self.reader.is_at_name();
+                    has_data |= self.skip().and_then(|_| self.skip())?;
+                }
+            }
+            scalar => return Ok(!scalar.is_empty()),
+        }
+        self.depth.leave(1);
+        Ok(has_data)
     }
 
     fn fields<V: Visitor<'de>>(&mut self, names: &'static [&'static str], visitor: V) -> Result<V::Value> {
@@ -184,7 +247,7 @@ macro_rules! scalars {
 impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     type Error = Error;
 
-    serde::forward_to_deserialize_any!(unit unit_struct identifier ignored_any);
+    serde::forward_to_deserialize_any!(unit unit_struct);
 
     scalars!(deserialize_bool, deserialize_str, deserialize_bytes);
 
@@ -196,10 +259,24 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         match self.token()? {
             Token::Some => self.some(visitor),
             Token::Sequence => self.sequence(visitor),
-            Token::Map => self.map(false, visitor),
+            Token::Map => {
+                self.is_buffered = true;
+                self.map(visitor)
+            }
             Token::Variant => self.variant_as_map(visitor),
             other => scalar(other, visitor),
         }
+    }
+
+    /// Only a struct with `flatten` asks for this.
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.is_buffered = true;
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.ignored = Some(self.skip()?);
+        visitor.visit_unit()
     }
 
     #[inline]
@@ -289,7 +366,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match self.required()? {
-            Token::Map => self.map(false, visitor),
+            Token::Map => self.map(visitor),
             other => Err(mismatch(other, &visitor)),
         }
     }
@@ -300,9 +377,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
+        if fields.first() == Some(&NEWTYPE) && !self.reader.is_at_struct_with(NEWTYPE) {
+            return self.newtype_as_struct(visitor);
+        }
         match self.required()? {
             Token::Map if self.in_order => self.fields(fields, visitor),
-            Token::Map => self.map(true, visitor),
+            Token::Map => self.named(fields.len(), visitor),
             other => Err(mismatch(other, &visitor)),
         }
     }

@@ -2,9 +2,9 @@
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::collection_name;
 use super::error::{Depth, Error, Result};
 use super::token::{self, Writer};
+use super::{NEWTYPE, collection_name};
 
 /// A shorter tuple does not repay the header of a run.
 const RUN_TUPLE_MIN: usize = 3;
@@ -61,7 +61,13 @@ impl Encoder {
             self.depth.enter()?;
         }
         self.writer.tag(tag);
-        Ok(Compound { runs: runs && !self.sorts, encoder: self, levels, starts: Vec::new() })
+        Ok(Compound {
+            runs: runs && !self.sorts,
+            encoder: self,
+            levels,
+            starts: Vec::new(),
+            is_newtype: false,
+        })
     }
 }
 
@@ -201,8 +207,8 @@ impl<'a> Serializer for &'a mut Encoder {
         self.open(token::MAP, 1, false)
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Compound<'a>> {
-        self.open(token::MAP, 1, false)
+    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Compound<'a>> {
+        Ok(Compound { is_newtype: len == 1, ..self.open(token::MAP, 1, false)? })
     }
 
     fn serialize_struct_variant(
@@ -224,6 +230,8 @@ struct Compound<'a> {
     runs: bool,
     /// The offsets of the items that are to be sorted.
     starts: Vec<usize>,
+    /// Whether it is a struct that is stored as its only field. That field's name decides.
+    is_newtype: bool,
 }
 
 impl Compound<'_> {
@@ -248,7 +256,7 @@ impl Compound<'_> {
             self.encoder.writer.sort(&self.starts);
         }
         self.encoder.depth.leave(self.levels);
-        self.encoder.tag(token::END)
+        if self.is_newtype { Ok(()) } else { self.encoder.tag(token::END) }
     }
 }
 
@@ -298,7 +306,8 @@ macro_rules! named {
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
-                self.encoder.name(name);
+                self.is_newtype &= name == NEWTYPE;
+                if self.is_newtype { self.encoder.writer.untag() } else { self.encoder.name(name) }
                 value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
             }
 

@@ -71,6 +71,23 @@ impl<'a> Token<'a> {
         }
     }
 
+    /// Whether this is a whole value that holds no data.
+    pub(super) fn is_empty(self) -> bool {
+        match self {
+            Self::F32(number) => number.to_bits() == 0,
+            Self::F64(number) => number.to_bits() == 0,
+            other => matches!(
+                other,
+                Self::Unit
+                    | Self::None
+                    | Self::Bool(false)
+                    | Self::Unsigned(0)
+                    | Self::Text("")
+                    | Self::Bytes([])
+            ),
+        }
+    }
+
     pub(super) fn unexpected(self) -> Unexpected<'a> {
         match self {
             Self::Unit => Unexpected::Unit,
@@ -137,6 +154,11 @@ impl Writer {
     #[inline]
     pub(super) fn tag(&mut self, tag: u8) {
         self.out.push(tag);
+    }
+
+    /// Takes back the tag that was just written.
+    pub(super) fn untag(&mut self) {
+        self.out.pop();
     }
 
     #[inline]
@@ -261,6 +283,24 @@ impl<'a> Reader<'a> {
             }
             _ => false,
         }
+    }
+
+    /// Whether the name of a field or variant is next.
+    #[inline]
+    pub(super) fn is_at_name(&self) -> bool {
+        self.run_left == 0 && matches!(self.input, [NAME | REFERENCE | SHORT_REFERENCE..UNIT, ..])
+    }
+
+    /// Whether a struct with this first field is next, possibly inside `Some`. It consumes nothing.
+    pub(super) fn is_at_struct_with(&mut self, field: &str) -> bool {
+        let (input, names) = (self.input, self.names.len());
+        self.skip(SOME);
+        let is_found = self.skip(MAP)
+            && self.is_at_name()
+            && matches!(self.token(), Ok(Token::Text(name)) if name == field);
+        self.input = input;
+        self.names.truncate(names);
+        is_found
     }
 
     /// The length of the run that starts here, if the input can hold it.

@@ -12,8 +12,6 @@ use super::{Decoder, Error, Result, no_fields, token};
 pub(super) struct Items<'a, 'de> {
     pub(super) decoder: &'a mut Decoder<'de>,
     pub(super) ended: bool,
-    /// Keys must be names. A derived visitor would take an integer for the position of a field.
-    pub(super) named: bool,
     pub(super) key: &'de str,
 }
 
@@ -54,17 +52,66 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
             return Ok(None);
         }
         self.decoder.text = "";
-        let key = if self.named {
-            seed.deserialize(BorrowedStrDeserializer::new(self.decoder.name()?))
-        } else {
-            seed.deserialize(&mut *self.decoder)
-        };
+        let key = seed.deserialize(&mut *self.decoder);
         self.key = self.decoder.text;
         key.map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         seed.deserialize(&mut *self.decoder).map_err(|error| error.within(self.key))
+    }
+}
+
+/// An open struct, which notes the fields that its type ignores.
+pub(super) struct Named<'a, 'de> {
+    items: Items<'a, 'de>,
+    /// Whether it was stored as a map, as a struct with `flatten` also is.
+    is_map: bool,
+    known: usize,
+    has_dropped_data: bool,
+}
+
+impl<'a, 'de> Named<'a, 'de> {
+    #[inline]
+    pub(super) fn new(decoder: &'a mut Decoder<'de>) -> Self {
+        let mut items = Items { decoder, ended: false, key: "" };
+        let is_map = !items.decoder.reader.is_at_name() && !items.has_ended();
+        Self { items, is_map, known: 0, has_dropped_data: false }
+    }
+
+    /// The type has this many `fields`.
+    pub(super) fn close<T>(self, fields: usize, result: &mut Result<T>) {
+        self.items.decoder.dropped.may_be_renamed |= self.has_dropped_data && self.known < fields;
+        if self.is_map && self.known == 0 && fields > 0 && result.is_ok() {
+            *result = Err(Error::new(MAP_AS_STRUCT));
+        }
+        self.items.close(result);
+    }
+}
+
+const MAP_AS_STRUCT: &str = "the stored value is a map, but the type is now a struct with none of its keys; if a newtype has \
+                             become a struct, give its content's field `#[serde(rename = \"(newtype)\")]`";
+
+impl<'de> MapAccess<'de> for Named<'_, 'de> {
+    type Error = Error;
+
+    /// Keys must be names. A derived visitor would take an integer for the position of a field.
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        if self.items.has_ended() {
+            return Ok(None);
+        }
+        self.items.key = self.items.decoder.name()?;
+        seed.deserialize(BorrowedStrDeserializer::new(self.items.key)).map(Some)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        let value = self.items.next_value_seed(seed);
+        let Items { decoder, key, .. } = &mut self.items;
+        match decoder.ignored.take() {
+            Some(has_data) => self.has_dropped_data |= has_data && decoder.dropped.note(key),
+            None => self.known += 1,
+        }
+        value
     }
 }
 

@@ -1,0 +1,253 @@
+//! A hash of a type's fields, variants and options. Two programs' digests can be compared only if it is equal.
+//!
+//! It is read from the type's `Deserialize`, so it does not depend on a value. Each pass descends to one nested type, notes
+//! what that asks for, and fails. No value of a user's type is ever made up.
+
+use std::any::type_name;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
+
+use quorate_core::Fingerprint;
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
+    VariantAccess, Visitor,
+};
+
+use super::error::{Error, Result};
+
+pub(super) struct Layout {
+    pub(super) hash: u64,
+    pub(super) names: BTreeSet<&'static str>,
+    /// False if a part hides its fields, as `flatten`, `tag` and `untagged` do.
+    pub(super) is_complete: bool,
+}
+
+pub(super) fn of<T: DeserializeOwned>() -> Layout {
+    let (mut hash, mut names, mut is_complete) = (Fingerprint::default(), BTreeSet::new(), true);
+    let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
+    while let Some(path) = paths.pop() {
+        let found = Cell::new(Node::leaf(Kind::Hidden));
+        drop(T::deserialize(Probe { path: &path, found: &found, newtypes: 0 }));
+        let node = found.get();
+        hash.write_u8(node.kind as u8);
+        node.names.iter().for_each(|name| name.hash(&mut hash));
+        names.extend(node.names);
+        is_complete &= node.kind != Kind::Hidden;
+        if node.visitor.is_none_or(|visitor| expanded.insert((visitor, node.names))) {
+            paths.extend((0..node.children).map(|child| [&path[..], &[child]].concat()));
+        }
+    }
+    Layout { hash: hash.finish(), names, is_complete }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Hidden,
+    Scalar,
+    Option,
+    Sequence,
+    Map,
+    Struct,
+    Enum,
+}
+
+#[derive(Clone, Copy)]
+struct Node {
+    kind: Kind,
+    names: &'static [&'static str],
+    children: usize,
+    /// Identifies the type, which may be recursive. A variant's fields are reached only through their enum.
+    visitor: Option<&'static str>,
+}
+
+impl Node {
+    fn leaf(kind: Kind) -> Self {
+        Self { kind, names: &[], children: 0, visitor: None }
+    }
+
+    fn new<V>(kind: Kind, names: &'static [&'static str], children: usize) -> Self {
+        Self { kind, names, children, visitor: Some(type_name::<V>()) }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Probe<'a> {
+    /// The child to take at each remaining level.
+    path: &'a [usize],
+    found: &'a Cell<Node>,
+    /// A newtype is no level, and can contain itself.
+    newtypes: u8,
+}
+
+/// The child that a probe takes.
+struct Child<'a> {
+    number: usize,
+    node: Node,
+    probe: Probe<'a>,
+}
+
+impl<'a> Probe<'a> {
+    /// Fails at the end of the path.
+    fn enter(self, node: Node) -> Result<Child<'a>> {
+        match self.path.split_first() {
+            Some((&number, path)) => Ok(Child { number, node, probe: Probe { path, newtypes: 0, ..self } }),
+            None => self.end(node),
+        }
+    }
+
+    fn end<T>(self, node: Node) -> Result<T> {
+        self.found.set(node);
+        Err(Error::new("the type is only being inspected"))
+    }
+}
+
+macro_rules! leaves {
+    ($kind:ident: $($method:ident)*) => {$(
+        fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
+            self.end(Node::leaf(Kind::$kind))
+        }
+    )*};
+}
+
+impl<'de> Deserializer<'de> for Probe<'_> {
+    type Error = Error;
+
+    leaves!(Hidden: deserialize_any deserialize_identifier);
+    leaves!(Scalar: deserialize_bool deserialize_char deserialize_str deserialize_string deserialize_bytes);
+    leaves!(Scalar: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 deserialize_f32);
+    leaves!(Scalar: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_f64);
+    leaves!(Scalar: deserialize_byte_buf deserialize_unit deserialize_ignored_any);
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        self.deserialize_unit(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
+        match self.newtypes {
+            NEWTYPES_MAX => self.deserialize_any(visitor),
+            count => visitor.visit_newtype_struct(Self { newtypes: count + 1, ..self }),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_some(self.enter(Node::new::<V>(Kind::Option, &[], 1))?.probe)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_tuple(1, visitor)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
+        let is_array = type_name::<V::Value>().starts_with('[');
+        visitor.visit_seq(self.enter(Node::new::<V>(Kind::Sequence, &[], if is_array { 1 } else { len }))?)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        len: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_tuple(len, visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_map(self.enter(Node::new::<V>(Kind::Map, &[], 2))?)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        visitor.visit_map(self.enter(Node::new::<V>(Kind::Struct, fields, fields.len()))?)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        visitor.visit_enum(self.enter(Node::new::<V>(Kind::Enum, variants, variants.len()))?)
+    }
+}
+
+impl<'de> SeqAccess<'de> for Child<'_> {
+    type Error = Error;
+
+    /// The earlier elements of a tuple need values, so only those of standard types can be passed.
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let Some(rest) = self.number.checked_sub(1) else { return seed.deserialize(self.probe).map(Some) };
+        self.number = rest;
+        match type_name::<S::Value>() {
+            "bool" => seed.deserialize(false.into_deserializer()),
+            name if name == type_name::<String>() => seed.deserialize("".into_deserializer()),
+            name if name.starts_with(['u', 'i', 'f']) && !name.contains(':') => {
+                seed.deserialize(0u8.into_deserializer())
+            }
+            _ => self.probe.end(Node::leaf(Kind::Hidden)),
+        }
+        .map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Child<'_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        match self.node.names.get(self.number) {
+            Some(name) => seed.deserialize(name.into_deserializer()).map(Some),
+            None => seed.deserialize(self.probe).map(Some),
+        }
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        seed.deserialize(self.probe)
+    }
+
+    fn next_entry_seed<K: DeserializeSeed<'de>, V: DeserializeSeed<'de>>(
+        &mut self,
+        key: K,
+        value: V,
+    ) -> Result<Option<(K::Value, V::Value)>> {
+        match self.number {
+            0 => key.deserialize(self.probe).map(|_| None),
+            _ => value.deserialize(self.probe).map(|_| None),
+        }
+    }
+}
+
+impl<'a, 'de> EnumAccess<'de> for Child<'a> {
+    type Error = Error;
+    type Variant = Probe<'a>;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Probe<'a>)> {
+        let name = self.node.names.get(self.number).copied().unwrap_or_default();
+        Ok((seed.deserialize(IntoDeserializer::<Error>::into_deserializer(name))?, self.probe))
+    }
+}
+
+impl<'de> VariantAccess<'de> for Probe<'_> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result<()> {
+        self.end(Node::leaf(Kind::Scalar))
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
+        seed.deserialize(self)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, children: usize, visitor: V) -> Result<V::Value> {
+        visitor.visit_seq(self.enter(Node { children, ..Node::leaf(Kind::Sequence) })?)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(self, names: &'static [&'static str], visitor: V) -> Result<V::Value> {
+        visitor.visit_map(self.enter(Node { names, children: names.len(), ..Node::leaf(Kind::Struct) })?)
+    }
+}
+
+const NEWTYPES_MAX: u8 = 32;
