@@ -94,6 +94,19 @@ pub(crate) enum OfflineCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Take a command at which all members panic out of a stopped node's log, and recover the cluster from that node
+    Skip {
+        #[command(flatten)]
+        source: Source,
+        /// The index of the entry, from the node's error or from `inspect`
+        index: u64,
+        /// Skip it although the node has recorded no panic there, as after an abort
+        #[arg(long)]
+        force: bool,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Make a copy of a node's directory the only voter of a new cluster, beside the original
     Clone {
         #[command(flatten)]
@@ -139,6 +152,12 @@ pub(crate) enum Command {
     Transfer {
         /// The new leader
         node: NodeId,
+    },
+    /// Commit an application version that all members have declared. They then cannot go back to an older program
+    CommitVersion {
+        /// The version
+        #[arg(id = "number", value_name = "VERSION")]
+        version: u32,
     },
     /// Take snapshots and compact the logs, one member at a time
     Snapshot {

@@ -33,6 +33,14 @@ pub(crate) async fn run(admin: &Admin, command: &Command) -> Result<Report, Fail
                 status: 0,
             })
         }
+        Command::CommitVersion { version } => {
+            with_progress(admin.commit_version(*version), async || "trying the migration".into()).await?;
+            Ok(Report {
+                text: format!("application version {version} is committed\n"),
+                json: json!({ "application_version": version }),
+                status: 0,
+            })
+        }
         Command::Snapshot { nodes } => snapshot(admin, nodes.clone()).await,
         Command::Backup { file } => backup(admin, file).await,
     }
@@ -66,17 +74,30 @@ fn members(members: &Members) -> Report {
 }
 
 fn health(members: &[MemberHealth]) -> Report {
-    let row = |MemberHealth { member, problem, is_leader, term, applied, .. }: &MemberHealth| {
-        let (address, health) =
-            (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
-        [member.id.to_string(), address, role(member, *is_leader), or_dash(*term), or_dash(*applied), health]
-    };
-    let object = |MemberHealth { member, problem, is_leader, term, applied, .. }: &MemberHealth| {
-        json!({
-            "id": id(member.id), "address": member.address, "role": member.role.to_string(), "leader": is_leader,
-            "term": term, "applied": applied, "healthy": problem.is_none(), "problem": problem,
-        })
-    };
+    let row =
+        |MemberHealth { member, problem, is_leader, term, applied, dropped_fields, .. }: &MemberHealth| {
+            let (address, mut health) =
+                (or_dash(Some(&member.address)), problem.as_deref().unwrap_or("ok").to_owned());
+            if !dropped_fields.is_empty() {
+                health += &format!("; it has dropped the stored fields {}", dropped_fields.join(", "));
+            }
+            [
+                member.id.to_string(),
+                address,
+                role(member, *is_leader),
+                or_dash(*term),
+                or_dash(*applied),
+                health,
+            ]
+        };
+    let object =
+        |MemberHealth { member, problem, is_leader, term, applied, dropped_fields, .. }: &MemberHealth| {
+            json!({
+                "id": id(member.id), "address": member.address, "role": member.role.to_string(), "leader": is_leader,
+                "term": term, "applied": applied, "healthy": problem.is_none(), "problem": problem,
+                "dropped_fields": dropped_fields,
+            })
+        };
     let is_healthy = members.iter().all(|member| member.problem.is_none());
     let tolerance =
         members.iter().filter(|it| it.is_leader).max_by_key(|it| it.term).and_then(|it| it.fault_tolerance);

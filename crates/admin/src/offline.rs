@@ -12,6 +12,7 @@ mod store;
 use std::process::ExitCode;
 
 use self::backup::Backup;
+use self::change::Skip;
 use self::directory::Findings;
 use self::problem::{Kind, Problem};
 use crate::arguments::{OfflineCommand, Source};
@@ -27,7 +28,13 @@ pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCo
         OfflineCommand::Clone { source, new_name, yes } => {
             (change::clone(source, group, *new_name, *yes), true)
         }
-        OfflineCommand::Recover { source, node, yes } => (change::recover(source, group, *node, *yes), true),
+        OfflineCommand::Recover { source, node, yes } => {
+            (change::recover(source, group, *node, None, *yes), true)
+        }
+        OfflineCommand::Skip { source, index, force, yes } => (
+            change::recover(source, group, None, Some(Skip { index: *index, is_forced: *force }), *yes),
+            true,
+        ),
     };
     result.unwrap_or_else(Problem::report).print(as_json, if has_effect { 3 } else { 1 })
 }

@@ -31,6 +31,7 @@ impl StateMachine for Opaque {
     type Response = fn();
 
     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<fn()> {
+        assert!(!batch.contains(&"poison".into()));
         vec![|| (); batch.len()]
     }
 
@@ -101,10 +102,11 @@ async fn each_command_works_with_a_secret() {
     assert_eq!(json("snapshot").await.1["snapshots"][1]["index"], nodes[2].0.status().snapshot.index);
     let (_, written) = json("backup monday").await;
     assert_eq!(written["bytes"], Backup::load(directory.path().join("monday")).unwrap().to_bytes().len());
+    assert_eq!(json("commit-version 0").await.1["application_version"], 0);
     let (_, health) = json("health").await;
     assert_eq!(health["healthy"], true, "{health}");
 
-    for refused in ["backup monday", "transfer 9", "change --remove 2 --if-version 1"] {
+    for refused in ["backup monday", "transfer 9", "commit-version 1", "change --remove 2 --if-version 1"] {
         let (status, error) = json(refused).await;
         assert_eq!((status, &error["outcome"]), (1, &"not_done".into()), "{refused}");
     }

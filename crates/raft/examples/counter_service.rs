@@ -8,15 +8,19 @@ use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 const MEMBERS: [(u64, &str); 3] = [(1, "127.0.0.1:7101"), (2, "127.0.0.1:7102"), (3, "127.0.0.1:7103")];
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Counter(u64);
+struct Counter {
+    /// This name reads the data of a `Counter(u64)`. A new program does not need it.
+    #[serde(rename = "(newtype)")]
+    total: u64,
+}
 
 impl SerdeStateMachine for Counter {
     type Command = u64;
     type Response = u64;
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
-        self.0 = self.0.saturating_add(amount);
-        self.0
+        self.total = self.total.saturating_add(amount);
+        self.total
     }
 }
 
@@ -27,7 +31,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let transport =
         Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
     let log = Log::open(format!("counter-{id}"))?;
-    let node = Node::start(Config::new(id).members(MEMBERS), log, Counter(0), transport).await?;
+    let node = Node::start(Config::new(id).members(MEMBERS), log, Counter { total: 0 }, transport).await?;
     loop {
         match node.propose(1).await {
             Ok(total) => println!("total: {total}"),

@@ -9,15 +9,19 @@ use quorate_raft::seed::Autopilot;
 use quorate_raft::{ApplyContext, Config, Handle, Log, Node, Seed, SerdeStateMachine};
 
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Counter(u64);
+struct Counter {
+    /// This name reads the data of a `Counter(u64)`. A new program does not need it.
+    #[serde(rename = "(newtype)")]
+    total: u64,
+}
 
 impl SerdeStateMachine for Counter {
     type Command = u64;
     type Response = u64;
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
-        self.0 = self.0.saturating_add(amount);
-        self.0
+        self.total = self.total.saturating_add(amount);
+        self.total
     }
 }
 
@@ -28,7 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = var("CLUSTER").map_or(Ok(ClusterId::new(1)), ClusterId::from_name)?;
     let endpoint = Endpoint::builder(cluster, id).bind_tls(&listen, &tls).await?;
     let config = Config::new(id).seed(Seed::new(var("SEED")?, 3).with_autopilot(Autopilot::default()));
-    let node = Node::start(config, log, Counter(0), std::sync::Arc::new(endpoint)).await?;
+    let node = Node::start(config, log, Counter { total: 0 }, std::sync::Arc::new(endpoint)).await?;
     while tokio::time::timeout(std::time::Duration::from_secs(1), Handle::stopped(&node)).await.is_err() {
         match node.doubt() {
             Some(doubt) => println!("waiting: {doubt}"),

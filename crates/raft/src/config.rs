@@ -90,6 +90,11 @@ pub struct Config {
     /// encoding, application versions, divergence checks and clock bounds. While any member sets 0, the cluster can
     /// go back to release 0.1.1.
     pub format_revision: u8,
+    /// Whether a new [application version](crate::StateMachine::application_version) waits for `Node::commit_version`, so that all
+    /// members can go back to the older program until then. Set it on all nodes. Off by default: the leader commits the version
+    /// once all members have declared it.
+    #[doc(alias("finalize", "preserve_downgrade_option"))]
+    pub manual_version_commit: bool,
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
     /// The largest command that they can hold.
@@ -246,6 +251,7 @@ impl Config {
             change_timeout: Duration::from_secs(60),
             format_version: 2,
             format_revision: 1,
+            manual_version_commit: false,
             configuration_bytes_max: 15 << 10,
             entry_bytes_max: usize::MAX,
             election_timeout_min: Duration::from_millis(300),

@@ -11,6 +11,7 @@ mod observer;
 mod queue;
 pub(crate) mod seed;
 mod stop;
+mod upgrade;
 mod watchdog;
 mod work;
 
@@ -33,8 +34,7 @@ use self::observer::Observer;
 use self::seed::SeedRequest;
 pub(crate) use self::stop::Stop;
 pub use self::stop::StopReason;
-#[cfg(feature = "typed")]
-pub(crate) use self::stop::panic_text;
+pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
 use crate::config::Config;
@@ -86,6 +86,7 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) token: Arc<Mutex<ReadToken>>,
     pub(crate) quota: Arc<Quota>,
     pub(crate) feed: Arc<Buffer>,
+    pub(crate) findings: Arc<Findings>,
 }
 
 /// A storage after its recovery.
@@ -106,7 +107,7 @@ pub(crate) fn start<S: StateMachine>(
 ) -> Result<Running<S>, StartError> {
     let snapshots = core.attach(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
-    core.run_in_node(healer.is_some());
+    core.run_in_node(&mut applier, healer.is_some());
     links.transport_links().map_or(Ok(()), |links| core.bind_cluster(&**links.transport()))?;
     if let Some(damage) = damage {
         core.handle(Time::ZERO, damage.into());
@@ -122,7 +123,9 @@ pub(crate) fn start<S: StateMachine>(
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
     let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
+    let findings = Arc::default();
     let worker = Worker {
+        findings: Arc::clone(&findings),
         feed: Arc::clone(&feed),
         quota: Arc::clone(&quota),
         jobs: queue,
@@ -165,7 +168,7 @@ pub(crate) fn start<S: StateMachine>(
     };
     let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
     let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), monitor, healer);
-    Ok(Running { driver: builder.start(core, host, disk), published, token, quota, feed })
+    Ok(Running { driver: builder.start(core, host, disk), published, token, quota, feed, findings })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {
@@ -257,6 +260,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
             EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
                 self.ask(Job::KeepState(cx.core().lineage()))
             }
+            EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.ask(Job::TryMigration),
+            EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.ask(Job::NoteDataRead),
             EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
             EngineOutput::SyncStateMachine => self.ask(Job::Sync),
             EngineOutput::Digest => self.ask(Job::Digest),

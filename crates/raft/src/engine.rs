@@ -34,6 +34,7 @@ pub(crate) mod status;
 mod stop_checks;
 pub(crate) mod tasks;
 mod transitions;
+mod trial;
 mod verification;
 mod versions;
 
@@ -44,6 +45,8 @@ use quorate_core::Fingerprint;
 pub use quorate_core::{BootId, Core, Time};
 
 pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
+#[cfg(feature = "driver")]
+pub(crate) use self::applier::{panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
@@ -51,6 +54,8 @@ pub use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalI
 #[cfg(feature = "driver")]
 pub(crate) use self::seeded::{Formation, Overview};
 pub use self::stamped::Proposal;
+#[cfg(feature = "driver")]
+pub(crate) use self::stamped::without_command;
 pub(crate) use self::status::Status;
 pub use self::tasks::{SnapshotDone, SnapshotTask};
 pub use crate::envelope::Envelope;
@@ -73,6 +78,7 @@ use self::state::{Attachment, State};
 use self::status::Availability;
 use self::stop_checks::StopChecks;
 use self::tasks::{Completion, Task};
+use self::trial::Trial;
 use self::verification::Verification;
 use crate::config::Config;
 use crate::entry::{EntryId, Term};
@@ -251,10 +257,9 @@ impl Engine {
             has_snapshot_files: files.is_some(),
             is_on_disk: applier.on_disk,
             has_digest: applier.has_digest,
+            has_type_layout: applier.machine().type_layout().is_some(),
             is_bincode: S::Command::IS_BINCODE,
-            releases_entries: false,
-            heals: false,
-            name: None,
+            ..Attachment::default()
         };
         if applier.machine().uses_time() {
             state.clocks.enable();
@@ -262,7 +267,7 @@ impl Engine {
         versions::check_own(state)?;
         self.verification.start(state);
         self.resume(applier)?;
-        applier.keep_sessions_in(files.clone());
+        applier.keep_files_in(files.clone());
         Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
     }
 
@@ -338,6 +343,7 @@ impl Engine {
             format_revision: committed.revision.is_some().into(),
             application_version: committed.application_version(),
             has_bincode_data: self.snapshots.has_bincode_data(state),
+            has_failed_migration: state.attachment.trial == Trial::Failed && trial::is_upgrading(state),
             has_damaged_log: self.has_damaged_log(),
             is_disputed: self.is_disputed() || verification::dispute::is_unmatched(state),
             fault_tolerance: self.membership.fault_tolerance,
@@ -346,7 +352,9 @@ impl Engine {
                 self.snapshots.download_progress(),
                 self.is_asleep(),
             ) {
-                Availability::Ready | Availability::CommitStalled if self.verification.is_starting() => {
+                Availability::Ready | Availability::CommitStalled
+                    if self.verification.is_starting() || state.attachment.trial.is_pending() =>
+                {
                     Availability::CatchingUp
                 }
                 Availability::Ready if self.proposals.keep_timing_out(state) => Availability::CommitStalled,
@@ -450,6 +458,8 @@ impl Engine {
                 state.is_rewriting_snapshot = false;
                 self.snapshots.failed(state, reason);
             }
+            Completion::Tried(result) => self.trial_ended(result),
+            Completion::Report(event) => state.event(*event),
             Completion::Digest(index, digest) => self.verification.digest_computed(state, index, digest),
         }
     }
@@ -523,8 +533,10 @@ impl Core for Engine {
                 self.stop_checks.request(state, id, time, is_removed)
             }
             EngineInput::Admin { id, request } => {
-                if let AdminRequest::StepDown = request {
-                    self.stop_checks.stepping_down(state);
+                match request {
+                    AdminRequest::StepDown => self.stop_checks.stepping_down(state),
+                    AdminRequest::CommitVersion(_) => trial::repeat(state),
+                    _ => {}
                 }
                 self.admin.request(state, &mut self.membership, id, request)
             }

@@ -131,7 +131,7 @@ pub(crate) enum Control {
     },
     /// Asks for the digest of the state at this index.
     Verify(Index),
-    /// The reply: the sender's application version and digest, if it could compute one.
+    /// The reply: the tag of the sender's program and its digest, if it could compute one.
     Digest(Index, Option<(u32, u64)>),
     /// Announces that this node's digest differed.
     Diverged(Index, NodeId),
@@ -195,7 +195,7 @@ pub(crate) enum Comparison {
     /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
     /// the leader has only received the request.
     Running(Index),
-    /// From a leader: a quorum has this digest at this index. The application version is that of one of them.
+    /// From a leader: a quorum has this digest at this index. The tag is that of one of them.
     Agreed(Index, (u32, u64)),
 }
 

@@ -55,6 +55,8 @@ pub(crate) struct Identity {
     pub(crate) lease_ms: u32,
     /// A restore has begun. Unless there is a log, it was interrupted.
     pub(crate) restored: bool,
+    /// The last program with a strict schema that has read the store's data at the cluster's version: 24 bits, or zero.
+    pub(crate) program: u32,
     /// The named cluster ID under which the node has known a leader.
     pub(crate) name: Option<ClusterId>,
 }
@@ -72,6 +74,7 @@ impl Identity {
             quarantined: cluster & 4 != 0,
             lease_ms: (cluster >> 32) as u32,
             restored: cluster & 8 != 0,
+            program: cluster as u32 >> 8,
             name: hard.stores.get(&NAME_KEY).map(|value| ClusterId::new(value.get() as u64)),
         })
     }
@@ -82,6 +85,7 @@ impl Identity {
             | u64::from(self.fenced) << 1
             | u64::from(self.quarantined) << 2
             | u64::from(self.restored) << 3
+            | u64::from(self.program) << 8
             | u64::from(self.lease_ms) << 32;
         hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
         hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));

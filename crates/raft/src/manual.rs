@@ -3,6 +3,7 @@
 /// [upgrade from an earlier release]: crate::manual::operations#upgrade-from-an-earlier-release
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 /// [repair]: crate::manual::repair
+/// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority
 ///
 #[doc = include_str!("../docs/changing-the-state-machine.md")]
 pub mod changing_the_state_machine {}

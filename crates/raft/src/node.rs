@@ -24,7 +24,7 @@ pub use self::sessions::Session;
 use self::sessions::Sessions;
 use crate::config::Config;
 use crate::driver::seed::{self, Seeding};
-use crate::driver::{self, Gauge, Opened, Quota, RaftHost, Running, Stop, StopReason};
+use crate::driver::{self, Findings, Gauge, Opened, Quota, RaftHost, Running, Stop, StopReason};
 use crate::engine::tasks::Damage;
 use crate::engine::{Applier, Engine, Event, Status};
 use crate::error::{SettingError, StartError};
@@ -54,14 +54,16 @@ use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError
 /// use quorate_raft::{ApplyContext, Config, Handle, Log, Node, SerdeStateMachine};
 ///
 /// #[derive(Default, serde::Serialize, serde::Deserialize)]
-/// struct Counter(u64);
+/// struct Counter {
+///     total: u64,
+/// }
 ///
 /// impl SerdeStateMachine for Counter {
 ///     type Command = u32;
 ///     type Response = u64;
 ///     fn apply(&mut self, amount: u32, _: &ApplyContext) -> u64 {
-///         self.0 = self.0.saturating_add(amount.into());
-///         self.0
+///         self.total = self.total.saturating_add(amount.into());
+///         self.total
 ///     }
 /// }
 ///
@@ -73,7 +75,7 @@ use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError
 ///     node.wait(|status| status.leader.is_some()).await?;
 ///
 ///     let total = node.propose(5u32).await?;
-///     assert!(node.read(|counter| counter.0).await? >= total);
+///     assert!(node.read(|counter| counter.total).await? >= total);
 ///     Err(Handle::stopped(&node).await.into()) // Serve the other nodes until a failure.
 /// }
 /// ```
@@ -96,6 +98,7 @@ struct Shared<S: StateMachine> {
     sessions: Sessions,
     quota: Arc<Quota>,
     reads: Gauge,
+    findings: Arc<Findings>,
     #[cfg_attr(not(feature = "typed"), allow(dead_code))]
     feed: Arc<Buffer>,
     /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
@@ -212,7 +215,7 @@ impl<S: StateMachine> Node<S> {
         let mut applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
         *applier.interceptor = interceptor;
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
-        let Running { driver, published, token, quota, feed } =
+        let Running { driver, published, token, quota, feed, findings } =
             driver::start(&config, core, storage, applier, links)?;
         let driver = Arc::new(driver);
         let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
@@ -237,6 +240,7 @@ impl<S: StateMachine> Node<S> {
             },
             quota,
             reads: Gauge::new(config.reads_max),
+            findings,
             feed,
             endpoint: AssertUnwindSafe(endpoint),
             _claim: claim,
@@ -309,6 +313,11 @@ impl<S: StateMachine> Node<S> {
     /// is ready.
     pub fn doubt(&self) -> Option<Doubt> {
         self.0.seeding.as_ref()?.doubt().filter(|_| self.status().availability != Availability::Ready)
+    }
+
+    /// The names of the stored fields whose data this process has dropped, at most 64. See [`Event::FieldsDropped`].
+    pub fn dropped_fields(&self) -> Vec<String> {
+        self.0.findings.lock().dropped_fields.iter().cloned().collect()
     }
 
     /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.

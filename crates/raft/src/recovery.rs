@@ -7,6 +7,7 @@ mod backup;
 mod file;
 #[doc(hidden)]
 pub mod offline;
+mod skip;
 mod stream;
 
 use std::path::PathBuf;
@@ -16,14 +17,15 @@ use quorate_core::{ClusterId, InvalidConfig, NodeId, Outcome, StoreId};
 pub use self::backup::Backup;
 #[cfg(feature = "typed")]
 pub(crate) use self::file::NewFile;
+pub use self::skip::skip_command;
 pub use self::stream::BackupError;
 pub(crate) use self::stream::write_file;
-use crate::entry::{Entry, EntryId, EntryPayload, Membership};
+use crate::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
 use crate::membership::{Configuration, MemberRecord, Revision};
 use crate::node_map::NodeMap;
-use crate::storage::{HardState, Storage, StorageError, Write};
+use crate::storage::{HardState, Recovered, Storage, StorageError, Write};
 
 /// Makes a stopped node the only voter of a new cluster, after the permanent loss of a majority. Returns the
 /// last entry of the log that it kept.
@@ -45,7 +47,7 @@ use crate::storage::{HardState, Storage, StorageError, Write};
 /// [`RecoveryError`] if the storage is empty or in use, belongs to another node, or fails.
 #[doc(alias("force new cluster", "quorum loss", "unsafe recovery"))]
 pub fn force_recover(storage: impl Storage, node: impl Into<NodeId>) -> Result<EntryId, RecoveryError> {
-    restart_alone(storage, node.into(), None)
+    recover(storage, node.into(), None)
 }
 
 /// Makes a copy of a node's storage the only voter of a new cluster with another [name](ClusterId::from_name). The original
@@ -60,10 +62,10 @@ pub fn clone_as(
     node: impl Into<NodeId>,
     name: ClusterId,
 ) -> Result<EntryId, RecoveryError> {
-    restart_alone(storage, node.into(), Some(name))
+    recover(storage, node.into(), Some(name))
 }
 
-fn restart_alone(
+fn recover(
     mut storage: impl Storage,
     node: NodeId,
     new_name: Option<ClusterId>,
@@ -71,6 +73,17 @@ fn restart_alone(
     let _claim = storage.claim()?;
     let recovered = storage.recover()?;
     Identity::check_owner(&recovered, node)?;
+    restart_alone(&mut storage, recovered, node, new_name, Vec::new())
+}
+
+/// `entries` replace the end of the log.
+fn restart_alone(
+    storage: &mut dyn Storage,
+    recovered: Recovered,
+    node: NodeId,
+    new_name: Option<ClusterId>,
+    mut entries: Vec<Entry>,
+) -> Result<EntryId, RecoveryError> {
     let Identity { name, instance: joined, .. } = Identity::read(&recovered.hard_state).unwrap_or_default();
     let old = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
     if let Some(new) = new_name {
@@ -103,8 +116,15 @@ fn restart_alone(
         .unwrap_or_default();
     let owner = Identity { node, name: new_name.or(name), ..Identity::default() };
     let (hard, membership) = new_cluster(owner, address, recovered.store, id, lineage, old.revision)?;
-    let entries = vec![Entry { id, payload: EntryPayload::Membership(membership) }];
-    storage.write(&Write { hard_state: Some(hard), restart_after, entries, ..Write::default() })?;
+    let truncate_from = entries.first().map(|entry| entry.id.index);
+    entries.push(Entry { id, payload: EntryPayload::Membership(membership) });
+    storage.write(&Write {
+        hard_state: Some(hard),
+        restart_after,
+        truncate_from,
+        entries,
+        ..Write::default()
+    })?;
     storage.sync()?;
     Ok(last)
 }
@@ -146,7 +166,7 @@ fn new_cluster(
     Ok((hard, configuration.to_membership()))
 }
 
-/// Why saving, loading or restoring a [`Backup`], or [`force_recover`], failed.
+/// Why a call on a [`Backup`] or on a stopped node's storage failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
@@ -182,6 +202,18 @@ pub enum RecoveryError {
     /// The ID for [`clone_as`] is not that of a name, or the storage has it already.
     #[error("not cloned: {0}")]
     Name(#[from] InvalidConfig),
+    /// The state machine has failed [`Backup::check`].
+    #[error("this program cannot take over the backup's state: {0}")]
+    Incompatible(String),
+    /// [`skip_command`] has refused the entry.
+    #[error("entry {index} was not skipped: {reason}")]
+    #[non_exhaustive]
+    NotSkipped {
+        /// The entry.
+        index: Index,
+        /// Why not.
+        reason: &'static str,
+    },
 }
 
 impl RecoveryError {

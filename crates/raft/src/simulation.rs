@@ -7,6 +7,8 @@ use std::ops::RangeInclusive;
 
 #[cfg(all(feature = "driver", feature = "typed"))]
 pub use self::describe::{describe_answer, describe_message};
+#[cfg(feature = "driver")]
+pub use crate::feed::buffer::without_events;
 use crate::state_machine::{ApplyContext, StateMachine};
 
 /// Makes a node's calls of an in-memory state machine, so that it can look at the state between them.

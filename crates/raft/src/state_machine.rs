@@ -12,10 +12,12 @@ use std::ops::RangeInclusive;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 
 pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;
-pub(crate) use self::context::{nanos, unix_nanos};
+pub(crate) use self::context::{APPLYING, nanos, unix_nanos};
 pub use self::on_disk::{DiskStateMachine, OnDisk};
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
@@ -40,27 +42,29 @@ pub use crate::typed::Typed;
 /// use quorate_raft::state_machine::RestoreError;
 /// use quorate_raft::{Bytes, StateMachine};
 ///
-/// struct Register(Bytes);
+/// struct Register {
+///     value: Bytes,
+/// }
 ///
 /// impl StateMachine for Register {
 ///     type Command = Bytes;
 ///     type Response = Bytes; // the previous value
 ///
 ///     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
-///         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+///         batch.into_iter().map(|value| std::mem::replace(&mut self.value, value)).collect()
 ///     }
 ///
 ///     fn snapshot(&self) -> Bytes {
-///         self.0.clone()
+///         self.value.clone()
 ///     }
 ///
 ///     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
-///         self.0 = snapshot;
+///         self.value = snapshot;
 ///         Ok(())
 ///     }
 /// }
 ///
-/// assert_eq!(Register("old".into()).apply(vec!["new".into()]), ["old"]);
+/// assert_eq!(Register { value: "old".into() }.apply(vec!["new".into()]), ["old"]);
 /// ```
 #[doc(alias("FSM", "replicated state machine"))]
 pub trait StateMachine: Send + Sync + 'static {
@@ -155,6 +159,25 @@ pub trait StateMachine: Send + Sync + 'static {
         let _ = (versions, context);
     }
 
+    /// Runs [`migrate`](StateMachine::migrate) on a copy. `Node` calls it before it declares a new version, and does not declare
+    /// that after an error or a panic.
+    ///
+    /// With the default, `None`, the node takes a snapshot in memory, migrates the state itself and restores the snapshot. Override
+    /// it if the state is too large for that.
+    fn try_migrate(
+        &self,
+        versions: RangeInclusive<u32>,
+        context: &ApplyContext,
+    ) -> Option<Result<(), String>> {
+        let _ = (versions, context);
+        None
+    }
+
+    /// What happens to stored fields that a `Typed` command lacks. The default is lenient. Called once.
+    fn schema(&self) -> Schema {
+        Schema::lenient()
+    }
+
     /// A hash of the state, by which the leader finds replicas that differ. Equal states must have equal digests in all
     /// processes. Applies wait for it. The default, `None`, turns the check off.
     fn state_digest(&self) -> Option<u64> {
@@ -166,6 +189,18 @@ pub trait StateMachine: Send + Sync + 'static {
     #[doc(hidden)]
     fn self_describing_snapshot(&self) -> SnapshotWriter {
         self.snapshot_writer()
+    }
+
+    /// Replaces [`restore_from`](StateMachine::restore_from). Overridden for `SerdeStateMachine` only.
+    #[doc(hidden)]
+    fn restore_noting(&mut self, snapshot: &mut dyn io::Read, _: &mut Dropped) -> Result<(), RestoreError> {
+        self.restore_from(snapshot)
+    }
+
+    /// A hash of the state's types, on which its digest depends. Overridden for `SerdeStateMachine` only.
+    #[doc(hidden)]
+    fn type_layout(&self) -> Option<u64> {
+        None
     }
 
     /// Overridden by [`OnDisk`] only.
@@ -213,6 +248,19 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
         None
+    }
+
+    /// Replaces [`decode_slice`](Command::decode_slice). Overridden by `Typed` only.
+    #[doc(hidden)]
+    #[inline]
+    fn decode_noting(bytes: &[u8], _: &mut Dropped) -> Result<Self, CommandError> {
+        Self::decode_slice(bytes)
+    }
+
+    /// A hash of the type. Overridden by `Typed` only.
+    #[doc(hidden)]
+    fn type_layout() -> u64 {
+        0
     }
 
     /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.

@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,15 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
 
     fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
         Some(encode(&self.0))
+    }
+
+    fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
+        let decoded = SelfDescribing::new().decode_noting(bytes, dropped);
+        decoded.map(Self).map_err(|error| CommandError(explain(&error, bytes)))
+    }
+
+    fn type_layout() -> u64 {
+        SelfDescribing::new().layout::<T>(None).unwrap_or_default()
     }
 
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));

@@ -3,8 +3,11 @@
 
 mod clocks;
 mod divergence;
+mod dropped_fields;
 mod encoding;
 mod idle_sessions;
+mod poison;
+mod trials;
 mod versions;
 
 use std::time::Duration;

@@ -1,10 +1,12 @@
 //! Connects the two state machines to Raft. They write the self-describing encoding, and also read release 0.1.1's.
 
-use std::ops::Deref;
+use std::io::Read;
+use std::ops::{Deref, RangeInclusive};
 
 use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_raft::state_machine::{Command, CommandError, RestoreError, SnapshotWriter, Typed};
-use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
+use quorate_raft::{ApplyContext, Schema, SerdeStateMachine, StateMachine};
 use quorate_transport::SelfDescribing;
 
 use crate::protocol::{decode, encode};
@@ -72,9 +74,20 @@ impl<T: Stored> StateMachine for Machine<T> {
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
-        match &snapshot[..] {
-            [1, released @ ..] => self.state = T::released_snapshot(released).map_err(RestoreError)?,
-            bytes if SelfDescribing::has_prefix(bytes) => self.state.restore(snapshot)?,
+        self.restore_noting(&mut &snapshot[..], &mut Dropped::default())
+    }
+
+    fn restore_noting(&mut self, snapshot: &mut dyn Read, dropped: &mut Dropped) -> Result<(), RestoreError> {
+        let mut first = Vec::new();
+        snapshot.take(PREFIX_BYTES).read_to_end(&mut first)?;
+        match &first[..] {
+            [1, ..] => {
+                snapshot.read_to_end(&mut first)?;
+                self.state = T::released_snapshot(&first[1..]).map_err(RestoreError)?;
+            }
+            prefix if SelfDescribing::has_prefix(prefix) => {
+                self.state.restore_noting(&mut prefix.chain(snapshot), dropped)?
+            }
             _ => return Err(RestoreError("it was not written by quorate-sharded".into())),
         }
         (self.observer)(&self.state);
@@ -93,10 +106,25 @@ impl<T: Stored> StateMachine for Machine<T> {
         <T as SerdeStateMachine>::required_version(command)
     }
 
+    /// Neither state machine has a migration.
+    fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
+        Some(Ok(()))
+    }
+
+    fn schema(&self) -> Schema {
+        T::SCHEMA
+    }
+
+    fn type_layout(&self) -> Option<u64> {
+        self.state.type_layout()
+    }
+
     fn state_digest(&self) -> Option<u64> {
         self.state.digest()
     }
 }
+
+const PREFIX_BYTES: u64 = 8;
 
 impl<T: Stored> Command for Entry<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {
@@ -111,5 +139,17 @@ impl<T: Stored> Command for Entry<T> {
         let command =
             if SelfDescribing::has_prefix(bytes) { decode(bytes) } else { T::released_command(bytes) };
         command.map(Self::new).map_err(CommandError)
+    }
+
+    fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
+        if SelfDescribing::has_prefix(bytes) {
+            Typed::decode_noting(bytes, dropped).map(Self)
+        } else {
+            Self::decode_slice(bytes)
+        }
+    }
+
+    fn type_layout() -> u64 {
+        Typed::<T::Command>::type_layout()
     }
 }

@@ -8,12 +8,13 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use quorate_core::Fingerprint;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
+use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::sessions::Ticket;
 use self::sessions::{Seen, Sessions};
 use crate::protocol::{decode, encode};
-use crate::{Context, Keys, Shard};
+use crate::{Context, Keys, Schema, Shard};
 
 /// The keys from `start` up to, but not including, `end`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -109,6 +110,7 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
     type Response = Applied;
 
     const APPLICATION_VERSION: u32 = S::APPLICATION_VERSION;
+    const SCHEMA: Schema = S::SCHEMA;
 
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Applied {
         let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -195,7 +197,8 @@ impl<S: Shard> Range<S> {
                     .ok_or(INTERRUPTED)?;
                 let bytes = Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat();
                 // Another replica may be able to decode them, so this one cannot go on.
-                let contents = decode(&bytes)
+                let contents = SelfDescribing::new()
+                    .decode_checked(&bytes, S::SCHEMA)
                     .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
                 self.adopt(epoch, keys, contents);
             }

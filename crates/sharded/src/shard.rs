@@ -3,8 +3,8 @@ use std::time::SystemTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::Released;
 use crate::range::Span;
+use crate::{Released, Schema};
 
 /// The state of one range of keys. Each range is a Raft group with its own value of this type.
 ///
@@ -44,6 +44,10 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
     fn bytes(&self) -> u64 {
         self.sizes().fold(0, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
+
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::strict`], so that the server stops
+    /// instead of losing them. The default drops them, logs an error, and keeps the range's snapshot as a backup.
+    const SCHEMA: Schema = Schema::lenient();
 
     /// The version of this program's commands. Raise it with each new command and each change of `apply`. A range
     /// commits the lowest of its replicas' versions.

@@ -401,3 +401,37 @@ fn a_config_needs_only_its_node_and_seed_and_has_no_unknown_field() {
     assert_eq!(format!("{whole:?}"), format!("{partial:?}"));
     assert!(load(r#", "dead": "2m""#).unwrap_err().to_string().contains("unknown field `dead`"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_shard_stops_instead_of_dropping_a_field() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sizes(std::collections::BTreeMap<String, Size>);
+    #[derive(Serialize, Deserialize)]
+    struct Size {
+        bytes: u64,
+    }
+    impl Shard for Sizes {
+        type Command = Command;
+        type Response = ();
+        type Query = ();
+        type Answer = ();
+        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::strict();
+        fn apply(&mut self, _: &[u8], _: Command, _: &Context<'_>) {}
+        fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn split(&mut self, _: &[u8]) -> Self {
+            Self::default()
+        }
+        fn merge(&mut self, _: Self) {}
+        fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+            self.0.iter().map(|(key, size)| (key, size.bytes))
+        }
+    }
+    let mut cluster = Cluster::new(3, |config| config.raft.snapshot_after_bytes = 500).await;
+    for number in 0..20 {
+        cluster.client.propose("a", Command::Append(number)).await.unwrap();
+    }
+    cluster.kill(3).await;
+    let server = cluster.start_as::<Sizes>(3, |_| {}).await.0;
+    let reason = tokio::time::timeout(ms(30_000), server.stopped()).await.unwrap().to_string();
+    assert!(reason.contains("`history`"), "{reason}");
+}

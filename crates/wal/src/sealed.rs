@@ -39,6 +39,12 @@ impl<D: Disk> Sealed<D> {
         Self { disk, store, bytes_max, ended }
     }
 
+    /// For `quorate-raft`, which keeps plain files beside the log.
+    #[doc(hidden)]
+    pub fn disk(&self) -> &D {
+        &self.disk
+    }
+
     /// Creates or replaces a file and returns once that is durable. Costs two syncs.
     ///
     /// A name has 1 to 100 characters from `a-z`, `0-9`, `-`, `_` and `.`, and does not start with a dot.

@@ -14,7 +14,11 @@ pub(crate) type Write = (Bytes, Option<Bytes>);
 
 /// The entries of one range.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Store(BTreeMap<Bytes, Bytes>);
+pub struct Store {
+    /// This name reads the data of a `Store(BTreeMap<..>)`. A new program does not need it.
+    #[serde(rename = "(newtype)")]
+    entries: BTreeMap<Bytes, Bytes>,
+}
 
 impl Shard for Store {
     /// It stops at the first key that the range does not serve.
@@ -30,8 +34,8 @@ impl Shard for Store {
         let served = writes.iter().take_while(|(key, _)| context.contains(key)).count();
         for (key, value) in writes.into_iter().take(served) {
             match value {
-                Some(value) => self.0.insert(key, value),
-                None => self.0.remove(&key),
+                Some(value) => self.entries.insert(key, value),
+                None => self.entries.remove(&key),
             };
         }
         served
@@ -41,7 +45,7 @@ impl Shard for Store {
         let is_wanted = |key: &[u8]| end.as_deref().is_none_or(|end| key < end);
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for (key, value) in
-            self.0.range::<[u8], _>((Included(start), Unbounded)).take_while(|(key, _)| is_wanted(key))
+            self.entries.range::<[u8], _>((Included(start), Unbounded)).take_while(|(key, _)| is_wanted(key))
         {
             if bytes >= PAGE_BYTES {
                 return (entries, Some(key.clone()));
@@ -53,20 +57,22 @@ impl Shard for Store {
     }
 
     fn split(&mut self, at: &[u8]) -> Self {
-        Self(self.0.split_off(at))
+        Self { entries: self.entries.split_off(at) }
     }
 
     fn merge(&mut self, mut right: Self) {
-        self.0.append(&mut right.0);
+        self.entries.append(&mut right.entries);
     }
 
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
-        self.0.iter().map(|(key, value)| (key, (key.len() + value.len()) as u64))
+        self.entries.iter().map(|(key, value)| (key, (key.len() + value.len()) as u64))
     }
 
     // Only this example needs it, to open the directories of release 0.1.1.
-    const RELEASED: Option<Released<Self>> =
-        Some(Released { state: |entries| Self(entries.into_iter().collect()), write: |writes| writes });
+    const RELEASED: Option<Released<Self>> = Some(Released {
+        state: |entries| Self { entries: entries.into_iter().collect() },
+        write: |writes| writes,
+    });
 }
 
 /// At least what an entry's encoding adds to its key and value.

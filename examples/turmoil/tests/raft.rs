@@ -16,15 +16,17 @@ use serde::{Deserialize, Serialize};
 use turmoil::Sim;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Counter(u64);
+struct Counter {
+    total: u64,
+}
 
 impl SerdeStateMachine for Counter {
     type Command = u64;
     type Response = u64;
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
-        self.0 += amount;
-        self.0
+        self.total += amount;
+        self.total
     }
 }
 
@@ -33,7 +35,7 @@ impl Queryable for Counter {
     type Answer = u64;
 
     fn query(&self, (): ()) -> u64 {
-        self.0
+        self.total
     }
 }
 

@@ -74,6 +74,8 @@ async fn answer(node: &Node<Account>, request: &str) -> Result<String> {
     let failed = |error: ProposeError| format!("{:?} {error:?}", error.outcome());
     Ok(match request.split(' ').collect::<Vec<_>>()[..] {
         ["status"] => status(node),
+        #[cfg(feature = "current")]
+        ["health"] => format!("{:?}", quorate_raft::Handle::health(node)),
         ["read"] => node.read(Account::describe).await?,
         ["lead"] => node.transfer_leadership(node.id()).await.map(|()| String::new())?,
         ["open"] => u128::from(node.open_session().await.map_err(failed)?).to_string(),

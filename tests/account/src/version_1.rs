@@ -4,7 +4,7 @@ mod server;
 
 use std::ops::RangeInclusive;
 
-use quorate_raft::{ApplyContext, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Schema, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -33,6 +33,7 @@ impl SerdeStateMachine for Account {
     type Response = Receipt;
 
     const APPLICATION_VERSION: u32 = 1;
+    const SCHEMA: Schema = Schema::strict();
 
     fn required_version(command: &Command) -> u32 {
         matches!(command, Command::Refund(_)).into()
@@ -40,6 +41,7 @@ impl SerdeStateMachine for Account {
 
     fn migrate(&mut self, _: RangeInclusive<u32>, _: &ApplyContext) {
         self.migrations += 1;
+        assert!(std::env::var_os("ACCOUNT_MIGRATION_PANICS").is_none(), "an injected bug");
     }
 
     fn apply(&mut self, command: Command, _: &ApplyContext) -> Receipt {

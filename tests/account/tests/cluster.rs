@@ -16,6 +16,8 @@ use crate::{NODES, field, patiently};
 
 pub(crate) struct Cluster {
     pub(crate) clients: Arc<Clients>,
+    /// Whether the next processes have a bug in their migration.
+    pub(crate) migration_panics: bool,
     processes: BTreeMap<u64, Child>,
     /// Bound but not listening, which keeps other tests off a node's port while it restarts.
     ports: [TcpSocket; 3],
@@ -30,12 +32,19 @@ impl Cluster {
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
             socket
         });
-        Self { clients: Arc::default(), processes: BTreeMap::new(), ports, dir: tempfile::tempdir().unwrap() }
+        Self {
+            clients: Arc::default(),
+            migration_panics: false,
+            processes: BTreeMap::new(),
+            ports,
+            dir: tempfile::tempdir().unwrap(),
+        }
     }
 
     pub(crate) fn command(&self, id: u64, program: &str) -> Command {
         let mut command = Command::new(program);
         command.arg(id.to_string()).arg(self.dir.path().join(id.to_string())).kill_on_drop(true);
+        command.envs(self.migration_panics.then_some(("ACCOUNT_MIGRATION_PANICS", "1")));
         command.args(self.ports.iter().map(|port| port.local_addr().unwrap().to_string()));
         command
     }
@@ -119,6 +128,16 @@ impl Cluster {
             }
         };
         patiently(&format!("`{name}` of node {id}"), reached).await;
+    }
+
+    /// Waits until the node's health check says this.
+    pub(crate) async fn until_health(&self, id: u64, words: &str) {
+        let reached = async {
+            while !self.ask(id, "health").await.contains(words) {
+                self.clients.progress(5).await;
+            }
+        };
+        patiently(&format!("{words:?} from node {id}"), reached).await;
     }
 
     fn log_path(&self, id: u64) -> PathBuf {

@@ -41,6 +41,39 @@ async fn a_rolling_upgrade_from_0_1_1_adds_a_field_and_a_command_and_loses_nothi
     .await;
 }
 
+#[tokio::test]
+async fn a_failed_upgrade_a_rollback_and_a_good_upgrade_lose_nothing() {
+    let mut cluster = Cluster::new();
+    for id in NODES {
+        cluster.start(id, VERSION_0).await;
+    }
+    let clients = cluster.clients.clone();
+    let load = clients.start_load().await;
+    // The operator ignores the first canaries, and each node writes snapshots with the faulty program.
+    for (program, health) in [(VERSION_1, "an injected bug"), (VERSION_0, "Ok")] {
+        cluster.migration_panics = program == VERSION_1;
+        for id in NODES {
+            clients.progress(100).await;
+            cluster.kill(id).await;
+            cluster.start(id, program).await;
+            cluster.until_health(id, health).await;
+        }
+        cluster.lead(1).await;
+        assert_eq!(cluster.status(1, "application").await, 0);
+    }
+    cluster.stop(1).await;
+    upgrade_application(&mut cluster).await;
+
+    let (commands, balance) = clients.check(load).await;
+    for id in NODES {
+        assert_eq!(
+            cluster.ask(id, "read").await,
+            format!("commands={commands} balance={balance} migrations=1")
+        );
+        assert!(["Diverged", "FieldsDropped"].iter().all(|event| !cluster.log(id).contains(event)));
+    }
+}
+
 /// `upgrade_quorate` gets the released program. It leaves node 1 stopped, and the others on the current crates.
 async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str)) {
     let released = std::env::var("QUORATE_RELEASED_ACCOUNT").expect("`.ci/run upgrade` sets the variable");

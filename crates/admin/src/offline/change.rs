@@ -1,4 +1,4 @@
-//! `restore`, `recover` and `clone`: each verifies, says what would be lost, asks, and only then writes.
+//! `restore`, `recover`, `skip` and `clone`: each verifies, says what would be lost, asks, and only then writes.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_net::ClusterId;
 use quorate_raft::error::Outcome;
-use quorate_raft::recovery::offline::{Replica, restore_file};
+use quorate_raft::recovery::offline::{self, Replica, restore_file};
 use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
 use quorate_raft::storage::EntryId;
 use quorate_raft::{Log, NodeId};
@@ -80,10 +80,39 @@ pub(super) fn restore(
     }))
 }
 
+/// A command to take out of the log.
+#[derive(Clone, Copy)]
+pub(super) struct Skip {
+    pub(super) index: u64,
+    pub(super) is_forced: bool,
+}
+
+impl Skip {
+    /// What the operator must know before the confirmation.
+    fn effects(self, replica: &Replica) -> Result<Vec<String>, Problem> {
+        let Self { index, is_forced } = self;
+        if !is_forced && replica.poison != Some((index, index)) {
+            let problem =
+                Kind::Refused.because(format_args!("this node has not stopped at a panic in entry {index}"));
+            return Err(problem.remedy("start the node, and use the one entry that its error names"));
+        }
+        Ok(vec![
+            format!(
+                "The command at entry {index} is never applied. All other entries stay, up to {}.",
+                replica.last
+            ),
+            "If any member has applied it, do not go on: run that member's program on all nodes instead."
+                .to_owned(),
+            "If another member has a later last entry, use that one.".to_owned(),
+        ])
+    }
+}
+
 pub(super) fn recover(
     source: &Source,
     group: u64,
     node: Option<NodeId>,
+    skip: Option<Skip>,
     yes: bool,
 ) -> Result<Report, Problem> {
     let findings = Findings::of(source, group, true)?;
@@ -107,10 +136,10 @@ pub(super) fn recover(
     replica.check_owner(node).map_err(|error| Kind::Refused.because(error))?;
 
     let last = replica.last;
-    let mut effects = vec![
-        format!("Writes that this log lacks are lost, even acknowledged ones. It ends at entry {last}."),
-        "All its entries become committed, even those that were never acknowledged.".to_owned(),
-    ];
+    let lost =
+        format!("Writes that this log lacks are lost, even acknowledged ones. It ends at entry {last}.");
+    let mut effects = skip.map_or(Ok(vec![lost]), |skip| skip.effects(&replica))?;
+    effects.push("All its entries become committed, even those that were never acknowledged.".to_owned());
     let others =
         Vec::from_iter(replica.members.iter().filter(|(id, ..)| *id != node).map(|(id, ..)| id.to_string()));
     if !others.is_empty() {
@@ -129,7 +158,10 @@ pub(super) fn recover(
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings };
     Ok(plan.carry_out(yes, Some(findings), |disk, _| {
         let log = unchanged(&open(&disk)?, group, &replica)?;
-        force_recover(log, node).map_err(failed)
+        match skip {
+            Some(Skip { index, is_forced }) => offline::skip(log, node, index, is_forced).map_err(failed),
+            None => force_recover(log, node).map_err(failed),
+        }
     }))
 }
 

@@ -24,7 +24,15 @@ pub(super) fn backup(path: &Path, &Backup { last, instance, bytes }: &Backup) ->
 
 pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
     let Findings { log, groups, store, set_aside, problems, .. } = findings;
-    let warnings = warnings(findings, None);
+    let mut warnings = warnings(findings, None);
+    warnings.extend(groups.iter().filter_map(|(group, replica)| match replica.poison? {
+        (first, last) if first == last => {
+            Some(format!("group {group} has stopped at a panic in entry {first}; see `skip`"))
+        }
+        (first, last) => Some(format!(
+            "group {group} has stopped at a panic in one of the entries {first} to {last}; a restart names it"
+        )),
+    }));
     let members = groups.iter().filter(|_| !verify).flat_map(|(group, replica)| {
         let members = replica.members.iter();
         members.map(|(id, address, votes)| {
@@ -126,6 +134,7 @@ fn group_json((group, replica): (&u64, &Replica)) -> Value {
         "term": replica.term, "last": entry(replica.last), "snapshot": replica.snapshot.map(entry),
         "role": role(replica.is_voter), "quarantined": replica.is_quarantined, "rebuilding": replica.is_rebuilding,
         "fenced": replica.is_fenced, "needs_database": replica.needs_database, "members": Value::from_iter(members),
+        "panic": replica.poison.map(|(first, last)| json!({ "first": first, "last": last })),
     })
 }
 

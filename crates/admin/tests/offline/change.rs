@@ -212,3 +212,24 @@ async fn a_clone_serves_its_data_under_the_new_name_only() {
     kv.node().wait(|status| status.leader.is_some()).await.unwrap();
     assert_eq!(kv.get("key").await.unwrap().unwrap().value, VALUE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_poison_command_is_shown_and_skipped() {
+    let data = Data::empty();
+    let start = async || {
+        let (log, transport) =
+            (Log::open(data.path("log")).unwrap(), MemoryNetwork::new(1.into()).join(1.into()));
+        Node::start(Config::new(1).bootstrap([1]), log, crate::Opaque, Arc::new(transport)).await.unwrap()
+    };
+    let node = start().await;
+    node.propose("poison").await.unwrap_err();
+    node.stopped().await;
+    let index = data.expect("inspect log", INSPECTED)["groups"][0]["panic"]["first"].as_u64().unwrap();
+    data.unchanged("log", || {
+        data.expect(&format!("skip log {index}"), REFUSED);
+        data.expect(&format!("skip log {} --yes", index - 1), REFUSED);
+    });
+    data.expect("skip log 1 --yes --force", REFUSED);
+    data.expect(&format!("skip log {index} --yes"), DONE);
+    start().await.propose(Bytes::new()).await.unwrap();
+}

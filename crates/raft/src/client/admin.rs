@@ -49,6 +49,8 @@ pub struct MemberHealth {
     pub applied: Option<Index>,
     /// If it leads: how many more voters can fail.
     pub fault_tolerance: Option<usize>,
+    /// The stored fields whose data its process [has dropped](crate::Node::dropped_fields).
+    pub dropped_fields: Vec<String>,
 }
 
 impl Admin {
@@ -96,6 +98,17 @@ impl Admin {
     /// [`ClientError::Refused`] for a learner or an unreachable voter. Repeating the call is safe.
     pub async fn transfer_leadership(&self, to: impl Into<NodeId>) -> Result<(), ClientError> {
         self.call(&AdminRequest::Transfer(to.into().get()), Effect::Idempotent).await
+    }
+
+    /// Commits an application version, as [`Node::commit_version`](crate::Node::commit_version) does.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] names a member that has not declared it. Repeating the call is safe.
+    pub async fn commit_version(&self, version: u32) -> Result<(), ClientError> {
+        // A trial may take long, so first find a server that answers.
+        self.members().await?;
+        self.call(&AdminRequest::CommitVersion(version), Effect::Once(LONG_CALL_MAX)).await
     }
 
     /// Has one member take a snapshot and compact its log, as [`Node::snapshot`](crate::Node::snapshot) does.
@@ -150,20 +163,30 @@ impl Admin {
         }
         let ask = |member: Member| async {
             let unreached = self.reach(&member).await;
-            let (problem, is_leader, term, applied, fault_tolerance) = match self
+            let problem = match self
                 .call_node(member.id, &AdminRequest::Health, 2 * self.0.config.attempt_timeout)
                 .await
             {
-                Ok(Health { problem, is_leader, term, applied, fault_tolerance }) => {
-                    (problem, is_leader, Some(term), Some(applied), fault_tolerance)
+                Ok(Health { problem, is_leader, term, applied, fault_tolerance, dropped_fields }) => {
+                    let (term, applied) = (Some(term), Some(applied));
+                    return Ok(MemberHealth {
+                        member,
+                        problem,
+                        is_leader,
+                        term,
+                        applied,
+                        fault_tolerance,
+                        dropped_fields,
+                    });
                 }
                 Err(ClientError::AdminDisabled) if matches!(self.0.route, Route::Remote(_)) => {
                     return Err(ClientError::AdminDisabled);
                 }
-                Err(ClientError::Unavailable(cause)) => (unreached.or(Some(cause)), false, None, None, None),
-                Err(error) => (Some(error.to_string()), false, None, None, None),
+                Err(ClientError::Unavailable(cause)) => unreached.or(Some(cause)),
+                Err(error) => Some(error.to_string()),
             };
-            Ok(MemberHealth { member, problem, is_leader, term, applied, fault_tolerance })
+            let (is_leader, term, applied, fault_tolerance, dropped_fields) = Default::default();
+            Ok(MemberHealth { member, problem, is_leader, term, applied, fault_tolerance, dropped_fields })
         };
         join_all(members.nodes.into_iter().map(ask)).await.into_iter().collect()
     }

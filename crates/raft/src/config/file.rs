@@ -60,6 +60,7 @@ file! {
     change_timeout: Duration,
     format_version: u8,
     format_revision: u8,
+    manual_version_commit: bool,
     #[serde(with = "duration")]
     election_timeout_min: Duration,
     #[serde(with = "duration")]

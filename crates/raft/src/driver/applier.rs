@@ -17,12 +17,12 @@ use tokio::time::{Instant, timeout};
 
 use super::integrity::{Policy, STEP_BYTES, ScrubTimer, keep_state};
 use super::observer::publish;
-use super::stop::{Stop, StopReason, panic_text};
+use super::stop::{Stop, StopReason};
 use super::watchdog::Watchdog;
 use super::work::{Job, Quota, ReadJob, Replies};
-use super::{RaftHost, queue};
+use super::{Findings, RaftHost, queue};
 use crate::engine::tasks::Damage;
-use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
+use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status, panic_text};
 use crate::entry::Index;
 use crate::error::{ProposeError, ReadError};
 use crate::feed::buffer::{self, Buffer};
@@ -44,6 +44,7 @@ pub(super) struct Worker<S: StateMachine> {
     pub(super) publisher: Weak<Publisher<Status, Event>>,
     pub(super) quota: Arc<Quota>,
     pub(super) feed: Arc<Buffer>,
+    pub(super) findings: Arc<Findings>,
     pub(super) snapshots: Snapshots,
     /// The snapshots and backups that are being serialized.
     pub(super) writers: JoinSet<()>,
@@ -123,6 +124,12 @@ impl<S: StateMachine> Worker<S> {
                         continue;
                     };
                     let applied = applier.applied().index;
+                    if let Some(report) = applier
+                        .take_dropped_fields()
+                        .and_then(|fields| self.findings.dropped(fields, applied, None))
+                    {
+                        self.inbox.complete(report);
+                    }
                     self.publish_applied(applied);
                     self.quota.release(replies.iter().flatten());
                     answer(replies, answers)?;
@@ -200,6 +207,15 @@ impl<S: StateMachine> Worker<S> {
                 self.feed.restart(applier.applied().index);
                 applier
             }
+            Job::NoteDataRead => {
+                applier.drops.has_read_data = true;
+                applier
+            }
+            Job::TryMigration => {
+                let (applier, tried) = self.aside(applier, none, Applier::try_migration).await?;
+                tried.into_iter().for_each(|result| inbox.complete(self.findings.tried(result)));
+                applier
+            }
             Job::RewriteSessions => {
                 applier.rewrite_sessions();
                 applier
@@ -255,9 +271,12 @@ impl<S: StateMachine> Worker<S> {
                     self.backlog.clear();
                     return Ok(applier);
                 };
-                let (applier, restored) =
-                    self.aside(applier, none, |applier| applier.restore(snapshot?)).await?;
-                if restored.is_some() {
+                let (findings, snapshots) = (Arc::clone(&self.findings), self.snapshots.clone());
+                let restore =
+                    move |applier: &mut Applier<S>| findings.restore(applier, snapshot?, &snapshots);
+                let (applier, restored) = self.aside(applier, none, restore).await?;
+                if let Some(report) = restored {
+                    report.into_iter().for_each(|report| inbox.complete(report));
                     self.feed.restart(applier.applied().index);
                     inbox.complete(Input::Applied(applier.applied().index).into());
                 }

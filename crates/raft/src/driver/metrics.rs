@@ -19,6 +19,7 @@ pub(super) struct Metrics {
     snapshots_failed: Counter,
     divergences: Counter,
     damage: Counter,
+    dropped_fields: Counter,
     /// Whether a replica that is reported repairs itself, without a membership change.
     quarantines: bool,
     /// The `diverged_index` of each replica that is reported.
@@ -41,6 +42,7 @@ impl Metrics {
             divergences: counter!("quorate_raft_divergences_total", &labels),
             diverged: BTreeMap::new(),
             damage: counter!("quorate_raft_damage_total", &labels),
+            dropped_fields: counter!("quorate_raft_dropped_fields_total", &labels),
             quarantines: config.quarantine,
             misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
             proposals: counter!("quorate_raft_proposals_total", &labels),
@@ -69,6 +71,7 @@ impl Metrics {
             }
             Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
             Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
+            Event::FieldsDropped { fields, .. } => self.dropped_fields.increment(fields.len() as u64),
             Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
             Event::Damaged { .. } | Event::Quarantined { .. } => self.damage.increment(1),
             Event::Diverged { .. } if self.quarantines => self.divergences.increment(1),
@@ -97,7 +100,7 @@ impl Drop for Metrics {
 
 type Reading = fn(&Status) -> u64;
 
-const STATUS: [(&str, Reading); 13] = [
+const STATUS: [(&str, Reading); 14] = [
     ("quorate_raft_fault_tolerance", |status| status.fault_tolerance.unwrap_or(0) as u64),
     ("quorate_raft_is_quarantined", |status| (status.availability == Availability::Quarantined).into()),
     ("quorate_raft_has_damaged_log", |status| status.has_damaged_log.into()),
@@ -110,5 +113,6 @@ const STATUS: [(&str, Reading); 13] = [
     ("quorate_raft_commit_index", |status| status.commit),
     ("quorate_raft_applied_index", |status| status.applied),
     ("quorate_raft_application_version", |status| status.application_version.into()),
+    ("quorate_raft_has_failed_migration", |status| status.has_failed_migration.into()),
     ("quorate_raft_has_bincode_data", |status| status.has_bincode_data.into()),
 ];

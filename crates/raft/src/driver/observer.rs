@@ -117,6 +117,14 @@ impl Observer {
             Event::SnapshotFailed { reason } => {
                 error!(%node, %reason, "no snapshot was taken, so the log keeps growing")
             }
+            Event::FieldsDropped { fields, index, backup } => error!(
+                %node, ?fields, index, backup,
+                "dropped stored fields that this program's types lack; go back to the older program, or declare the removal \
+                 with `Schema::removed`"
+            ),
+            Event::MigrationFailed { version, reason } => {
+                error!(%node, version, %reason, "the trial of the migration failed; go back to the older program")
+            }
             Event::ClockAhead { by } => {
                 warn!(%node, ?by, "this leader's clock is ahead of a majority's; stamping the majority's time");
             }

@@ -130,6 +130,8 @@ pub(crate) enum Job<S: StateMachine> {
     KeepState(Vec<Instance>),
     RewriteSessions,
     DropEvents,
+    TryMigration,
+    NoteDataRead,
 }
 
 /// A non-blocking counting semaphore.

@@ -48,7 +48,7 @@ impl Call {
         self.sent.is_none() && self.greeted.as_ref().is_some_and(|(nodes, _)| nodes.contains(&node))
     }
 
-    fn step(&self, report: &Report, leader: NodeId, bytes_max: usize) -> Result<Step, AdminError> {
+    fn step(&self, state: &State, report: &Report, leader: NodeId) -> Result<Step, AdminError> {
         match self.request {
             AdminRequest::Members => Ok(Step::Done),
             AdminRequest::StepDown | AdminRequest::Snapshot | AdminRequest::ReserveStop(_) => Ok(Step::Wait),
@@ -62,7 +62,25 @@ impl Call {
                     Err(AdminError::UnknownMember(target))
                 }
             }
-            AdminRequest::Change(ref change) => self.change_step(change, report, bytes_max),
+            AdminRequest::Change(ref change) => {
+                self.change_step(change, report, state.config.configuration_bytes_max)
+            }
+            AdminRequest::CommitVersion(version) => self.commit_step(state, report, version),
+        }
+    }
+
+    fn commit_step(&self, state: &State, report: &Report, version: u32) -> Result<Step, AdminError> {
+        if report.configuration.application_version() >= version {
+            return Ok(Step::Done);
+        }
+        // A member that has just become ready may not have told the leader yet.
+        let is_early = state.now.since(self.began)
+            < state.config.election_timeout_max.min(state.config.proposal_timeout / 2);
+        match versions::requested_configuration(state, report, version) {
+            _ if state.attachment.trial.is_pending() || report.configuration.is_joint() => Ok(Step::Wait),
+            Ok(next) => Ok(Step::Send(Control::Configure(next))),
+            Err(_) if is_early || self.sent.is_some() => Ok(Step::Wait),
+            Err(node) => Err(AdminError::VersionNotDeclared { node, version }),
         }
     }
 
@@ -192,6 +210,7 @@ impl Admin {
                 }
             }
             AdminRequest::Change(_) if call.sent.is_some() => state.config.change_timeout,
+            AdminRequest::CommitVersion(_) if state.leader().is_some() => state.config.change_timeout,
             _ => state.config.proposal_timeout,
         };
         (state.now.since(call.began) >= timeout).then(|| match state.problem() {
@@ -212,8 +231,7 @@ impl Admin {
         report: &Report,
     ) {
         for mut call in std::mem::take(&mut self.calls) {
-            let step = (sequence >= call.first_query)
-                .then(|| call.step(report, leader, state.config.configuration_bytes_max));
+            let step = (sequence >= call.first_query).then(|| call.step(state, report, leader));
             let checked = |step| match &step {
                 Step::Send(Control::Configure(next)) if call.sent.is_none() => {
                     versions::check_new_members(state, next).map(|()| step)

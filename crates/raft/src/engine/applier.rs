@@ -1,8 +1,11 @@
 //! Applies committed entries to a state machine, with the clocks and client sessions.
 
 mod checkpoint;
+mod drops;
 mod framing;
 mod ledger;
+mod migration;
+mod poison;
 mod session_file;
 
 use std::fmt;
@@ -12,12 +15,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::StoreId;
+use quorate_core::schema::Dropped;
 
 pub use self::checkpoint::Checkpoint;
+use self::drops::Drops;
+use self::poison::Poison;
+#[cfg(feature = "driver")]
+pub(crate) use self::poison::{panic_text, recorded_poison};
 use self::session_file::SessionFile;
 use super::io::Committed;
 use super::stamped::{Proposal, is_stamped, split_stamped};
 use super::tasks::{Completion, SnapshotDone};
+use super::verification::digest_tag;
 use super::{EngineInput, SnapshotReader};
 use crate::entry::{EntryId, EntryPayload, Membership};
 use crate::error::{Misconfiguration, ProposeError};
@@ -31,12 +40,14 @@ use crate::state_machine::{
 use crate::storage::{SnapshotFiles, StorageError};
 
 /// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for the
-/// state machine. It does no I/O of its own, except to store the sessions of a state machine on disk.
+/// state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and to record a panic.
 pub struct Applier<S: StateMachine> {
     machine: S,
     checkpoint: Checkpoint,
     codec: Option<ResponseCodec<S::Response>>,
     session_file: SessionFile,
+    poison: Poison,
+    pub(crate) drops: Drops,
     pub(crate) interceptor: AssertUnwindSafe<Option<Box<dyn Interceptor<S>>>>,
     pub(super) on_disk: bool,
     pub(super) has_digest: bool,
@@ -115,6 +126,8 @@ impl<S: StateMachine> Applier<S> {
             has_digest,
             damage,
             application_version: machine.application_version(),
+            poison: Poison::default(),
+            drops: Drops::new(machine.schema()),
             machine,
             checkpoint: stored.unwrap_or_default(),
             codec,
@@ -143,7 +156,23 @@ impl<S: StateMachine> Applier<S> {
         self.checkpoint.instance
     }
 
-    pub(super) fn keep_sessions_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
+    /// The stored fields that the state machine has dropped since the last call, because its types lack them. Report them.
+    #[inline]
+    pub fn take_dropped_fields(&mut self) -> Option<Vec<String>> {
+        self.drops.take().map(|dropped| dropped.fields.into_iter().collect())
+    }
+
+    /// Under a strict schema: a nonzero hash of 24 bits that tells this program from its other versions.
+    #[cfg(feature = "driver")]
+    pub(super) fn program(&self) -> Option<u32> {
+        self.drops.schema.is_strict().then(|| {
+            let types = self.machine.type_layout().unwrap_or(0) ^ S::Command::type_layout().rotate_left(32);
+            ((types as u32).wrapping_add(self.application_version) & 0xFF_FFFF).max(1)
+        })
+    }
+
+    pub(super) fn keep_files_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
+        self.poison = Poison::load(files.clone());
         let stores_each_checkpoint = self.machine.as_disk().is_some_and(|disk| !disk.buffers_commits());
         self.session_file.files = files.filter(|_| stores_each_checkpoint).map(AssertUnwindSafe);
     }
@@ -181,11 +210,15 @@ impl<S: StateMachine> Applier<S> {
                 }
                 EntryPayload::Blank => {}
             }
+            if self.poison.ends_batch(id.index) {
+                self.run(&mut pending)?;
+            }
             self.checkpoint.applied = id;
         }
         self.run(&mut pending)?;
         // Only the log knows a recovered cluster's predecessors, and it may be lost.
         self.commit(instance.is_some() && instance != self.instance())?;
+        self.poison.passed(self.applied().index)?;
         Ok(pending.answers)
     }
 
@@ -204,16 +237,7 @@ impl<S: StateMachine> Applier<S> {
         let (from, to) = (ledger.application.unwrap_or(0), revision.application);
         ledger.application = Some(from.max(to));
         self.check_version()?;
-        if from >= to {
-            return Ok(());
-        }
-        let context = self.checkpoint.ledger.context(id.index);
-        match (self.machine.as_disk(), &*self.interceptor) {
-            (Some(disk), _) => disk.migrate(from + 1..=to, &context).map_err(ApplyError::database)?,
-            (None, Some(interceptor)) => interceptor.migrate(&mut self.machine, from + 1..=to, &context),
-            (None, None) => self.machine.migrate(from + 1..=to, &context),
-        }
-        Ok(())
+        if from < to { self.migrate(from + 1..=to, id.index) } else { Ok(()) }
     }
 
     fn check_version(&self) -> Result<(), Misconfiguration> {
@@ -261,8 +285,12 @@ impl<S: StateMachine> Applier<S> {
         stored.and_then(|(codec, bytes)| (codec.decode)(bytes).ok()).ok_or(ProposeError::ResponseLost)
     }
 
-    fn collect(&self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
-        let command = S::Command::decode_slice(bytes).map_err(|error| at(id, error))?;
+    fn collect(&mut self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
+        let mut dropped = Dropped::new(self.drops.schema);
+        let command = S::Command::decode_noting(bytes, &mut dropped).map_err(|error| at(id, error))?;
+        if !dropped.is_empty() {
+            self.drops.admit(&dropped).map_err(|error| at(id, error))?;
+        }
         let context = self.checkpoint.ledger.context(id.index);
         let is_too_new = S::required_version(&command) > context.application_version;
         if is_too_new && S::Command::IS_BINCODE.is_some_and(|is_bincode| is_bincode(bytes)) {
@@ -281,11 +309,13 @@ impl<S: StateMachine> Applier<S> {
         if count == 0 {
             return Ok(());
         }
-        let responses = match (self.machine.as_disk(), &*self.interceptor) {
-            (Some(disk), _) => disk.apply(commands, &pending.contexts).map_err(ApplyError::database)?,
-            (None, Some(interceptor)) => interceptor.apply(&mut self.machine, commands, &pending.contexts),
-            (None, None) => self.machine.apply_with(commands, &pending.contexts),
+        let contexts = &pending.contexts;
+        let apply = || match (self.machine.as_disk(), &*self.interceptor) {
+            (Some(disk), _) => disk.apply(commands, contexts).map_err(ApplyError::database),
+            (None, Some(interceptor)) => Ok(interceptor.apply(&mut self.machine, commands, contexts)),
+            (None, None) => Ok(self.machine.apply_with(commands, contexts)),
         };
+        let responses = self.poison.guard((contexts[0].index, contexts[count - 1].index), apply)??;
         if responses.len() != count {
             let responses = responses.len();
             return Err(ApplyError::machine(format!(
@@ -336,6 +366,8 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError::StateMachine`] if the state machine fails.
     pub fn digest(&mut self) -> Result<EngineInput, ApplyError> {
         let digest = digest(&mut self.machine)?;
+        let digest =
+            digest.map(|digest| (digest_tag(self.application_version, self.machine.type_layout()), digest));
         Ok(EngineInput::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, digest))))
     }
 
@@ -368,7 +400,8 @@ impl<S: StateMachine> Applier<S> {
         self.checkpoint = Checkpoint { log: self.checkpoint.log, ..Checkpoint::default() };
         let configuration = configuration(&snapshot.meta.membership)?;
         (self.checkpoint.applied, self.checkpoint.instance) = (snapshot.meta.last, configuration.instance);
-        let restored = self.read(&mut snapshot, &configuration);
+        let version = configuration.revision.map(|revision| revision.application);
+        let restored = self.read(&mut snapshot, configuration.instance.is_some(), version);
         // A storage failure is the cause of the state machine's error, and must not pass if that ignored it.
         snapshot.finish()?;
         restored?;
@@ -378,19 +411,20 @@ impl<S: StateMachine> Applier<S> {
         self.commit(true)
     }
 
+    /// `version` is the application version in the snapshot's configuration.
     fn read(
         &mut self,
-        snapshot: &mut SnapshotReader,
-        configuration: &Configuration,
+        snapshot: &mut dyn Read,
+        is_format_2: bool,
+        version: Option<u32>,
     ) -> Result<(), ApplyError> {
         let (ledger, mut first) = (&mut self.checkpoint.ledger, Vec::new());
-        if configuration.instance.is_some() {
+        if is_format_2 {
             let header = framing::read_header(snapshot).map_err(RestoreError::from);
             (*ledger, first) = header.map_err(ApplyError::machine)?;
         }
         // A snapshot may have no header.
-        ledger.application =
-            ledger.application.max(configuration.revision.map(|revision| revision.application));
+        ledger.application = ledger.application.max(version);
         self.check_version()?;
         let mut state = first.as_slice().chain(snapshot);
         match self.machine.as_disk() {
@@ -398,7 +432,16 @@ impl<S: StateMachine> Applier<S> {
                 ApplyError::corruption(&error)
                     .unwrap_or_else(|| ApplyError::machine(RestoreError::from(error)))
             }),
-            None => self.machine.restore_from(&mut state).map_err(ApplyError::machine),
+            None => {
+                let mut dropped = Dropped::new(self.drops.schema);
+                self.machine.restore_noting(&mut state, &mut dropped).map_err(ApplyError::machine)?;
+                match dropped.is_empty() {
+                    true => Ok(()),
+                    false => {
+                        self.drops.admit(&dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
+                    }
+                }
+            }
         }
     }
 }

@@ -2,16 +2,22 @@
 
 use quorate_transport::Transport;
 
-use super::Engine;
+use super::{Applier, Engine, trial};
 use crate::config::Config;
 use crate::error::Misconfiguration;
+use crate::state_machine::StateMachine;
 
 impl Engine {
     /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
-    /// behind it is, for `Status::availability`, and entries leave the cache early.
-    pub(crate) fn run_in_node(&mut self, heals: bool) {
-        self.state.attachment.heals = heals;
-        (self.readiness.is_monitored, self.state.attachment.releases_entries) = (true, true);
+    /// behind it is, for `Status::availability`, entries leave the cache early, and a migration is tried first.
+    pub(crate) fn run_in_node<S: StateMachine>(&mut self, applier: &mut Applier<S>, heals: bool) {
+        let (program, recorded) = (applier.program(), self.state.identity().program);
+        applier.drops.has_read_data = program == Some(recorded);
+        let attachment = &mut self.state.attachment;
+        attachment.unrecorded_program = program.filter(|program| *program != recorded);
+        (attachment.heals, attachment.tries_migrations) = (heals, true);
+        (self.readiness.is_monitored, attachment.releases_entries) = (true, true);
+        trial::repeat(&mut self.state);
     }
 
     /// Compares the transport's cluster ID with the stored name, and has a new name recorded. An adopted one is not recorded yet.

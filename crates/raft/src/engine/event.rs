@@ -131,6 +131,26 @@ pub enum Event {
     LogSetAside,
     /// A leader's snapshot has replaced this node's quarantined state.
     Rebuilt,
+    /// Stored fields that held data were dropped, because the state machine's types lack them. Each is reported once, and with
+    /// each backup. `Node::dropped_fields` also has those from the start.
+    #[doc(alias("data loss", "unknown fields"))]
+    #[non_exhaustive]
+    FieldsDropped {
+        /// Their stored names, at most 16.
+        fields: Vec<String>,
+        /// The last entry of the snapshot or of the batch of commands that had them.
+        index: Index,
+        /// For a snapshot: the name of a backup of it in the log's directory.
+        backup: Option<String>,
+    },
+    /// The trial of the migration has failed, so the node does not declare its application version. It runs on, but is unhealthy.
+    #[non_exhaustive]
+    MigrationFailed {
+        /// This program's version.
+        version: u32,
+        /// The error or the panic.
+        reason: String,
+    },
 }
 
 /// A node's Raft role (Raft, figure 4; Ongaro's thesis, section 9.6).

@@ -20,6 +20,9 @@ impl Engine {
         let has_calls = self.proposals.deadline().or(self.reads.deadline()).is_some();
         self.readiness.update(&mut self.state, has_calls);
         self.readiness.track_progress(&self.state, self.applying.applied());
+        if self.state.attachment.trial.is_pending() || self.state.attachment.unrecorded_program.is_some() {
+            self.flush_upgrade();
+        }
         if self.verification.is_starting() {
             let is_current = self.state.attachment.replaying.is_none()
                 && self.applying.is_restored()

@@ -181,7 +181,8 @@ impl Handshake {
     pub(super) fn known_revision(&self, state: &State) -> (Option<Revision>, bool) {
         if let Some(leadership) = state.leadership() {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
-            let may_rise = state.attachment.replaying.is_some() && versions::is_ahead_of_cluster(state);
+            let is_starting = state.attachment.replaying.is_some() || state.attachment.trial.is_pending();
+            let may_rise = is_starting && versions::is_ahead_of_cluster(state);
             return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
         }
         let committed = state.log.committed_configuration();

@@ -103,6 +103,9 @@ pub enum AdminRequest {
     /// Ask the other voters whether they could do without this node. If so, their own checks count it as stopped for this
     /// long. Answered within twice `election_timeout_max`.
     ReserveStop(Duration),
+    /// Commit this application version, if all members have declared it. See
+    /// [`manual_version_commit`](crate::Config::manual_version_commit).
+    CommitVersion(u32),
 }
 
 /// An action for the driver. Carry them out in order.

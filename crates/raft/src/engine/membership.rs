@@ -85,7 +85,10 @@ impl Membership {
         let current = state.configuration();
         let follows = next.version == current.version && next.instance == current.instance;
         let same_voters = next.voters == current.voters && !next.is_joint() && !current.is_joint();
-        if follows && same_voters && !current.is_format_1() && self.may_reconfigure(state) {
+        let version = next.application_version();
+        let is_supported =
+            version == current.application_version() || versions::supported(state) >= Some(version);
+        if follows && same_voters && is_supported && !current.is_format_1() && self.may_reconfigure(state) {
             append_configuration(state, next);
         }
     }

@@ -153,6 +153,23 @@ pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
     }
 }
 
+/// What replaces a command that must not be applied. One of a session closes that session, so that a retry fails.
+#[cfg(feature = "driver")]
+pub(crate) fn without_command(payload: &crate::entry::EntryPayload) -> Option<crate::entry::EntryPayload> {
+    use crate::entry::EntryPayload::{Blank, Command, Membership};
+    match payload {
+        Command(bytes) if is_stamped(bytes) => match Proposal::decode(bytes.clone()).ok()?.1 {
+            Proposal::Once { session, .. } | Proposal::CloseSession(session) => Some(Command(
+                [&bytes[..KIND_AT], &Proposal::CloseSession(session).encode()[KIND_AT..]].concat().into(),
+            )),
+            Proposal::Stamped(_) => Some(Blank),
+            _ => None,
+        },
+        Command(_) | Blank => Some(Blank),
+        Membership(_) => None,
+    }
+}
+
 const MAGIC: &[u8; 8] = b"\xff\xc1qr\x00\x9dE\x02";
 const KIND_AT: usize = MAGIC.len() + 16;
 const HEADER_BYTES_MAX: usize = KIND_AT + 33;

@@ -18,6 +18,7 @@ use self::log::LogView;
 pub(super) use self::messages::Flags;
 use self::outbox::Outbox;
 use super::replication::Leadership;
+use super::trial::Trial;
 use super::{EngineOutput, Event, Output, RoleKind};
 use crate::config::Config;
 use crate::entry::{Entry, EntryId, EntryPayload, Index, Term};
@@ -84,6 +85,14 @@ pub(super) struct Attachment {
     pub(super) has_snapshot_files: bool,
     pub(super) is_on_disk: bool,
     pub(super) has_digest: bool,
+    /// Whether the tags of digests tell the state's types apart.
+    pub(super) has_type_layout: bool,
+    pub(super) tries_migrations: bool,
+    pub(super) trial: Trial,
+    /// The state's application version at the trial. That of a restored backup can be ahead of the cluster's.
+    pub(super) state_version: u32,
+    /// This program, until the identity records that it has read the node's data.
+    pub(super) unrecorded_program: Option<u32>,
     /// Recognizes a bincode command. `None` if the state machine's commands are not `Typed`.
     pub(super) is_bincode: Option<fn(&[u8]) -> bool>,
     /// Whether an entry leaves the cache once it is applied and, on a leader, replicated to all peers.

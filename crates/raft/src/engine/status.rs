@@ -39,6 +39,8 @@ pub struct Status {
     /// Whether the node may hold serde values in bincode, in its log, snapshot or sessions. Their types must not change
     /// until this is false on all members.
     pub has_bincode_data: bool,
+    /// Whether the trial of this program's migration has failed, so that the cluster stays at its version.
+    pub has_failed_migration: bool,
     /// Whether the node can answer proposals and linearizable reads.
     pub availability: Availability,
     /// Whether its log is known to be corrupt, so that it would not open again.
@@ -59,8 +61,8 @@ pub enum Availability {
     Ready,
     /// The node knows no leader: an election is in progress, or no majority is reachable.
     NoLeader,
-    /// The node is replaying its log after a start or waits for its state to be compared, is far behind the leader, has not
-    /// applied a committed entry within `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back.
+    /// The node is replaying its log after a start, tries its migration or waits for its state to be compared, is far
+    /// behind the leader, has not applied a committed entry within `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back.
     /// Under a custom driver, a restarted follower learns its lag only from its first append or call.
     CatchingUp,
     /// The node was removed, or has not been added yet.

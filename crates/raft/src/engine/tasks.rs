@@ -32,6 +32,10 @@ pub(crate) enum Task {
     Heal(HealStep),
     /// Backs up a state that a majority contradicts. Only `Node` carries it out.
     KeepState,
+    /// Only `Node` gets it.
+    TryMigration,
+    /// Tells the state machine's task that this program is recorded as having read the node's data. Only `Node` gets it.
+    NoteDataRead,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,8 +91,13 @@ pub(crate) enum Completion {
     Garbage,
     /// The state has no encoding, for this reason.
     Failed(String),
-    /// The state's digest at this index.
-    Digest(Index, Option<u64>),
+    /// The state's digest at this index, with its tag.
+    Digest(Index, Option<(u32, u64)>),
+    /// The state's application version, or why the trial of its migration has failed.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    Tried(Result<u32, String>),
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    Report(Box<super::Event>),
     Damage(Damage),
 }
 

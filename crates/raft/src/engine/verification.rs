@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
+pub(super) use self::round::digest_tag;
 use self::round::{Digest, Round, Verdict};
 use self::startup::Startup;
 use super::applying::Applying;
@@ -264,8 +265,8 @@ impl Verification {
         state.dirty = true;
     }
 
-    pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<u64>) {
-        let digest = state.attachment.application_version.zip(digest).filter(|_| !state.is_quarantined());
+    pub(super) fn digest_computed(&mut self, state: &mut State, index: Index, digest: Option<Digest>) {
+        let digest = digest.filter(|_| !state.is_quarantined());
         self.answered = digest.map(|_| (index, false));
         if let Some((_, answer)) = self.requested.as_mut().filter(|(at, _)| *at == index) {
             *answer = Some(digest);

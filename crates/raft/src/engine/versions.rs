@@ -3,10 +3,11 @@
 use quorate_core::NodeId;
 
 use super::state::State;
+use super::trial::Trial;
 use crate::entry::Index;
 use crate::envelope::Hello;
 use crate::error::{AdminError, Misconfiguration};
-use crate::membership::{Configuration, Revision};
+use crate::membership::{Configuration, Report, Revision};
 
 /// The highest format that this node is ready to use, for its hellos.
 pub(super) fn ready_format(state: &State) -> u8 {
@@ -34,11 +35,16 @@ pub(super) fn leader_uses_format_1(state: &State) -> bool {
     }
 }
 
-/// The application version that this node reports. A program that cannot read the node's data must not raise the
+/// The application version that this node reports. A program that cannot read or migrate the node's data must not raise the
 /// cluster's, because that would also lock out the program that can.
 pub(super) fn declared(state: &State) -> u32 {
     let own = state.attachment.application_version.unwrap_or(0);
-    state.attachment.replaying.map_or(own, |_| own.min(state.configuration().application_version()))
+    let is_proven = state.attachment.replaying.is_none() && state.attachment.trial == Trial::Passed;
+    if is_proven || state.log.last() == 0 {
+        own
+    } else {
+        own.min(state.configuration().application_version())
+    }
 }
 
 /// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the cluster has.
@@ -75,14 +81,10 @@ pub(super) fn is_ahead_of_cluster(state: &State) -> bool {
     }
 }
 
-/// On a leader: the next configuration, if all members have just reported more than the cluster has.
-pub(super) fn raised_configuration(state: &State) -> Option<Configuration> {
-    let current = state.configuration();
-    if !is_ahead_of_cluster(state) || current.is_joint() {
-        return None;
-    }
+/// On a leader: the lowest version among the members, if all have just reported theirs.
+pub(super) fn supported(state: &State) -> Option<u32> {
     let mut application = declared(state);
-    for node in current.members.keys().filter(|node| **node != state.node()) {
+    for node in state.configuration().members.keys().filter(|node| **node != state.node()) {
         // An older report may come from a process that has since been rolled back.
         let (at, profile) = state.contacts.get(*node)?.profile?;
         if state.now.since(at) > state.config.election_timeout_max {
@@ -90,17 +92,52 @@ pub(super) fn raised_configuration(state: &State) -> Option<Configuration> {
         }
         application = application.min(profile.application);
     }
+    Some(application)
+}
+
+/// On a leader: the next configuration, if all members have just reported more than the cluster has.
+pub(super) fn raised_configuration(state: &State) -> Option<Configuration> {
+    let current = state.configuration();
+    if !is_ahead_of_cluster(state) || current.is_joint() {
+        return None;
+    }
+    let allowed = if state.config.manual_version_commit { state.attachment.state_version } else { u32::MAX };
+    let application = supported(state)?.min(allowed);
     let since = match current.revision {
         Some(revision) if revision.application >= application => return None,
         Some(revision) => revision.since,
         None => state.log.last() + 1,
     };
-    let mut next = Configuration { revision: Some(Revision { since, application }), ..current.clone() };
+    let next = with_revision(current, Revision { since, application });
+    (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
+}
+
+/// For an operator's commit: the next configuration, or a member that is not ready for it.
+pub(super) fn requested_configuration(
+    state: &State,
+    report: &Report,
+    version: u32,
+) -> Result<Configuration, NodeId> {
+    let current = &report.configuration;
+    let is_ready = |node: &NodeId| match *node == state.node() {
+        true => declared(state) >= version,
+        false => {
+            report.replicas.get(node).is_some_and(|it| it.lag.is_some() && it.application >= Some(version))
+        }
+    };
+    match (current.members.keys().find(|node| !is_ready(node)), current.revision) {
+        (None, Some(revision)) => Ok(with_revision(current, Revision { application: version, ..revision })),
+        (node, _) => Err(node.copied().unwrap_or(state.node())),
+    }
+}
+
+fn with_revision(current: &Configuration, revision: Revision) -> Configuration {
+    let mut next = Configuration { revision: Some(revision), ..current.clone() };
     if next.changes.is_empty() && !next.predecessors.is_empty() {
         // Without a token, this would look like a recovered cluster that has never had a leader.
         next.changes.push(0);
     }
-    (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
+    next
 }
 
 /// Fails if the newest configuration needs a newer application version than this node has.

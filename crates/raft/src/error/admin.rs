@@ -109,6 +109,18 @@ pub enum AdminError {
     /// The cluster needs this node, or may need it.
     #[error("not safe to stop: {0}")]
     UnsafeToStop(String),
+    /// A member has not declared the application version that was to be committed.
+    #[error(
+        "not done: node {node} has not declared application version {version}; check that it is running the new program, \
+         is healthy and has format 2.1"
+    )]
+    #[non_exhaustive]
+    VersionNotDeclared {
+        /// The member.
+        node: NodeId,
+        /// The version.
+        version: u32,
+    },
 }
 
 impl AdminError {

@@ -44,6 +44,13 @@ pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, 
     Ok((result?, records))
 }
 
+/// Runs `work` without keeping the events that it emits.
+pub fn without_events<R>(work: impl FnOnce() -> R) -> R {
+    let (emitted, result) = (EMITTED.take(), work());
+    EMITTED.set(emitted);
+    result
+}
+
 /// The next event to read: its log index, and how many events of that index precede it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Cursor {

@@ -144,6 +144,22 @@ impl<S: StateMachine> Node<S> {
         taken.unwrap_or(Err(AdminError::TimedOut)).map(|_| self.status().snapshot)
     }
 
+    /// Commits a new application version under [`manual_version_commit`](crate::Config::manual_version_commit), after which no
+    /// member can go back to an older program. Call it on any member. That member first tries its migration again.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the version may still be committed.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::VersionNotDeclared`] names a member that is down, runs an older program or has failed its trial. Repeating
+    /// the call is safe.
+    #[doc(alias("finalize upgrade"))]
+    pub async fn commit_version(&self, version: u32) -> Result<(), AdminError> {
+        self.admin(AdminRequest::CommitVersion(version)).await.map(drop)
+    }
+
     /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is earlier. Call
     /// it on any member, after correcting clocks that had moved the time into the future.
     ///

@@ -31,8 +31,8 @@ impl<S: StateMachine> Handle for Node<S> {
         self.0.driver.events(Node::events(self).into())
     }
 
-    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log and no
-    /// [dispute](Status::is_disputed). It sends no message, so a partition is noticed after an election timeout,
+    /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log, no
+    /// [dispute](Status::is_disputed) and no [failed migration](Status::has_failed_migration). It sends no message, so a partition is noticed after an election timeout,
     /// and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     ///
     /// With an [autopilot](crate::seed::Autopilot), a process that starts or returns without a vote first waits until it has
@@ -56,6 +56,12 @@ impl<S: StateMachine> Handle for Node<S> {
                  if they need a snapshot, they cannot decide, so back up both sides, remove the wrong one and those \
                  voters in one change, and add them again with empty directories",
             ));
+        }
+        if status.has_failed_migration {
+            return Err(Unhealthy::new(format!(
+                "the trial of this program's migration failed ({}); go back to the older program, or fix `migrate`",
+                self.0.findings.lock().migration_failure
+            )));
         }
         if let Some(doubt) = self
             .doubt()
@@ -84,7 +90,7 @@ impl<S: StateMachine> Handle for Node<S> {
             }
             Availability::NoLeader => "no leader is known; check that a majority is reachable",
             Availability::CatchingUp => {
-                "this node is catching up with the log, or waits for a comparison of its state or for its vote on a new disk"
+                "this node is catching up with the log, tries its migration, or waits for a comparison of its state or for its vote on a new disk"
             }
             Availability::NotMember => "this node is not a member; add it with a membership change",
         }))

@@ -7,8 +7,11 @@ use quorate_core::NodeId;
 
 use super::file::NewFile;
 use super::{RecoveryError, new_cluster};
+use crate::driver::{StopReason, guarded};
+use crate::engine::Applier;
 use crate::entry::EntryId;
 use crate::identity::{Identity, Instance};
+use crate::state_machine::StateMachine;
 use crate::storage::streams::import;
 use crate::storage::{Snapshot, SnapshotFiles, SnapshotMeta, Storage, Write};
 use crate::wire::configuration::put_instances;
@@ -106,6 +109,25 @@ impl Backup {
             }
             _ => Err(RecoveryError::InvalidBackup("this release does not know its format")),
         }
+    }
+
+    /// Checks a new program against real data, in a test. It restores the state into `machine`, migrates it to that
+    /// program's version, and takes it through a snapshot. Returns the result, for assertions of your own.
+    ///
+    /// A backup has no commands, so test those with `quorate-harness`. Give an on-disk state machine a new database.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the [`Schema`](crate::Schema) does not declare
+    /// as removed, even a lenient one.
+    #[doc(alias("dry run", "upgrade test"))]
+    pub fn check<S: StateMachine>(&self, machine: S) -> Result<S, RecoveryError> {
+        guarded(|| Applier::new(machine)?.rehearse_upgrade(self.last.index, &self.data)).map_err(|reason| {
+            match reason {
+                StopReason::StateMachine(cause) => RecoveryError::Incompatible(cause),
+                reason => RecoveryError::Incompatible(reason.to_string()),
+            }
+        })
     }
 
     /// Fills an empty storage, making `node` the only voter of a new cluster.

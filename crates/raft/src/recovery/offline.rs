@@ -7,10 +7,11 @@ use std::path::Path;
 use quorate_core::{BootId, ClusterId, NodeId};
 
 use super::backup::MAGIC;
+pub use super::skip::skip;
 use super::stream::Chunks;
 pub use super::stream::restore_file;
 use super::{Backup, RecoveryError, configuration};
-use crate::engine::{ApplyError, Checkpoint};
+use crate::engine::{ApplyError, Checkpoint, recorded_poison};
 use crate::entry::{EntryId, Index, Term};
 use crate::error::Misconfiguration;
 use crate::identity::{Identity, Instance};
@@ -45,6 +46,8 @@ pub struct Replica {
     pub store_tag: u64,
     /// The corruption in a part of the snapshot. A database that covers the snapshot does without it.
     pub snapshot_damage: Option<String>,
+    /// The first and the last entry that may have caused the panic at which the node has stopped.
+    pub poison: Option<(Index, Index)>,
     has_snapshot_data: bool,
     configuration: Configuration,
     recovered: Recovered,
@@ -56,7 +59,9 @@ impl Replica {
         let recovered = storage.recover()?;
         let configuration = recovered.latest_membership().map(configuration).transpose()?.unwrap_or_default();
         let (has_snapshot_data, snapshot_damage) = read_snapshot(&mut storage, &recovered, verify)?;
-        let files = storage.snapshot_files().map(|files| files.list()).transpose()?.unwrap_or_default();
+        let files = storage.snapshot_files();
+        let poison = files.as_deref().and_then(|files| recorded_poison(files).ok()?);
+        let files = files.map(|files| files.list()).transpose()?.unwrap_or_default();
 
         let (node, identity) = (owner(&recovered), Identity::read(&recovered.hard_state).unwrap_or_default());
         let sets = [&configuration.voters, &configuration.outgoing];
@@ -89,6 +94,7 @@ impl Replica {
             store_tag: tag.unwrap_or(0),
             has_snapshot_data: has_snapshot_data && snapshot_damage.is_none(),
             snapshot_damage,
+            poison,
             configuration,
             recovered,
         })

@@ -1,3 +1,4 @@
+use std::cell::Cell;
 use std::time::{Duration, SystemTime};
 
 use crate::entry::Index;
@@ -62,6 +63,11 @@ impl ApplyContext {
     pub fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.elapsed_nanos)
     }
+}
+
+thread_local! {
+    /// The index of the command that this thread is applying, if the state machine notes it. It outlasts a panic.
+    pub(crate) static APPLYING: Cell<Index> = const { Cell::new(0) };
 }
 
 pub(crate) fn nanos(duration: Duration) -> u64 {

@@ -2,6 +2,7 @@ use std::io;
 use std::ops::{Deref, RangeInclusive};
 
 use bytes::{Buf, Bytes};
+use quorate_core::Schema;
 
 use super::{ApplyContext, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine};
 use crate::engine::Checkpoint;
@@ -95,6 +96,17 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         Ok(())
     }
 
+    /// As [`StateMachine::try_migrate`], for example in a transaction that is then aborted. The default tries nothing.
+    fn try_migrate(&self, versions: RangeInclusive<u32>, context: &ApplyContext) -> io::Result<()> {
+        let _ = (versions, context);
+        Ok(())
+    }
+
+    /// As [`StateMachine::schema`].
+    fn schema(&self) -> Schema {
+        Schema::lenient()
+    }
+
     /// As [`StateMachine::state_digest`]. It is also called at the start, so keep a running hash of a large state.
     fn state_digest(&self) -> io::Result<Option<u64>> {
         Ok(None)
@@ -184,6 +196,18 @@ impl<T: DiskStateMachine> StateMachine for OnDisk<T> {
 
     fn required_version(command: &T::Command) -> u32 {
         T::required_version(command)
+    }
+
+    fn try_migrate(
+        &self,
+        versions: RangeInclusive<u32>,
+        context: &ApplyContext,
+    ) -> Option<Result<(), String>> {
+        Some(self.0.try_migrate(versions, context).map_err(|error| error.to_string()))
+    }
+
+    fn schema(&self) -> Schema {
+        self.0.schema()
     }
 
     fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = T::Command, Response = T::Response>> {

@@ -2,11 +2,13 @@ use std::ops::RangeInclusive;
 use std::{io, panic, thread};
 
 use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{ApplyContext, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, Unencodable};
+use super::{APPLYING, ApplyContext, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, Unencodable};
 use crate::typed::{self, Typed};
 
 /// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions, time and divergence
@@ -19,23 +21,26 @@ use crate::typed::{self, Typed};
 /// keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
 ///
 /// ```
-/// use quorate_raft::{ApplyContext, SerdeStateMachine};
+/// use quorate_raft::{ApplyContext, Schema, SerdeStateMachine};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Default, Serialize, Deserialize)]
-/// struct Counter(u64);
+/// struct Counter {
+///     total: u64,
+/// }
 ///
 /// impl SerdeStateMachine for Counter {
 ///     type Command = u64;
 ///     type Response = u64;
+///     const SCHEMA: Schema = Schema::strict();
 ///
 ///     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
-///         self.0 = self.0.saturating_add(amount);
-///         self.0
+///         self.total = self.total.saturating_add(amount);
+///         self.total
 ///     }
 /// }
 ///
-/// assert_eq!(Counter(1).apply(2, &ApplyContext::default()), 3);
+/// assert_eq!(Counter { total: 1 }.apply(2, &ApplyContext::default()), 3);
 /// ```
 #[doc(alias("simple state machine", "FSM"))]
 pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -47,7 +52,11 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
     /// Applies a committed command. It must be deterministic, so take the time from `context`.
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Self::Response;
 
-    /// The version of this program's commands and state. Raise it with each new command and each change of `apply`.
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::strict`], so that the node stops
+    /// instead of losing them. The default drops them, and emits [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    const SCHEMA: Schema = Schema::lenient();
+
+    /// The version of this program's commands and state. Raise it with each change of the types or of `apply`.
     /// The cluster commits the lowest of its members' versions, which `apply` reads from its context.
     const APPLICATION_VERSION: u32 = 0;
 
@@ -66,6 +75,8 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
 
     /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same log
     /// entry, so it must be deterministic. A new cluster rises from version 0.
+    ///
+    /// A node first tries it on a copy, so it must have no effect outside the state.
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
         let _ = (versions, context);
     }
@@ -81,7 +92,10 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn apply_with(&mut self, batch: Vec<Self::Command>, context: &[ApplyContext]) -> Vec<T::Response> {
-        let apply = |(Typed(command), context)| SerdeStateMachine::apply(self, command, context);
+        let apply = |(Typed(command), context): (Self::Command, &ApplyContext)| {
+            APPLYING.set(context.index);
+            SerdeStateMachine::apply(self, command, context)
+        };
         batch.into_iter().zip(context).map(apply).collect()
     }
 
@@ -102,6 +116,26 @@ impl<T: SerdeStateMachine> StateMachine for T {
         *self = at_any_depth(|codec| codec.decode_stored(&snapshot))
             .map_err(|error| RestoreError(typed::explain(&error, &snapshot)))?;
         Ok(())
+    }
+
+    fn restore_noting(
+        &mut self,
+        snapshot: &mut dyn io::Read,
+        dropped: &mut Dropped,
+    ) -> Result<(), RestoreError> {
+        let mut bytes = Vec::new();
+        snapshot.read_to_end(&mut bytes)?;
+        let decode = |codec: SelfDescribing| {
+            let mut found = dropped.clone();
+            codec.decode_noting(&bytes, &mut found).map(|state| (state, found))
+        };
+        (*self, *dropped) =
+            at_any_depth(decode).map_err(|error| RestoreError(typed::explain(&error, &bytes)))?;
+        Ok(())
+    }
+
+    fn schema(&self) -> Schema {
+        T::SCHEMA
     }
 
     fn uses_time(&self) -> bool {
@@ -130,6 +164,29 @@ impl<T: SerdeStateMachine> StateMachine for T {
 
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
         SerdeStateMachine::migrate(self, versions, context);
+    }
+
+    fn try_migrate(
+        &self,
+        versions: RangeInclusive<u32>,
+        context: &ApplyContext,
+    ) -> Option<Result<(), String>> {
+        let copy = |codec: SelfDescribing, state: &T| codec.decode::<T>(&codec.encode(state)?);
+        let tried = at_any_depth(|codec| {
+            let mut state = match copy(codec, self) {
+                Err(too_deep @ CodecError::TooDeep { .. }) => return Err(too_deep),
+                // The migration may be the fix for a state that has no encoding.
+                Err(_) => return Ok(()),
+                Ok(state) => state,
+            };
+            SerdeStateMachine::migrate(&mut state, versions.clone(), context);
+            copy(codec, &state).map(drop)
+        });
+        Some(tried.map_err(|error| format!("the migrated state cannot be stored: {}", typed::cause(&error))))
+    }
+
+    fn type_layout(&self) -> Option<u64> {
+        at_any_depth(|codec| codec.layout(Some(self))).ok()
     }
 
     fn state_digest(&self) -> Option<u64> {

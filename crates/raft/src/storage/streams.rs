@@ -15,7 +15,7 @@ use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId};
 
 pub use self::files::SnapshotFiles;
-pub(crate) use self::files::{Manifest, SESSIONS_PREFIX};
+pub(crate) use self::files::{Manifest, POISON_FILE, SESSIONS_PREFIX};
 pub(crate) use self::io::Pace;
 pub use self::io::SnapshotReader;
 use self::io::{PartWriter, Parts};
@@ -115,6 +115,11 @@ impl Snapshots {
         view.writer.serialized().is_some() && self.files_for(view).is_none()
     }
 
+    #[cfg(feature = "driver")]
+    pub(crate) fn files(&self) -> Option<&dyn SnapshotFiles> {
+        self.files.as_ref().map(|files| &*files.store)
+    }
+
     fn files_for(&self, view: &SnapshotView) -> Option<&Arc<Files>> {
         let is_small = view.writer.serialized().is_some_and(|bytes| bytes.len() <= self.part_bytes);
         self.files.as_ref().filter(|_| view.format_2 && !is_small)
@@ -159,7 +164,9 @@ impl Snapshots {
             }
             (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
             (Task::Remove, Some(files)) => remove(files),
-            (Task::Heal(_) | Task::KeepState, _) | (_, None) => Ok(None),
+            (Task::Heal(_) | Task::KeepState | Task::TryMigration | Task::NoteDataRead, _) | (_, None) => {
+                Ok(None)
+            }
         }
     }
 

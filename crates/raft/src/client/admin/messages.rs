@@ -27,6 +27,7 @@ pub(in crate::client) enum AdminRequest {
     ReserveStop {
         millis: u64,
     },
+    CommitVersion(u32),
 }
 
 impl AdminRequest {
@@ -125,6 +126,8 @@ pub(in crate::client) struct Health {
     pub(in crate::client) applied: u64,
     #[serde(default)]
     pub(in crate::client) fault_tolerance: Option<usize>,
+    #[serde(default)]
+    pub(in crate::client) dropped_fields: Vec<String>,
 }
 
 pub(in crate::client) fn encode(message: &impl Serialize) -> Result<Bytes, Failure> {

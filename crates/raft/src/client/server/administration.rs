@@ -53,6 +53,7 @@ impl Administration {
             }
             AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
+            AdminRequest::CommitVersion(version) => encode(&node.commit_version(version).await?),
             AdminRequest::Health => health(node),
             AdminRequest::ReserveStop { millis } => {
                 let permit = (caller.access < Access::Administer).then(|| self.stop_checks.try_acquire());
@@ -79,6 +80,7 @@ fn health<S: StateMachine>(node: &Node<S>) -> Result<Bytes, Failure> {
         term: status.term,
         applied: status.applied,
         fault_tolerance: status.fault_tolerance,
+        dropped_fields: node.dropped_fields(),
     })
 }
 

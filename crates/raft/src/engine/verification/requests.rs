@@ -2,7 +2,7 @@
 
 use quorate_core::NodeId;
 
-use super::round::Verdict;
+use super::round::{Verdict, is_unexplained};
 use super::startup::Startup;
 use super::{Verification, is_enforced};
 use crate::engine::ReadLevel;
@@ -35,7 +35,7 @@ impl Verification {
     pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
         if let (Startup::Computing(index, agreed), Some((_, Some(own)))) = (self.startup, self.requested) {
             // Another application version may explain a difference, but only a rebuild is sure to be right.
-            let is_contradicted = own.is_some_and(|own| own.1 != agreed.1);
+            let is_contradicted = own.is_some_and(|own| is_unexplained(state, own, agreed));
             self.answered = own.map(|_| (index, is_contradicted));
             (self.is_unconfirmed, state.is_unmatched) = (own.is_none(), false);
             self.startup = if own.is_some() { Startup::Done } else { Startup::CatchingUp };

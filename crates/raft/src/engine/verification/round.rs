@@ -10,8 +10,18 @@ use crate::engine::state::State;
 use crate::entry::{Index, Term};
 use crate::envelope::Comparison;
 
-/// An application version and a digest. Equal states of different versions may have different digests.
+/// A [tag](digest_tag) and a digest. Equal states may have different digests under different tags.
 pub(crate) type Digest = (u32, u64);
+
+/// The application version or, for a serde state, 24 bits of a hash of its types and 8 bits of that version.
+pub(crate) fn digest_tag(version: u32, type_layout: Option<u64>) -> u32 {
+    type_layout.map_or(version, |layout| (layout as u32) << 8 | version & 0xFF)
+}
+
+/// Whether two digests differ although the states have the same types, as far as that is known.
+pub(super) fn is_unexplained(state: &State, one: Digest, other: Digest) -> bool {
+    one.1 != other.1 && (!state.attachment.has_type_layout || one.0 >> 8 == other.0 >> 8)
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Round {
@@ -69,7 +79,9 @@ impl Round {
     pub(super) fn is_unmatched(&self, state: &State, node: NodeId) -> bool {
         let Some(Some(own)) = self.digests.get(&node) else { return false };
         self.digests().count() > 1
-            && self.digests().all(|(from, other)| from == node || (other.0 != own.0 && other.1 != own.1))
+            && self
+                .digests()
+                .all(|(from, other)| from == node || (other.0 != own.0 && is_unexplained(state, other, *own)))
             && self.agreed(state).is_none()
     }
 

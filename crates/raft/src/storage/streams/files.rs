@@ -12,8 +12,8 @@ use crate::storage::StorageError;
 use crate::wire::WireError;
 use crate::wire::reader::{Reader, ReaderExt};
 
-/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, and the
-/// idle sessions of an on-disk state machine.
+/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, the
+/// idle sessions of an on-disk state machine, and the entry at which `apply` has panicked.
 ///
 /// Calls come from several threads, but never at once for the same name. A name has at most 72 characters from
 /// `a-z`, `0-9`, `-` and `.`.
@@ -29,6 +29,13 @@ pub trait SnapshotFiles: Send + Sync + 'static {
 
     /// The names of all files.
     fn list(&self) -> Result<Vec<String>, StorageError>;
+
+    /// Stores a backup of the snapshot at `index`, from which a field is being dropped, where an operator can get it. Returns its
+    /// name once it is durable. It is not one of the [listed](Self::list) files. The default keeps nothing.
+    fn keep_backup(&self, index: Index, backup: &[u8]) -> Result<Option<String>, StorageError> {
+        let _ = (index, backup);
+        Ok(None)
+    }
 }
 
 /// The parts of a snapshot, from its start.
@@ -139,7 +146,7 @@ pub(super) fn garbage(
 ) -> Result<Vec<String>, StorageError> {
     let (manifests, mut garbage): (Vec<_>, Vec<_>) = names
         .into_iter()
-        .filter(|name| !name.starts_with(SESSIONS_PREFIX))
+        .filter(|name| !name.starts_with(SESSIONS_PREFIX) && name != POISON_FILE)
         .partition(|name| name.starts_with("m-"));
     let is_old = |name: &String| {
         name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()) < Some(floor)
@@ -169,6 +176,8 @@ fn manifest_name(last: EntryId) -> String {
 const VERSION: u8 = 1;
 /// Starts the name of an on-disk state machine's session table, which belongs to the applier.
 pub(crate) const SESSIONS_PREFIX: &str = "s-";
+/// The record of a panic, which also belongs to the applier.
+pub(crate) const POISON_FILE: &str = "poison";
 
 #[cfg(test)]
 mod tests {

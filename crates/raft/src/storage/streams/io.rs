@@ -52,6 +52,18 @@ impl Drop for Parts {
 }
 
 impl SnapshotReader {
+    #[cfg(feature = "driver")]
+    pub(crate) fn duplicate(&self) -> Self {
+        let parts = self.parts.as_ref().map(|parts| Parts::new(&parts.files, parts.manifest.clone()));
+        Self {
+            meta: self.meta.clone(),
+            parts,
+            offset: self.offset,
+            buffer: self.buffer.clone(),
+            failure: None,
+        }
+    }
+
     pub(crate) fn finish(self) -> Result<(), StorageError> {
         self.failure.map_or(Ok(()), Err)
     }

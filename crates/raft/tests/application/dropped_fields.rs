@@ -1,0 +1,256 @@
+//! Changes of the state's types: none loses data silently, and the allowed ones raise no alarm.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::recovery::{Backup, RecoveryError};
+use quorate_raft::{
+    ApplyContext, Config, Event, Handle, Node, Schema, SerdeStateMachine, StartError, StateMachine,
+};
+use quorate_wal::{Disk, File, Open};
+use serde::{Deserialize, Serialize};
+
+use super::{drain, pass};
+use crate::driver::cluster::soon;
+use crate::group::Group;
+
+type Map = BTreeMap<String, u64>;
+
+/// Defines a state that counts its commands by key.
+macro_rules! program {
+    ($name:ident $fields:tt, $entries:expr $(, { $($items:tt)* })?) => {
+        #[derive(Default, Debug, Serialize, Deserialize)]
+        #[serde(default)]
+        struct $name $fields
+        program!(@impl $name, $entries $(, { $($items)* })?);
+    };
+    (@impl $name:ident, $entries:expr $(, { $($items:tt)* })?) => {
+        impl SerdeStateMachine for $name {
+            type Command = String;
+            type Response = usize;
+
+            fn apply(&mut self, key: String, _: &ApplyContext) -> usize {
+                let entries: fn(&mut Self) -> &mut Map = $entries;
+                *entries(self).entry(key).or_default() += 1;
+                entries(self).len()
+            }
+
+            $($($items)*)?
+        }
+    };
+}
+
+#[derive(Default, Debug, Serialize, Deserialize)]
+enum Mode {
+    #[default]
+    Normal,
+}
+
+program!(Named { entries: Map }, |it| &mut it.entries);
+program!(Strict { entries: Map }, |it| &mut it.entries, {
+    const SCHEMA: Schema = Schema::strict();
+});
+program!(Renamed { items: Map }, |it| &mut it.items);
+
+/// Each node has 50 keys in a snapshot.
+async fn filled<S: StateMachine<Command: From<String>> + Default>(tune: fn(&mut Config)) -> Group<S> {
+    let group = Group::new(tune, |_| S::default()).await;
+    group[1].propose_batch((0..50).map(|key| key.to_string())).await;
+    for node in group.nodes.values() {
+        node.snapshot().await.unwrap();
+    }
+    group
+}
+
+async fn deploy<T: StateMachine + Default>(
+    group: &mut Group<impl StateMachine>,
+    id: u64,
+) -> Result<Node<T>, StartError> {
+    if group.nodes.contains_key(&id) {
+        group.stop(id).await;
+    }
+    group.launch(id, T::default(), |_| {}).await
+}
+
+/// Has a canary write a snapshot of its own, and stops it.
+async fn try_out<T: StateMachine<Command: From<String>> + Default>(group: &mut Group<impl StateMachine>) {
+    let canary = deploy::<T>(group, 3).await.unwrap();
+    canary.propose("0".to_owned()).await.unwrap();
+    canary.snapshot().await.unwrap();
+    canary.shutdown().await;
+}
+
+#[track_caller]
+fn assert_refused<S: StateMachine>(started: Result<Node<S>, StartError>, words: &str) {
+    let error = started.unwrap_err().to_string();
+    assert!(error.contains(words), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newtype_gains_a_field_only_with_the_marker() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Newtype(Map);
+    program!(@impl Newtype, |it| &mut it.0);
+    program!(
+        Marked { #[serde(rename = "(newtype)")] entries: Map, #[serde(skip_serializing_if = "Option::is_none")] writes: Option<u64> },
+        |it| &mut it.entries
+    );
+    let mut group = filled::<Newtype>(|_| {}).await;
+    assert_refused(deploy::<Named>(&mut group, 3).await, "the stored value is a map");
+    try_out::<Marked>(&mut group).await;
+    assert_eq!(
+        deploy::<Newtype>(&mut group, 3).await.unwrap().read(|it| (it.0.len(), it.0["0"])).await,
+        Ok((50, 2))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_field_is_reported_and_its_snapshot_is_kept_as_a_backup() {
+    let mut group = filled::<Named>(|config| config.snapshot_part_bytes = 100).await;
+    let index = group[3].status().snapshot.index;
+    let canary = deploy::<Renamed>(&mut group, 3).await.unwrap();
+    assert_eq!(canary.dropped_fields(), ["entries"]);
+    canary.shutdown().await;
+    // Later drops, in both directions, do not displace the first backup.
+    for _ in 0..6 {
+        try_out::<Renamed>(&mut group).await;
+        try_out::<Named>(&mut group).await;
+    }
+    let disk = &group.disks[&3];
+    assert_eq!(disk.list().unwrap().iter().filter(|name| name.starts_with("raft-dropped-")).count(), 8);
+    let file = disk.open(&format!("raft-dropped-0-{index}.backup"), Open::Existing).unwrap();
+    let mut bytes = vec![0; file.len().unwrap() as usize];
+    assert_eq!(file.read_at(&mut bytes, 0).unwrap(), bytes.len());
+    assert_eq!(Backup::from_bytes(bytes).unwrap().check(Named::default()).unwrap().entries.len(), 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_program_drops_only_declared_fields() {
+    program!(Undeclared { items: Map }, |it| &mut it.items, {
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(Declared { items: Map }, |it| &mut it.items, {
+        const SCHEMA: Schema = Schema::strict().removed(&["entries"]);
+    });
+    let mut group = filled::<Strict>(|_| {}).await;
+    assert_refused(deploy::<Undeclared>(&mut group, 3).await, "lacks the stored field `entries`");
+    let backup = group[1].backup().await.unwrap();
+    assert!(
+        matches!(backup.check(Renamed::default()), Err(RecoveryError::Incompatible(why)) if why.contains("`entries`"))
+    );
+    backup.check(Declared::default()).unwrap();
+    assert!(deploy::<Declared>(&mut group, 3).await.unwrap().dropped_fields().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_program_rolls_back_a_versioned_addition_but_no_rename() {
+    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries, {
+        const APPLICATION_VERSION: u32 = 1;
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(Unversioned { entries: Map, mode: Mode }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(
+        Aliased {
+            #[serde(alias = "entries")]
+            items: Map
+        },
+        |it| &mut it.items,
+        {
+            const APPLICATION_VERSION: u32 = 1;
+        }
+    );
+    let mut group = filled::<Strict>(|_| {}).await;
+    try_out::<Added>(&mut group).await;
+    try_out::<Strict>(&mut group).await;
+    try_out::<Aliased>(&mut group).await;
+    assert_refused(deploy::<Strict>(&mut group, 3).await, "`items`");
+
+    let mut group = filled::<Strict>(|_| {}).await;
+    try_out::<Unversioned>(&mut group).await;
+    assert_refused(deploy::<Strict>(&mut group, 3).await, "`mode`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_of_a_logged_command_is_not_dropped_silently() {
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Add {
+        amount: u64,
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Increase {
+        by: u64,
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(bound = "")]
+    struct Sink<C, const IS_STRICT: bool>(std::marker::PhantomData<fn(C)>);
+    impl<C: Serialize + serde::de::DeserializeOwned + Send + 'static, const IS_STRICT: bool> SerdeStateMachine
+        for Sink<C, IS_STRICT>
+    {
+        type Command = C;
+        type Response = ();
+        const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+        fn apply(&mut self, _: C, _: &ApplyContext) {}
+    }
+    let mut group = Group::new(|_| {}, |_| Sink::<Add, false>::default()).await;
+    group[3].propose(Add { amount: 5 }).await.unwrap();
+    let reason =
+        soon(deploy::<Sink<Increase, true>>(&mut group, 3).await.unwrap().stopped()).await.to_string();
+    assert!(reason.contains("entry") && reason.contains("`amount`"), "{reason}");
+    let lenient = deploy::<Sink<Increase, false>>(&mut group, 3).await.unwrap();
+    let mut events = lenient.events();
+    group[1].propose(Add { amount: 5 }).await.unwrap();
+    pass(2).await;
+    let reports = drain(&mut events).into_iter().filter(|event| matches!(event, Event::FieldsDropped { .. }));
+    assert_eq!((reports.count(), lenient.dropped_fields()), (1, vec!["amount".to_owned()]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn allowed_changes_raise_no_alarm() {
+    async fn upgrade<Old, New>()
+    where
+        Old: StateMachine<Command: From<String>> + Default,
+        New: StateMachine<Command: From<String>> + Default,
+    {
+        for tune in [|_: &mut Config| {}, |config: &mut Config| config.quarantine = true] {
+            let (mut group, mut upgraded) = (filled::<Old>(tune).await, Vec::new());
+            let mut events = Vec::from_iter(group.nodes.values().map(Node::events));
+            for id in [3, 1, 2] {
+                group.stop(id).await;
+                // Two programs must also get along without the third node.
+                pass(8).await;
+                assert!(upgraded.iter().all(|node: &Node<New>| node.health().is_ok()));
+                let node = deploy::<New>(&mut group, id).await.unwrap();
+                events.push(node.events());
+                node.propose("key".to_owned()).await.unwrap();
+                pass(8).await;
+                upgraded.push(node);
+            }
+            let is_alarm =
+                |event: &Event| matches!(event, Event::Diverged { .. } | Event::Quarantined { .. });
+            assert_eq!(events.iter_mut().flat_map(drain).find(is_alarm), None);
+        }
+    }
+    program!(Wrapped { entries: Option<Map> }, |it| it.entries.get_or_insert_default());
+    program!(WithMode { entries: Map, mode: Mode }, |it| &mut it.entries);
+    program!(
+        Flat {
+            #[serde(flatten)]
+            inner: Named
+        },
+        |it| &mut it.inner.entries
+    );
+    program!(
+        FlatWithMode {
+            #[serde(flatten)]
+            inner: WithMode
+        },
+        |it| &mut it.inner.entries
+    );
+    upgrade::<Named, Wrapped>().await;
+    upgrade::<Named, WithMode>().await;
+    upgrade::<WithMode, Named>().await;
+    upgrade::<Flat, FlatWithMode>().await;
+}
