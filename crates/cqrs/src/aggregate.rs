@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::BoxError;
+use crate::{BoxError, Schema};
 
 /// An entity whose state is the result of its events, and which decides on new events for a command.
 ///
@@ -39,7 +39,7 @@ pub trait Aggregate: Default + Send + 'static {
 /// shape in [`upcast`](Self::upcast). A new variant or a field with a serde default needs no new version.
 ///
 /// ```
-/// use quorate_cqrs::{BoxError, Event};
+/// use quorate_cqrs::{BoxError, Event, Schema};
 /// use serde_json::{Value, json};
 ///
 /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -49,6 +49,7 @@ pub trait Aggregate: Default + Send + 'static {
 ///
 /// impl Event for Paid {
 ///     const VERSION: u32 = 2;
+///     const SCHEMA: Schema = Schema::strict();
 ///
 ///     fn upcast(_version: u32, event: Value) -> Result<Value, BoxError> {
 ///         Ok(json!({ "cents": event["euros"].as_u64().ok_or("`euros` is missing")? * 100 }))
@@ -58,6 +59,10 @@ pub trait Aggregate: Default + Send + 'static {
 pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The schema version of new events. Reading an event with a higher version fails, so upgrade readers first.
     const VERSION: u32 = 1;
+
+    /// What happens to an event that, after any upcast, has fields that this type lacks. A strict schema makes reading it fail,
+    /// so upgrade readers before writers add a field. The default is lenient, and logs a warning.
+    const SCHEMA: Schema = Schema::lenient();
 
     /// Converts an event from `version` to `version + 1`. It is called once for each step up to
     /// [`VERSION`](Self::VERSION). By default, the event is unchanged.

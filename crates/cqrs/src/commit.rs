@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_core::Outcome;
+use quorate_core::schema::Dropped;
+use quorate_messaging::internal::decode_json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -291,12 +293,15 @@ impl Commit {
                 format!("it has schema version {stored}, but this build reads up to {}", E::VERSION).into()
             );
         }
-        if stored == E::VERSION {
-            return Ok(serde_json::from_str(json.get())?);
-        }
-        let old = serde_json::from_str(json.get())?;
-        let current = (stored..E::VERSION).try_fold(old, |event, version| E::upcast(version, event))?;
-        Ok(serde_json::from_value(current)?)
+        let mut dropped = Dropped::new(E::SCHEMA);
+        let event = if stored == E::VERSION {
+            decode_json(json.get().as_bytes(), &mut dropped)?
+        } else {
+            let old = serde_json::from_str(json.get())?;
+            let current = (stored..E::VERSION).try_fold(old, |event, version| E::upcast(version, event))?;
+            decode_json(&serde_json::to_vec(&current)?, &mut dropped)?
+        };
+        Ok(dropped.enforce::<E>().map(|()| event)?)
     }
 }
 

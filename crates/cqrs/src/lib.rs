@@ -26,7 +26,7 @@ pub use aggregate::{Aggregate, Event};
 pub use commit::{Checkpoint, Commit, StreamId};
 pub use error::{BoxError, CommandError, Error};
 pub use projection::{MemoryView, Projection, Projector};
-pub use quorate_core::Outcome;
+pub use quorate_core::{Outcome, Schema};
 pub use quorate_driver::Handle;
 pub use relay::Relay;
 pub use repository::{CommandOptions, Repository, Versioned};

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use quorate_core::{Backoff, Jitter, Rng};
-use serde::de::DeserializeOwned;
+use quorate_core::schema::Dropped;
+use quorate_core::{Backoff, Jitter, Rng, Schema};
+use quorate_messaging::internal::decode_json;
+use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -100,13 +102,18 @@ impl<A: Aggregate> Repository<A> {
     /// the events since then. A short interval makes loads cheaper and costs more writes.
     ///
     /// Change `schema_version` whenever the state's fields or [`Aggregate::apply`] change. A snapshot is only a cache:
-    /// it is ignored if it has another schema version or cannot be read. A failure to save one is logged as a warning.
+    /// it is ignored if it has another schema version, cannot be read, or has a field that `A` lacks.
+    /// A failure to save one is logged as a warning.
     #[must_use]
     pub fn with_snapshots(self, interval: u64, schema_version: u32) -> Self
     where
         A: Serialize + DeserializeOwned,
     {
-        let decode = |json: &str| serde_json::from_str(json);
+        let decode = |json: &str| {
+            let mut dropped = Dropped::new(Schema::strict());
+            let state = decode_json(json.as_bytes(), &mut dropped)?;
+            dropped.enforce::<A>().map(|()| state).map_err(serde_json::Error::custom)
+        };
         Self { snapshots: Some(Snapshots { interval, schema_version, encode: to_raw_value, decode }), ..self }
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use proptest::prelude::*;
 use quorate_cqrs::store::{Backend, Memory};
-use quorate_cqrs::{BoxError, Commit, Error, Event, EventStore, Repository};
+use quorate_cqrs::{BoxError, Commit, Error, Event, EventStore, Repository, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -151,4 +151,49 @@ proptest! {
             prop_assert_eq!((again.version(), again.stream()), (commit.version(), commit.stream()));
         }
     }
+}
+
+#[tokio::test]
+async fn a_strict_event_is_not_read_without_a_stored_field() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Renamed<const IS_STRICT: bool> {
+        amount: Option<i64>,
+    }
+    impl<const IS_STRICT: bool> Event for Renamed<IS_STRICT> {
+        const VERSION: u32 = 4;
+        const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+    }
+    let commit = EventStore::memory().append(&stream("a"), 0, &[Moved { cents: 7 }]).await.unwrap();
+    assert!(commit.events::<Renamed<true>>().unwrap_err().to_string().contains("`cents`"));
+    assert_eq!(commit.events::<Renamed<false>>().unwrap()[0].amount, None);
+}
+
+#[tokio::test]
+async fn a_snapshot_with_a_renamed_field_is_ignored() {
+    macro_rules! total {
+        ($name:ident, $field:ident) => {
+            #[derive(Default, Serialize, Deserialize)]
+            #[serde(default)]
+            struct $name {
+                $field: i64,
+            }
+            impl quorate_cqrs::Aggregate for $name {
+                const NAME: &str = "total";
+                type Command = ();
+                type Event = Moved;
+                type Error = BoxError;
+                fn decide(&self, (): &()) -> Result<Vec<Moved>, BoxError> {
+                    Ok(vec![Moved { cents: 7 }])
+                }
+                fn apply(&mut self, moved: &Moved) {
+                    self.$field += moved.cents;
+                }
+            }
+        };
+    }
+    total!(Old, cents);
+    total!(New, amount);
+    let store = EventStore::memory();
+    assert!(Repository::<Old>::new(&store).with_snapshots(1, 1).execute("a", ()).await.is_ok());
+    assert_eq!(Repository::<New>::new(&store).with_snapshots(1, 1).load("a").await.unwrap().state.amount, 7);
 }

@@ -1,4 +1,6 @@
 use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 use quorate_transport::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,18 +32,36 @@ pub struct Entry {
 wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease });
 
 impl Entry {
-    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`].
+    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`], and applies `schema` to stored fields that `T`
+    /// lacks. Writing the value back would lose them.
     ///
     /// # Errors
     ///
-    /// [`Error::Codec`] if it is not such a value, or does not fit the type.
+    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that a strict schema does not let go.
+    pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
+        self.decode_with(|value| SelfDescribing::new().decode_checked(value, schema))
+    }
+
+    /// Like [`decode_checked`](Self::decode_checked) with a lenient schema, for a type that cannot be encoded. So it does not
+    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Codec`] if it is not a typed value, or does not fit the type.
     pub fn decode<T: DeserializeOwned>(&self) -> Result<T, Error> {
+        self.decode_with(|value| {
+            let mut dropped = Dropped::default();
+            let (value, _) = SelfDescribing::new().decode_once(value, &mut dropped)?;
+            dropped.enforce::<T>().map(|()| value).map_err(CodecError::Decode)
+        })
+    }
+
+    fn decode_with<T>(&self, decode: impl FnOnce(&[u8]) -> Result<T, CodecError>) -> Result<T, Error> {
         let key = self.key.escape_ascii();
         if !SelfDescribing::has_prefix(&self.value) {
             return Err(Error::Codec(format!("the value of \"{key}\" is raw bytes, not a typed value")));
         }
-        let decoded = SelfDescribing::new().decode(&self.value);
-        decoded.map_err(|error| {
+        decode(&self.value).map_err(|error| {
             Error::Codec(format!("the value of \"{key}\" does not fit this type: {}", cause(error)))
         })
     }

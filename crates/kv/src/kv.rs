@@ -14,7 +14,8 @@ use crate::member::Services;
 use crate::message::{Command, Query, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 use crate::txn::{Compare, TxnResult};
 use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Schema, Store, Txn, Usage,
+    Watch,
 };
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
@@ -71,7 +72,16 @@ impl Kv {
         }
     }
 
-    /// Reads and [decodes](Entry::decode) a typed value.
+    /// Reads a typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    pub async fn get_checked<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        schema: Schema,
+    ) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode_checked(schema)).transpose()
+    }
+
+    /// Reads and [decodes](Entry::decode) a typed value. Unlike [`get_checked`](Self::get_checked), it cannot refuse to drop a field.
     pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         self.get(key).await?.map(|entry| entry.decode()).transpose()
     }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::broker::{Lease, Session, Settlement};
 use crate::error::{Error, Result};
-use crate::{Group, Message, Outcome, Payload, handover};
+use crate::{Group, Message, Outcome, Payload, Schema, handover};
 
 /// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue.
 ///
@@ -40,6 +40,13 @@ impl<T: Payload> Consumer<T> {
         self
     }
 
+    /// Sets what happens to a message with fields that `T` lacks. A strict schema moves it to the dead-letter queue, from which
+    /// it can be replayed. The default is lenient, and logs a warning.
+    pub fn schema(mut self, schema: Schema) -> Self {
+        self.group.schema = schema;
+        self
+    }
+
     /// Waits for the next delivery. It is cancel safe: the fetch continues in the next call. Drop a consumer that you
     /// stop polling, because that fetch can still lease a batch.
     ///
@@ -62,7 +69,7 @@ impl<T: Payload> Consumer<T> {
             }
             match (self.buffer.pop_front(), self.session.clone()) {
                 (Some(held), _) if held.is_expired() => {}
-                (Some(mut held), _) => match held.decode() {
+                (Some(mut held), _) => match held.decode(self.group.schema) {
                     Ok(message) => return Poll::Ready(Ok(Delivery { message, held })),
                     Err(rejection) => {
                         self.rejecting = Some(async move { held.settle(rejection).await }.boxed())
@@ -184,10 +191,10 @@ impl Held {
     }
 
     /// The typed message, or the settlement for one that does not decode.
-    pub(crate) fn decode<T: Payload>(&self) -> Result<Message<T>, Settlement> {
+    pub(crate) fn decode<T: Payload>(&self, schema: Schema) -> Result<Message<T>, Settlement> {
         self.lease
             .message
-            .decode()
+            .decode_checked(schema)
             .map_err(|error| Settlement::DeadLetter(format!("cannot decode the body: {error}")))
     }
 

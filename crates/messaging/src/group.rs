@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::broker::{Resolution, Session};
 use crate::error::Result;
-use crate::{Broker, Consumer, DeadLetter, GroupConfig, Message, Payload, Stats, Topic, Worker, telemetry};
+use crate::{
+    Broker, Consumer, DeadLetter, GroupConfig, Message, Payload, Schema, Stats, Topic, Worker, telemetry,
+};
 
 /// A durable consumer group: a position in a [`Topic`], shared by any number of consumers. Clones are cheap.
 ///
@@ -17,16 +19,17 @@ pub struct Group<T> {
     name: Arc<str>,
     /// Whether the next call creates the group if it is missing.
     lazy: Arc<AtomicBool>,
+    pub(crate) schema: Schema,
 }
 
 impl<T: Payload> Group<T> {
     pub(crate) fn new(topic: Topic<T>, name: &str) -> Self {
-        Self { topic, name: name.into(), lazy: Arc::default() }
+        Self { topic, name: name.into(), lazy: Arc::default(), schema: Schema::lenient() }
     }
 
     /// A group that its first use creates, unless it exists by then.
     pub(crate) fn lazy(topic: Topic<T>, name: &str) -> Self {
-        Self { topic, name: name.into(), lazy: Arc::new(true.into()) }
+        Self { lazy: Arc::new(true.into()), ..Self::new(topic, name) }
     }
 
     pub(crate) async fn join(self) -> Result<Arc<dyn Session>> {
@@ -142,6 +145,11 @@ impl<T: Payload> Group<T> {
 
 impl<T> Clone for Group<T> {
     fn clone(&self) -> Self {
-        Self { topic: self.topic.clone(), name: Arc::clone(&self.name), lazy: Arc::clone(&self.lazy) }
+        Self {
+            topic: self.topic.clone(),
+            name: Arc::clone(&self.name),
+            lazy: Arc::clone(&self.lazy),
+            ..*self
+        }
     }
 }

@@ -1,6 +1,7 @@
-//! The rules that `quorate-postgres` shares with the brokers here. Any release may change them.
+//! The rules that `quorate-postgres` and `quorate-cqrs` share with this crate. Any release may change them.
 
 use crate::error::Result;
+pub use crate::json::decode_json;
 use crate::stored::{StoredGroup, StoredTopic};
 use crate::{DeadLetter, Error, GroupConfig, TopicConfig, error, subject};
 

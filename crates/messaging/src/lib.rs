@@ -37,6 +37,7 @@ mod group;
 mod handover;
 #[cfg(feature = "jetstream")]
 mod jetstream;
+mod json;
 mod message;
 mod queue;
 mod stored;
@@ -56,7 +57,7 @@ pub use group::Group;
 pub use jetstream::JetStream;
 pub use message::{Message, Payload, Raw};
 pub use queue::Queue;
-pub use quorate_core::Outcome;
+pub use quorate_core::{Outcome, Schema};
 pub use quorate_driver::Handle;
 pub use topic::Topic;
 pub use worker::{Failure, Worker};

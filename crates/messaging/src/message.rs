@@ -2,10 +2,13 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{BoxError, Error, Result, ensure};
+use crate::json::decode_json;
 use crate::subject::check_subject;
 
 /// A body with its routing data. The ID, key and headers may hold any text, and arrive unchanged.
@@ -110,7 +113,11 @@ impl Message {
     /// # Errors
     /// Those of [`Payload::decode`].
     pub fn decode<T: Payload>(&self) -> Result<Message<T>, BoxError> {
-        T::decode(&self.body).map(|body| self.clone().with_body(body))
+        self.decode_checked(Schema::lenient())
+    }
+
+    pub(crate) fn decode_checked<T: Payload>(&self, schema: Schema) -> Result<Message<T>, BoxError> {
+        T::decode_checked(&self.body, schema).map(|body| self.clone().with_body(body))
     }
 
     /// Checks the message against the rules of its fields and a topic's size limit. Brokers call it in `publish`.
@@ -139,6 +146,13 @@ pub trait Payload: Sized + Send + 'static {
 
     /// Converts bytes to a value. On an error, the consumer moves the message to the dead-letter queue.
     fn decode(bytes: &Bytes) -> Result<Self, BoxError>;
+
+    /// Like [`decode`](Self::decode), but applies `schema` to fields that the type lacks. Consumers call this method, whose default
+    /// ignores the schema.
+    fn decode_checked(bytes: &Bytes, schema: Schema) -> Result<Self, BoxError> {
+        let _ = schema;
+        Self::decode(bytes)
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
@@ -148,6 +162,12 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
 
     fn decode(bytes: &Bytes) -> Result<Self, BoxError> {
         Ok(serde_json::from_slice(bytes)?)
+    }
+
+    fn decode_checked(bytes: &Bytes, schema: Schema) -> Result<Self, BoxError> {
+        let mut dropped = Dropped::new(schema);
+        let value = decode_json(bytes, &mut dropped)?;
+        Ok(dropped.enforce::<T>().map(|()| value)?)
     }
 }
 

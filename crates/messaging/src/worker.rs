@@ -17,7 +17,7 @@ use crate::consumer::Held;
 use crate::error::{BoxError, Error, Result};
 use crate::handle::{RunningWorker, WorkerEvent, WorkerStatus};
 use crate::settings::{OutOfRange, in_range};
-use crate::{Group, Message, Payload, telemetry};
+use crate::{Group, Message, Payload, Schema, telemetry};
 
 /// Runs a handler for each of a group's messages, each in its own task.
 ///
@@ -63,6 +63,12 @@ impl<T: Payload> Worker<T> {
     /// The most handlers that run at once: 1 to 1 million. Default: 1.
     pub fn concurrency(self, concurrency: usize) -> Self {
         Self { concurrency, ..self }
+    }
+
+    /// As [`Consumer::schema`](crate::Consumer::schema).
+    pub fn schema(mut self, schema: Schema) -> Self {
+        self.group.schema = schema;
+        self
     }
 
     /// How long a handler may run before it is cancelled and counts as failed: above zero. Default: 15 minutes.
@@ -263,11 +269,12 @@ where
     }
 
     async fn handle(&self, held: &mut Held) -> Settlement {
-        let message = match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode())) {
-            Ok(Ok(message)) => message,
-            Ok(Err(rejection)) => return rejection,
-            Err(panic) => return Failure::permanent(describe_panic("decoder", &*panic)).0,
-        };
+        let message =
+            match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode(self.worker.group.schema))) {
+                Ok(Ok(message)) => message,
+                Ok(Err(rejection)) => return rejection,
+                Err(panic) => return Failure::permanent(describe_panic("decoder", &*panic)).0,
+            };
         let handling = AssertUnwindSafe(async { (self.handler)(message).await }).catch_unwind();
         let mut cancelled = self.cancelled.clone();
         tokio::select! {

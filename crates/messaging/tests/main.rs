@@ -17,6 +17,7 @@ mod metrics;
 mod model;
 #[cfg(feature = "wal")]
 mod salvage;
+mod schema;
 #[cfg(feature = "jetstream")]
 mod servers;
 mod worker;

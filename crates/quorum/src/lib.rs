@@ -67,7 +67,7 @@ pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias = "consistency level")]
 pub use level::Level;
-pub use quorate_core::{Checkable, ClusterId, NodeId};
+pub use quorate_core::{Checkable, ClusterId, NodeId, Schema};
 #[cfg(feature = "driver")]
 pub use quorate_driver::Handle;
 pub use quorate_storage as storage;

@@ -7,6 +7,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use quorate_core::Schema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -22,6 +23,7 @@ use crate::Context;
 ///
 /// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with defaults,
 /// reorder fields and gain variants. A value that does not decode from its own encoding is rejected before it is written.
+/// Writing back a value whose stored fields `T` lacks would lose them, so set a strict [`schema`](Self::schema).
 ///
 /// # Values in bincode
 ///
@@ -44,7 +46,7 @@ use crate::Context;
 ///     age: u8,
 /// }
 ///
-/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>();
+/// let profiles = store.last_writer(PROFILES)?.typed::<Profile>().schema(quorate_quorum::Schema::strict());
 /// profiles.put("alice", &Profile { age: 30 }).await?;
 /// assert_eq!(profiles.get("alice").await?, Some(Profile { age: 30 }));
 /// # Ok(()) }
@@ -52,6 +54,7 @@ use crate::Context;
 #[doc(alias("serde", "bincode"))]
 pub struct Typed<H, T> {
     handle: H,
+    schema: Schema,
     value: PhantomData<fn(T) -> T>,
 }
 
@@ -62,7 +65,7 @@ macro_rules! typed {
             /// Returns a handle that reads and writes values of type `T`.
             #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
             pub fn typed<T: Serialize + DeserializeOwned>(self) -> Typed<Self, T> {
-                Typed { handle: self, value: PhantomData }
+                Typed { handle: self, schema: Schema::lenient(), value: PhantomData }
             }
         }
 
@@ -74,7 +77,7 @@ macro_rules! typed {
                 limit: usize,
             ) -> Result<Page<$value>, StoreError> {
                 let Page { entries, next } = self.handle.scan(from, limit).await?;
-                let entries = entries.into_iter().map(|(key, value)| match $decode(value) {
+                let entries = entries.into_iter().map(|(key, value)| match $decode(value, self.schema) {
                     Ok(value) => Ok((key, value)),
                     Err(error) => Err(at_key(&key, error)),
                 });
@@ -82,6 +85,15 @@ macro_rules! typed {
             }
         }
     };
+}
+
+impl<H, T> Typed<H, T> {
+    /// Sets what a read does with stored fields that `T` lacks. A strict schema fails it with [`StoreError::Codec`]. The default
+    /// is lenient, and logs a warning.
+    #[must_use]
+    pub fn schema(self, schema: Schema) -> Self {
+        Self { schema, ..self }
+    }
 }
 
 typed!(Causal, (Vec<T>, Context), decode_siblings);
@@ -92,7 +104,7 @@ typed!(Consensus, T, decode);
 impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
     /// Returns the key's values and the context for replacing them.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<(Vec<T>, Context), StoreError> {
-        decode_siblings(self.handle.get(key).await?)
+        decode_siblings(self.handle.get(key).await?, self.schema)
     }
 
     /// Writes a value that replaces the versions in `context`.
@@ -115,7 +127,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
 impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
     /// Returns the key's value, if any.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.get(key).await?.map(decode).transpose()
+        self.handle.get(key).await?.map(|value| decode(value, self.schema)).transpose()
     }
 
     /// Writes a value.
@@ -133,7 +145,7 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
 impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
     /// Returns the register's value, if any.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.read(key).await?.map(decode).transpose()
+        self.handle.read(key).await?.map(|value| decode(value, self.schema)).transpose()
     }
 
     /// Writes a value.
@@ -151,7 +163,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
 impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
     /// Returns the register's value, if any.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<T>, StoreError> {
-        self.handle.get(key).await?.map(decode).transpose()
+        self.handle.get(key).await?.map(|value| decode(value, self.schema)).transpose()
     }
 
     /// Sets the value unconditionally.
@@ -169,7 +181,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
     ///
     /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with `expected`, so
     /// its encoding and the order of a `HashMap` do not matter. If only those differ, the call takes another round. A
-    /// value that is not a `T` equals nothing.
+    /// value that is not a `T`, or that a strict [`schema`](Self::schema) refuses, equals nothing.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,
@@ -184,7 +196,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
             let handle = Consensus(self.handle.0.remaining(started));
             let changed = handle.compare_and_set(key.clone(), stored, new.clone()).await?;
             let is_expected = |(bytes, expected): (Bytes, &T)| {
-                decode::<T>(bytes).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
+                decode::<T>(bytes, self.schema).is_ok_and(|found| CODEC.equal(&found, expected) == Ok(true))
             };
             if changed.applied || !changed.value.clone().zip(expected).is_some_and(is_expected) {
                 return Ok(changed.applied);
@@ -196,7 +208,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
 
 impl<H: Clone, T> Clone for Typed<H, T> {
     fn clone(&self) -> Self {
-        Self { handle: self.handle.clone(), value: PhantomData }
+        Self { handle: self.handle.clone(), ..*self }
     }
 }
 
@@ -206,6 +218,12 @@ impl<H: fmt::Debug, T> fmt::Debug for Typed<H, T> {
     }
 }
 
-fn decode_siblings<T: DeserializeOwned>(siblings: Siblings) -> Result<(Vec<T>, Context), StoreError> {
-    Ok((siblings.values.into_iter().map(decode).collect::<Result<_, _>>()?, siblings.context))
+fn decode_siblings<T: Serialize + DeserializeOwned>(
+    siblings: Siblings,
+    schema: Schema,
+) -> Result<(Vec<T>, Context), StoreError> {
+    Ok((
+        siblings.values.into_iter().map(|value| decode(value, schema)).collect::<Result<_, _>>()?,
+        siblings.context,
+    ))
 }

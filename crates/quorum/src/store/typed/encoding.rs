@@ -1,6 +1,7 @@
 //! Chooses between the two encodings of a typed value.
 
 use bytes::Bytes;
+use quorate_core::Schema;
 use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,8 +69,8 @@ fn checked<T: DeserializeOwned>(codec: &impl Codec, bytes: Bytes) -> Result<Byte
     codec.decode::<T>(&bytes).map(|_| bytes)
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: Bytes) -> Result<T, StoreError> {
-    CODEC.decode_stored(&bytes).map_err(failed)
+pub(super) fn decode<T: Serialize + DeserializeOwned>(bytes: Bytes, schema: Schema) -> Result<T, StoreError> {
+    CODEC.decode_checked(&bytes, schema).map_err(failed)
 }
 
 fn failed(error: CodecError) -> StoreError {

@@ -120,7 +120,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
         if !old.has_bincode() {
             return Ok(false);
         }
-        let new = convert::<T>(writer, &old)?;
+        let new = self.convert(writer, &old)?;
         Ok(self.handle.compare_and_set(key, Some(old), Some(new)).await?.applied)
     }
 }
@@ -130,7 +130,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Register, T> {
         if !old.has_bincode() {
             return Ok(false);
         }
-        self.handle.write(key, convert::<T>(writer, &old)?).await.map(|()| true)
+        self.handle.write(key, self.convert(writer, &old)?).await.map(|()| true)
     }
 }
 
@@ -139,7 +139,7 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
         if !old.has_bincode() {
             return Ok(false);
         }
-        self.handle.put(key, convert::<T>(writer, &old)?).await.map(|()| true)
+        self.handle.put(key, self.convert(writer, &old)?).await.map(|()| true)
     }
 }
 
@@ -150,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
             return Ok(false);
         }
         let mut new: Vec<_> =
-            old.values.iter().map(|old| convert::<T>(writer, old)).collect::<Result<_, _>>()?;
+            old.values.iter().map(|old| self.convert(writer, old)).collect::<Result<_, _>>()?;
         // The last write replaces the old siblings, so a failure loses none.
         while let Some(value) = new.pop() {
             let context = if new.is_empty() { &old.context } else { &Context::default() };
@@ -160,9 +160,11 @@ impl<T: Serialize + DeserializeOwned> Typed<Causal, T> {
     }
 }
 
-fn convert<T: Serialize + DeserializeOwned>(writer: &Writer, old: &Bytes) -> Result<Bytes, StoreError> {
-    let new = writer.encode(&decode::<T>(old.clone())?)?;
-    if SelfDescribing::has_prefix(&new) { Ok(new) } else { Err(StoreError::Codec(ONLY_BINCODE.into())) }
+impl<H, T: Serialize + DeserializeOwned> Typed<H, T> {
+    fn convert(&self, writer: &Writer, old: &Bytes) -> Result<Bytes, StoreError> {
+        let new = writer.encode(&decode::<T>(old.clone(), self.schema)?)?;
+        if SelfDescribing::has_prefix(&new) { Ok(new) } else { Err(StoreError::Codec(ONLY_BINCODE.into())) }
+    }
 }
 
 const NOT_SWITCHED: &str = "this keyspace is still written in bincode; upgrade and start all members, and check \

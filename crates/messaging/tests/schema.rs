@@ -1,0 +1,41 @@
+//! Messages with fields that the consumer's type lacks.
+
+use proptest::prelude::*;
+use quorate_messaging::{Bytes, Embedded, GroupConfig, Payload, Schema};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::{SECOND, jobs};
+
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
+#[serde(tag = "kind")]
+enum Job {
+    Mail {
+        #[serde(alias = "address")]
+        to: String,
+    },
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_worker_dead_letters_a_message_instead_of_dropping_its_field() {
+    let broker = Embedded::memory();
+    let (raw, typed) = (
+        jobs::<Value>(&broker, GroupConfig::default()).await,
+        jobs::<Job>(&broker, GroupConfig::default()).await,
+    );
+    raw.send(json!({ "kind": "Mail", "to": "a", "copy": "b" })).await.unwrap();
+    raw.send(json!({ "kind": "Mail", "address": "a", "copy": null, "old": 1 })).await.unwrap();
+    let worker = typed.worker().schema(Schema::strict().removed(&["old"]));
+    worker.run(tokio::time::sleep(SECOND), |_| async { Ok(()) }).await.unwrap();
+    assert_eq!(typed.group().replay_all().await.unwrap(), 1);
+    assert_eq!(typed.consumer().receive().await.unwrap().body, Job::Mail { to: "a".into() });
+}
+
+proptest! {
+    #[test]
+    fn exactly_an_unknown_field_with_data_is_refused(to: String, name in "[b-j]{1,3}", number in -1..2) {
+        let body = Bytes::from(json!({ "kind": "Mail", "to": to, &name: { "to": number } }).to_string());
+        let error = Job::decode_checked(&body, Schema::strict()).err().map(|error| error.to_string());
+        prop_assert_eq!(error.map(|error| error.contains(&format!("field `{name}`;"))), (number != 0).then_some(true));
+    }
+}
