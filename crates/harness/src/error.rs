@@ -16,7 +16,7 @@ pub enum Error {
     /// A `QUORATE_*` variable is invalid. Nothing has run.
     #[error(transparent)]
     Environment(#[from] SeedsError),
-    /// Over half of the runs could not be checked for linearizability.
+    /// Over half of the runs had no successful call.
     #[error("{runs} of {seeds} runs checked nothing; in the first, {reason}")]
     #[non_exhaustive]
     Inconclusive {

@@ -10,7 +10,7 @@ use quorate_sim::seeds::{Seeds, Summary};
 use crate::error::Error;
 use crate::machine::Machine;
 use crate::plan::Size;
-use crate::release::{Application, Release, Releases};
+use crate::release::{Application, Release, Releases, Tolerance};
 use crate::run::node_config;
 use crate::search::Search;
 use crate::service::{Frontend, Service};
@@ -45,6 +45,8 @@ impl<S: Machine> Harness<S> {
             invariants: Vec::new(),
             service: None,
             configure: Box::new(|_| {}),
+            same_command: Box::new(PartialEq::eq),
+            tolerance: Tolerance::default(),
         };
         let size = Size { nodes: 3, calls: 30 };
         Self { application, upgrade: None, seeds: 0..200, size, requires_replay: false, unsupported: Ok(()) }
@@ -73,9 +75,41 @@ impl<S: Machine> Harness<S> {
         mut self,
         start: impl Fn(&Node<S>, &Boot) -> V + Send + Sync + 'static,
     ) -> Self {
-        self.application.service = Some(Box::new(move |node, boot| {
-            Arc::new(Frontend { node: node.clone(), service: start(node, boot) })
-        }));
+        self.application.service =
+            Some(Box::new(move |node, boot, handlers| Frontend::start(node, start(node, boot), handlers)));
+        self
+    }
+
+    /// For a [`Service`] that changes a command before it proposes it, for example to add a request ID: says whether the command
+    /// in the log is the one that a client has sent. The default compares them with `==`.
+    ///
+    /// A serde command is inside [`Typed`](quorate_raft::state_machine::Typed): `.same_command(|sent, logged| sent.0.action ==
+    /// logged.0.action)`.
+    pub fn same_command(
+        mut self,
+        is_same: impl Fn(&S::Command, &S::Command) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.application.same_command = Box::new(is_same);
+        self
+    }
+
+    /// Ignores the order of the lists in responses and answers, for example of keys from a `HashMap`.
+    pub fn ignore_order(mut self) -> Self {
+        self.application.tolerance.order = true;
+        self
+    }
+
+    /// Lets a repeated command, or one that has failed as not done, change the state in ways that no client sees, for example
+    /// by being counted. Otherwise the replicas must end as if it had not been applied.
+    pub fn allow_repeats(mut self) -> Self {
+        self.application.tolerance.repeats = true;
+        self
+    }
+
+    /// Lets the handlers of a [`Service`] wait without a limit, for example for a lock. Otherwise each must return, and each
+    /// member must give definite answers, soon after the faults have ended.
+    pub fn allow_waiting(mut self) -> Self {
+        self.application.tolerance.waiting = true;
         self
     }
 
@@ -86,6 +120,7 @@ impl<S: Machine> Harness<S> {
     }
 
     /// Restarts the nodes on a second version during each run, one at a time, while clients of both versions call them.
+    /// Some runs first upgrade a part of the nodes and roll them back.
     ///
     /// `new` supplies that version's state, generators, invariants, service and node settings. The seeds and sizes are
     /// those of `self`.

@@ -10,6 +10,7 @@ use quorate_sim::Violation;
 use tokio::time::Instant;
 
 use crate::machine::{CallKind, State, Value};
+use crate::report::text::short;
 use crate::service::ServiceError;
 
 /// Shared by the scenario and the nodes' tasks.
@@ -28,8 +29,8 @@ pub(crate) struct Journal {
     pub(crate) violation: Option<Violation>,
     /// The index of the call that no order explains.
     pub(crate) blamed: Option<usize>,
-    /// What a replica is applying now, for the report of a panic.
-    pub(crate) applying: Option<String>,
+    /// What each running handler of the service is doing, by its start.
+    pub(crate) handlers: BTreeMap<Moment, String>,
     /// Why the history could not be checked.
     pub(crate) inconclusive: Option<String>,
 }
@@ -83,10 +84,6 @@ pub(crate) enum Action {
     Migration(RangeInclusive<u32>),
 }
 
-impl Moment {
-    pub(crate) const END: Self = Self { time: Time::MAX, sequence: u64::MAX };
-}
-
 impl SharedJournal {
     /// A panic in the user's code may poison the lock, and the report still needs the journal.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Journal> {
@@ -116,6 +113,18 @@ impl Journal {
 }
 
 impl Entry {
+    pub(crate) fn command(&self) -> Option<&Value> {
+        match &self.action {
+            Action::Command { command, .. } => Some(command),
+            Action::Migration(_) => None,
+        }
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        let what = self.command().map_or("the migration".to_owned(), |command| short(&command.text));
+        format!("{what} at index {}", self.context.index())
+    }
+
     pub(crate) fn response(&self) -> Option<&Value> {
         match &self.action {
             Action::Command { response, .. } => Some(response),

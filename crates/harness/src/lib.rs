@@ -11,13 +11,16 @@ mod history;
 mod journal;
 mod machine;
 pub mod manual;
+mod panics;
 mod plan;
 mod release;
+mod replay;
 mod replicas;
 mod report;
 mod run;
 mod search;
 mod service;
+mod upgrade;
 
 pub use error::Error;
 pub use harness::Harness;

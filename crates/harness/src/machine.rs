@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_raft::client::{self, Queryable};
 use quorate_raft::state_machine::Command;
 use quorate_raft::{ApplyContext, StateMachine};
@@ -12,7 +13,8 @@ use quorate_transport::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::report::text::sorted;
+use crate::panics::While;
+use crate::report::text::{short, sorted};
 
 /// A state machine that the harness can test. It is implemented for each type that meets the bounds.
 ///
@@ -55,14 +57,19 @@ pub(crate) enum CallKind {
 pub(crate) trait State: Debug + Send + Sync {
     fn copy(&self) -> Box<dyn State>;
     fn equals(&self, other: &dyn State) -> bool;
-    fn digest(&self) -> u64;
-    fn run_command(&mut self, command: &Bytes, context: ApplyContext) -> Result<Value, String>;
-    fn run_query(&self, query: &Bytes) -> Result<Value, String>;
+    fn version(&self) -> u32;
+    /// Returns one response for each command.
+    fn run_batch(&mut self, commands: &[(&Value, ApplyContext)]) -> Result<Vec<Value>, String>;
+    fn run_query(&self, query: &Value) -> Result<Value, String>;
     fn run_migration(&mut self, versions: RangeInclusive<u32>, context: ApplyContext);
     /// Replaces this state with a snapshot of `other`.
-    fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<(), String>;
+    fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<Dropped, String>;
     fn snapshot_bytes(&self) -> Result<Bytes, String>;
     fn as_any(&self) -> &dyn Any;
+
+    fn run_command(&mut self, command: &Value, context: ApplyContext) -> Result<Value, String> {
+        Ok(self.run_batch(&[(command, context)])?.swap_remove(0))
+    }
 }
 
 impl Value {
@@ -91,25 +98,50 @@ impl<S: Machine> State for S {
         other.as_any().downcast_ref() == Some(self)
     }
 
-    fn digest(&self) -> u64 {
-        self.state_digest().unwrap_or_default()
+    fn version(&self) -> u32 {
+        self.application_version()
     }
 
-    fn run_command(&mut self, command: &Bytes, context: ApplyContext) -> Result<Value, String> {
-        let responses = self.apply_with(vec![decode_command(command)?], &[context]);
-        Value::of(responses.first().ok_or("apply returned no response")?)
+    fn run_batch(&mut self, commands: &[(&Value, ApplyContext)]) -> Result<Vec<Value>, String> {
+        let _while = While(|| {
+            let what =
+                Vec::from_iter(commands.iter().map(|(command, context)| {
+                    format!("{} at index {}", short(&command.text), context.index())
+                }));
+            format!("the model applies {}", what.join(", and in the same batch "))
+        });
+        let batch =
+            commands.iter().map(|(command, _)| decode_command(&command.bytes)).collect::<Result<_, _>>()?;
+        let responses = self.apply_with(batch, &Vec::from_iter(commands.iter().map(|(_, context)| *context)));
+        match responses.len() == commands.len() {
+            true => responses.iter().map(Value::of).collect(),
+            false => {
+                Err(format!("apply returned {} responses for {} commands", responses.len(), commands.len()))
+            }
+        }
     }
 
-    fn run_query(&self, query: &Bytes) -> Result<Value, String> {
-        Value::of(&self.query(decode(query)?))
+    fn run_query(&self, query: &Value) -> Result<Value, String> {
+        let _while = While(|| format!("the model answers the query {}", short(&query.text)));
+        Value::of(&self.query(decode(&query.bytes)?))
     }
 
     fn run_migration(&mut self, versions: RangeInclusive<u32>, context: ApplyContext) {
+        let _while = While(|| {
+            format!(
+                "the model applies the migration to version {} at index {}",
+                context.application_version(),
+                context.index()
+            )
+        });
         self.migrate(versions, &context);
     }
 
-    fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<(), String> {
-        self.restore_from(&mut &other.snapshot_bytes()?[..]).map_err(|error| error.to_string())
+    fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<Dropped, String> {
+        let mut dropped = Dropped::new(self.schema());
+        self.restore_noting(&mut &other.snapshot_bytes()?[..], &mut dropped)
+            .map_err(|error| error.to_string())?;
+        Ok(dropped)
     }
 
     fn snapshot_bytes(&self) -> Result<Bytes, String> {

@@ -14,6 +14,7 @@ pub(crate) struct Plan {
     pub(crate) size: Size,
     pub(crate) latency: Range<Duration>,
     pub(crate) snapshot_after_entries: u64,
+    pub(crate) handlers_outlast_callers: bool,
     /// In order of time.
     pub(crate) steps: Vec<Step>,
 }
@@ -26,7 +27,7 @@ pub(crate) struct Size {
 
 #[derive(Clone)]
 pub(crate) struct Step {
-    /// The time since the cluster formed.
+    /// The time since the cluster formed, without the idle periods.
     pub(crate) at: Duration,
     /// A position in the member list, which outlasts replacements.
     pub(crate) slot: usize,
@@ -35,8 +36,24 @@ pub(crate) struct Step {
 
 #[derive(Clone)]
 pub(crate) enum StepKind {
-    Call { client: usize, release: usize, kind: CallKind, input: Value },
-    Fault { fault: Fault, aims_at_leader: bool, lasting: Duration },
+    Call {
+        client: usize,
+        release: usize,
+        kind: CallKind,
+        input: Value,
+    },
+    Fault {
+        fault: Fault,
+        aims_at_leader: bool,
+        lasting: Duration,
+    },
+    /// The earlier steps end, and then all clocks jump ahead.
+    Idle(Duration),
+    /// Attempts to get an answer from a member's service after the recovery, for each version.
+    Probe {
+        kind: CallKind,
+        inputs: Vec<Vec<Value>>,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,6 +77,7 @@ pub(crate) enum Fault {
     /// Adds a node, and then removes this one.
     GrowAndShrink,
     Upgrade,
+    Rollback,
 }
 
 impl Plan {
@@ -81,7 +99,9 @@ impl Plan {
             at += rng.duration(Duration::ZERO..gap_max);
             let release =
                 usize::from(upgrade_from.is_some_and(|first| number > first) && rng.chance(750_000));
-            let ((kind, input), client) = (releases.0[release].generate(&mut inputs)?, rng.index(CLIENTS));
+            let is_query = releases.0[release].has_queries() && inputs.chance(400_000);
+            let kind = if is_query { CallKind::Query } else { CallKind::Command };
+            let (input, client) = (releases.0[release].generate(kind, &mut inputs)?, rng.index(CLIENTS));
             let slot = rng.index(size.nodes);
             steps.push(Step { at, slot, kind: StepKind::Call { client, release, kind, input } });
             if !faults.is_empty() && rng.chance(fault_chance) {
@@ -92,17 +112,24 @@ impl Plan {
                 steps.push(Step { at: at + delay, slot, kind });
             }
             if upgrade_from == Some(number) {
-                let kind = StepKind::Fault { fault: Fault::Upgrade, aims_at_leader: false, lasting: ms(50) };
-                let pace = ms(rng.range(50..700));
-                steps.extend((0..size.nodes).map(|slot| Step {
-                    at: at + pace * slot as u32,
-                    slot,
-                    kind: kind.clone(),
-                }));
+                steps.extend(upgrade(&mut rng, at, size.nodes));
             }
         }
+        let (snapshot_after_entries, handlers_outlast_callers) =
+            ([3, 10, 1000][rng.index(3)], rng.chance(500_000));
+        for _ in 0..[0, 0, 0, 1, 2, 3][rng.index(6)] {
+            // Seconds, minutes, hours and days.
+            let seconds =
+                [2..60, 60..600, 600..7200, 7200..172_800, 172_800..IDLE_MAX.as_secs()][rng.index(5)].clone();
+            let kind = StepKind::Idle(Duration::from_secs(rng.range(seconds)));
+            steps.push(Step { at: rng.duration(Duration::ZERO..at), slot: 0, kind });
+        }
         steps.sort_by_key(|step| step.at);
-        Ok(Self { seed, size, latency, snapshot_after_entries: [3, 10, 1000][rng.index(3)], steps })
+        if releases.newest().has_service() {
+            let end = steps.last().map_or(at, |step| step.at);
+            steps.extend(probes(&mut inputs, end, size.nodes, releases)?);
+        }
+        Ok(Self { seed, size, latency, snapshot_after_entries, handlers_outlast_callers, steps })
     }
 
     /// Removes the steps that a failure does not need, in at most `runs_max` calls of `still_fails`.
@@ -157,11 +184,41 @@ impl Plan {
     }
 }
 
+/// Restarts each node on the new version. Two in five runs first do so for some canaries, and roll those back.
+fn upgrade(rng: &mut Rng, start: Duration, nodes: usize) -> impl Iterator<Item = Step> + use<> {
+    let (pace, canaries) =
+        (ms(rng.range(50..700)), if rng.chance(400_000) { 1 + rng.index(nodes - 1) } else { 0 });
+    let pace = pace * nodes as u32 / (nodes + 2 * canaries) as u32;
+    let phases = [(Fault::Upgrade, canaries), (Fault::Rollback, canaries), (Fault::Upgrade, nodes)];
+    let restarts = phases.into_iter().flat_map(|(fault, count)| (0..count).map(move |slot| (fault, slot)));
+    restarts.zip(0..).map(move |((fault, slot), number)| Step {
+        at: start + pace * number,
+        slot,
+        kind: StepKind::Fault { fault, aims_at_leader: false, lasting: ms(50) },
+    })
+}
+
+/// A command and a query for each member.
+fn probes(rng: &mut Rng, at: Duration, nodes: usize, releases: &Releases) -> Result<Vec<Step>, String> {
+    let has_queries = releases.0.iter().all(|release| release.has_queries());
+    let kinds = [CallKind::Command].into_iter().chain(has_queries.then_some(CallKind::Query));
+    let probe = |(kind, slot)| {
+        let inputs = releases
+            .0
+            .iter()
+            .map(|release| (0..PROBE_ATTEMPTS).map(|_| release.generate(kind, rng)).collect());
+        Ok(Step { at, slot, kind: StepKind::Probe { kind, inputs: inputs.collect::<Result<_, _>>()? } })
+    };
+    kinds.flat_map(|kind| (0..nodes).map(move |slot| (kind, slot))).map(probe).collect()
+}
+
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
 pub(crate) const CLIENTS: usize = 4;
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(60 * 86_400);
+const PROBE_ATTEMPTS: usize = 5;
 const FAULTS: [Fault; 14] = [
     Fault::Crash,
     Fault::CrashDuringWrite,

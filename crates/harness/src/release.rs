@@ -22,7 +22,8 @@ use quorate_wal::SimulatedDisk;
 
 use crate::machine::{CallKind, Machine, State, Value, decode, decode_command, same_as};
 use crate::replicas::Probe;
-use crate::service::{self, CALL_TIMEOUT, Frontend, SERVICE_PROTOCOL, ServiceError};
+use crate::report::text::have_same_items;
+use crate::service::{self, CALL_TIMEOUT, Frontend, Handlers, SERVICE_PROTOCOL, ServiceError};
 
 /// What the user has told the harness about one version.
 pub(crate) struct Application<S: Machine> {
@@ -32,19 +33,34 @@ pub(crate) struct Application<S: Machine> {
     pub(crate) invariants: Vec<(String, Invariant<S>)>,
     pub(crate) service: Option<ServiceFactory<S>>,
     pub(crate) configure: Box<dyn Fn(&mut Config) + Send + Sync>,
+    pub(crate) same_command: Comparison<S::Command>,
+    pub(crate) tolerance: Tolerance,
+}
+
+/// What the user has declared to be correct.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Tolerance {
+    pub(crate) order: bool,
+    pub(crate) repeats: bool,
+    pub(crate) waiting: bool,
 }
 
 type Generator<T> = Box<dyn Fn(&mut Rng) -> T + Send + Sync>;
+type Comparison<T> = Box<dyn Fn(&T, &T) -> bool + Send + Sync>;
 type Invariant<S> = Box<dyn Fn(&S) -> bool + Send + Sync>;
-type ServiceFactory<S> = Box<dyn Fn(&Node<S>, &Boot) -> Arc<dyn Handler> + Send + Sync>;
+type ServiceFactory<S> = Box<dyn Fn(&Node<S>, &Boot, Handlers) -> Arc<dyn Handler> + Send + Sync>;
 
 /// An [`Application`] of any type.
 pub(crate) trait Release: Send + Sync {
     fn initial(&self) -> Box<dyn State>;
-    fn generate(&self, rng: &mut Rng) -> Result<(CallKind, Value), String>;
+    fn has_queries(&self) -> bool;
+    fn has_service(&self) -> bool;
+    fn tolerance(&self) -> Tolerance;
+    /// Without a generator of queries, it makes a command.
+    fn generate(&self, kind: CallKind, rng: &mut Rng) -> Result<Value, String>;
     /// The name of an invariant that does not hold in a state of this release.
     fn violated_invariant(&self, state: &dyn State) -> Option<&str>;
-    fn same_command(&self, one: &Bytes, other: &Bytes) -> bool;
+    fn same_command(&self, sent: &Bytes, logged: &Bytes) -> bool;
     fn same_output(&self, kind: CallKind, one: &Bytes, other: &Bytes) -> bool;
     fn configure(&self, config: &mut Config);
     fn start<'a>(
@@ -53,6 +69,7 @@ pub(crate) trait Release: Send + Sync {
         config: Config,
         log: Log<SimulatedDisk>,
         probe: Probe,
+        handlers: Handlers,
     ) -> LocalBoxFuture<'a, Result<Rc<dyn Member>, StartError>>;
     fn connect(&self, transport: Arc<dyn Transport>, servers: &[NodeId]) -> Result<Caller, String>;
 }
@@ -89,10 +106,21 @@ impl Releases {
         &*self.0[self.0.len() - 1]
     }
 
+    /// A setting of either version counts.
+    pub(crate) fn tolerance(&self) -> Tolerance {
+        let (old, new) = (self.0[0].tolerance(), self.newest().tolerance());
+        Tolerance {
+            order: old.order || new.order,
+            repeats: old.repeats || new.repeats,
+            waiting: old.waiting || new.waiting,
+        }
+    }
+
     /// Compares two outputs. If the older version has handled either, only what its types can hold counts.
     pub(crate) fn same_output(&self, kind: CallKind, one: &Value, other: &Value, is_mixed: bool) -> bool {
         self.newest().same_output(kind, &one.bytes, &other.bytes)
             || is_mixed && self.0[0].same_output(kind, &one.bytes, &other.bytes)
+            || self.tolerance().order && have_same_items(one, other)
     }
 }
 
@@ -101,10 +129,22 @@ impl<S: Machine> Release for Application<S> {
         Box::new((self.initial)())
     }
 
-    fn generate(&self, rng: &mut Rng) -> Result<(CallKind, Value), String> {
-        match self.queries.as_ref().filter(|_| rng.chance(400_000)) {
-            Some(queries) => Ok((CallKind::Query, Value::of(&queries(rng))?)),
-            None => Ok((CallKind::Command, Value::of_command(&(self.commands)(rng))?)),
+    fn has_queries(&self) -> bool {
+        self.queries.is_some()
+    }
+
+    fn has_service(&self) -> bool {
+        self.service.is_some()
+    }
+
+    fn tolerance(&self) -> Tolerance {
+        self.tolerance
+    }
+
+    fn generate(&self, kind: CallKind, rng: &mut Rng) -> Result<Value, String> {
+        match self.queries.as_ref().filter(|_| kind == CallKind::Query) {
+            Some(queries) => Value::of(&queries(rng)),
+            None => Value::of_command(&(self.commands)(rng)),
         }
     }
 
@@ -113,8 +153,9 @@ impl<S: Machine> Release for Application<S> {
         self.invariants.iter().find(|(_, holds)| !holds(state)).map(|(name, _)| name.as_str())
     }
 
-    fn same_command(&self, one: &Bytes, other: &Bytes) -> bool {
-        one == other || decode_command::<S::Command>(one).is_ok_and(|one| Ok(one) == decode_command(other))
+    fn same_command(&self, sent: &Bytes, logged: &Bytes) -> bool {
+        sent == logged
+            || matches!((decode_command(sent), decode_command(logged)), (Ok(sent), Ok(logged)) if (self.same_command)(&sent, &logged))
     }
 
     fn same_output(&self, kind: CallKind, one: &Bytes, other: &Bytes) -> bool {
@@ -134,6 +175,7 @@ impl<S: Machine> Release for Application<S> {
         config: Config,
         log: Log<SimulatedDisk>,
         probe: Probe,
+        handlers: Handlers,
     ) -> LocalBoxFuture<'a, Result<Rc<dyn Member>, StartError>> {
         Box::pin(async move {
             let links = Arc::new(TransportGroups::new(Arc::clone(&boot.transport))?.links(config.group));
@@ -141,8 +183,8 @@ impl<S: Machine> Release for Application<S> {
             let node =
                 Node::start_intercepted(config, log, machine, links, draws, Some(Box::new(probe))).await?;
             let frontend = match &self.service {
-                Some(service) => service(&node, boot),
-                None => Arc::new(Frontend { node: node.clone(), service: () }),
+                Some(service) => service(&node, boot, handlers),
+                None => Frontend::start(&node, (), handlers),
             };
             let registration = boot.transport.register(SERVICE_PROTOCOL, frontend);
             let registration = registration.map_err(|error| StartError::Transport(error.to_string()))?;

@@ -2,6 +2,7 @@
 
 mod faults;
 mod hosts;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -13,15 +14,18 @@ use quorate_raft::status::{Availability, RoleKind};
 use quorate_sim::driver::{self, Cluster};
 use quorate_sim::traces::Trace;
 use quorate_sim::{Run, Swarm, Violation};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, advance, sleep, sleep_until};
 
 use self::hosts::{Hosts, Process};
 pub(crate) use self::hosts::{Ids, node_config};
 use crate::history;
 use crate::journal::{Call, NoteKind, SharedJournal};
 use crate::machine::{CallKind, Value};
-use crate::plan::{CLIENTS, Plan, Step, StepKind, ms};
+use crate::panics::quietly;
+use crate::plan::{CLIENTS, IDLE_MAX, Plan, Step, StepKind, ms};
 use crate::release::Releases;
+use crate::report::text::{period, short};
+use crate::service::ServiceError;
 
 /// A finished run.
 pub(crate) struct Outcome {
@@ -37,18 +41,19 @@ pub(crate) fn run(plan: &Plan, releases: &Releases) -> Outcome {
     let mut run = Run { seed: plan.seed, swarm: Swarm::from_seed(plan.seed), trace: trace.clone() };
     let hosts = Hosts::new(plan, releases.clone(), journal.clone());
     // The scenario bounds its own waits.
-    let limits = driver::Plan { nodes: ids.count(), limit: Duration::from_secs(86_400) };
-    let result = quorate_sim::seeds::quietly(|| {
+    let limits = driver::Plan { nodes: ids.count(), limit: 4 * IDLE_MAX };
+    let checked = || {
         driver::simulate(&mut run, &limits, hosts, async |cluster| scenario(&cluster, plan).await)?;
         history::check(&mut journal.lock(), releases)
-    });
-    let result = result.map_err(|mut violation| {
+    };
+    let last_call = || {
         let journal = journal.lock();
-        if violation.invariant == REPORTED {
-            return journal.violation.clone().unwrap_or(violation);
-        }
-        violation.detail.extend(journal.applying.iter().map(|applying| format!("\nwhile {applying}")));
-        violation
+        let call = journal.calls.iter().rfind(|call| call.output().is_none())?;
+        Some(format!("the last call without a result is {}", short(&call.input.text)))
+    };
+    let result = quietly(checked, last_call).map_err(|violation| match violation.invariant == REPORTED {
+        true => journal.lock().violation.clone().unwrap_or(violation),
+        false => violation,
     });
     Outcome { ids, journal, trace, result }
 }
@@ -58,32 +63,45 @@ async fn scenario(cluster: &Cluster<Hosts>, plan: &Plan) -> Result<(), Violation
     cluster.program().members().into_iter().for_each(|id| hosts::supervise(cluster, id));
     faults::set_loss(cluster, 0);
     demand(cluster, "the cluster forms", RECOVERY_MAX, settled(cluster)).await?;
-    let start = Instant::now();
-    let mut steps =
-        FuturesUnordered::from_iter(plan.steps.iter().map(|Step { at, slot, kind }| async move {
-            sleep_until(start + *at).await;
-            match kind {
-                StepKind::Call { client, release, kind, input } => {
-                    call(cluster, *client, *release, *slot, *kind, input).await
-                }
-                StepKind::Fault { fault, aims_at_leader, lasting } => {
-                    faults::inject(cluster, *fault, *slot, *aims_at_leader, *lasting).await;
-                }
-            }
-        }));
-    // Steps can queue behind each other, so the limit is on the time without progress.
-    let end = start + plan.steps.last().map_or(Duration::ZERO, |step| step.at);
-    let patience = || end.saturating_duration_since(Instant::now()) + RECOVERY_MAX;
-    while demand(cluster, RECOVERY, patience(), steps.next()).await?.is_some() {}
-    let recovered = async {
-        settled(cluster).await;
-        for id in cluster.program().members() {
-            while !is_current(cluster, id).await {
-                sleep(POLL).await;
-            }
+    let mut origin = Duration::ZERO;
+    for steps in plan.steps.split_inclusive(|step| matches!(step.kind, StepKind::Idle(_))) {
+        take_steps(cluster, steps, origin).await?;
+        if let Some(&Step { at, kind: StepKind::Idle(idle), .. }) = steps.last() {
+            // The lease clock runs only while there is a leader.
+            demand(cluster, RECOVERY, RECOVERY_MAX, settled(cluster)).await?;
+            let hosts = cluster.program();
+            hosts.journal.lock().note(
+                NoteKind::Fault,
+                &hosts.members(),
+                format!("{} pass without a call", period(idle)),
+            );
+            advance(idle).await;
+            origin = at;
         }
-    };
-    demand(cluster, RECOVERY, RECOVERY_MAX, recovered).await
+    }
+    recovery::check(cluster, plan).await
+}
+
+/// `origin` is the time of the plan now.
+async fn take_steps(cluster: &Cluster<Hosts>, steps: &[Step], origin: Duration) -> Result<(), Violation> {
+    let start = Instant::now();
+    let mut running = FuturesUnordered::from_iter(steps.iter().map(|Step { at, slot, kind }| async move {
+        sleep_until(start + (*at - origin)).await;
+        match kind {
+            StepKind::Call { client, release, kind, input } => {
+                drop(call(cluster, *client, *release, *slot, *kind, input).await)
+            }
+            StepKind::Fault { fault, aims_at_leader, lasting } => {
+                faults::inject(cluster, *fault, *slot, *aims_at_leader, *lasting).await;
+            }
+            StepKind::Idle(_) | StepKind::Probe { .. } => {}
+        }
+    }));
+    // Steps can queue behind each other, so the limit is on the time without progress.
+    let end = start + steps.last().map_or(Duration::ZERO, |step| step.at - origin);
+    let patience = || end.saturating_duration_since(Instant::now()) + RECOVERY_MAX;
+    while demand(cluster, RECOVERY, patience(), running.next()).await?.is_some() {}
+    Ok(())
 }
 
 /// A liveness check whose violation gives the members' states.
@@ -122,7 +140,7 @@ fn observe(cluster: &Cluster<Hosts>) {
     });
 }
 
-/// A client makes one call at a time, so that its messages show which node served the call.
+/// Returns the call's error. A client makes one call at a time, so that its messages show which node served the call.
 async fn call(
     cluster: &Cluster<Hosts>,
     preferred: usize,
@@ -130,7 +148,7 @@ async fn call(
     slot: usize,
     kind: CallKind,
     input: &Value,
-) {
+) -> Option<ServiceError> {
     let hosts = cluster.program();
     let mut turns = (0..CLIENTS).map(|offset| (preferred + offset) % CLIENTS);
     let (client, _busy) = match turns.find_map(|client| Some((client, hosts.busy[client].try_lock().ok()?))) {
@@ -138,7 +156,7 @@ async fn call(
         None => (preferred, hosts.busy[preferred].lock().await),
     };
     let client = hosts.ids.client(client);
-    let Some(Process::Client(callers)) = cluster.node(client) else { return };
+    let Some(Process::Client(callers)) = cluster.node(client) else { return None };
     let number = {
         let mut journal = hosts.journal.lock();
         let (invoked, is_mixed) = (journal.now(), release == 0 || hosts.releases_in_use().contains(&0));
@@ -148,6 +166,7 @@ async fn call(
     let result = callers[release](hosts.members()[slot], kind, input.bytes.clone()).await;
     let mut journal = hosts.journal.lock();
     journal.calls[number].ended = Some((journal.now(), result));
+    journal.calls[number].error().cloned()
 }
 
 /// Waits until each member runs, votes and keeps up.
@@ -159,11 +178,6 @@ async fn settled(cluster: &Cluster<Hosts>) {
     while !cluster.program().members().into_iter().all(is_ready) {
         sleep(POLL).await;
     }
-}
-
-async fn is_current(cluster: &Cluster<Hosts>, id: NodeId) -> bool {
-    let Some(member) = hosts::member(cluster, id) else { return false };
-    member.is_current().await
 }
 
 /// Stands for the journal's violation, whose name is not static.

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use quorate_sim::seeds::{Seeds, Summary, quietly};
+use quorate_sim::seeds::{Seeds, Summary};
 use quorate_sim::{Run, Violation};
 
 use crate::error::Error;
 use crate::journal::SharedJournal;
 use crate::machine::CallKind;
+use crate::panics::quietly;
 use crate::plan::{Plan, Size};
 use crate::release::Releases;
-use crate::replicas::{ENCODING, check_late_replay};
+use crate::replay::check_late_replay;
+use crate::replicas::ENCODING;
 use crate::report::{REPLAY, Recording, Report};
 use crate::run::run;
 
@@ -63,7 +65,9 @@ impl Search {
     /// The checks that need all the runs.
     fn check_all(&self, seeds: &Seeds, command: &str) -> Result<(), Error> {
         for (&seed, journal) in lock(&self.early).iter() {
-            if let Err(mut violation) = quietly(|| check_late_replay(&journal.lock(), &self.releases)) {
+            if let Err(mut violation) =
+                quietly(|| check_late_replay(&journal.lock(), &self.releases), || None)
+            {
                 violation.detail += "\nthe replay came after all seeds, so this seed may pass alone";
                 return Err(Error::Failed(Box::new(Report::new(seed, violation.into(), seeds, command))));
             }
@@ -118,9 +122,10 @@ impl Search {
     }
 
     fn plan(&self, seed: u64) -> Result<Plan, Violation> {
-        quietly(|| {
+        let plan = || {
             Plan::generate(seed, self.size, &self.releases).map_err(|error| Violation::new(ENCODING, error))
-        })
+        };
+        quietly(plan, || None)
     }
 
     fn record(&self, plan: &Plan) -> Recording {

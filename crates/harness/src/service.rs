@@ -1,24 +1,33 @@
 //! The user's code between a client and a node, and the calls that reach it.
 
 use std::fmt::{self, Display};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use quorate_core::{HasOutcome, NodeId, Outcome};
 use quorate_raft::Node;
+use quorate_sim::driver::Boot;
 use quorate_transport::{
     Body, Codec, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport,
 };
 use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
 
+use crate::journal::{Moment, SharedJournal};
 use crate::machine::{CODEC, CallKind, Machine, Value, decode, decode_command};
+use crate::panics::While;
+use crate::report::text::short;
 
 /// The code that handles requests on each node, such as the body of an HTTP handler.
 ///
 /// A simulated client sends each request once, to a random member. To its clients, the service must behave as the state
-/// machine does: each command takes effect at most once, and each query is linearizable.
+/// machine does: each command takes effect at most once, and each query is linearizable. When a client gives up, half of
+/// the runs drop the handler's future, and the others let it run on.
 ///
-/// Propose a client's command unchanged, because the harness finds its log entry by comparing commands. The service may
+/// The harness finds a command's log entry by [comparing commands](crate::Harness::same_command). The service may
 /// also propose commands of its own, if they differ from those that the generator makes.
 ///
 /// ```
@@ -92,23 +101,73 @@ impl Display for ServiceError {
 
 impl std::error::Error for ServiceError {}
 
+/// Runs and records the handlers of one process.
+pub(crate) struct Handlers {
+    node: NodeId,
+    journal: SharedJournal,
+    /// Takes the handlers, if they are to outlast their callers. Each call of the plan adds at most one.
+    detached: Option<mpsc::UnboundedSender<BoxFuture<'static, ()>>>,
+}
+
+impl Handlers {
+    pub(crate) fn new(boot: &Boot, journal: SharedJournal, outlast_callers: bool) -> Self {
+        let detached = outlast_callers.then(|| {
+            let (sender, mut handlers) = mpsc::unbounded_channel();
+            boot.spawn(
+                stream::poll_fn(move |cx| handlers.poll_recv(cx))
+                    .for_each_concurrent(None, |handler| handler),
+            );
+            sender
+        });
+        Self { node: boot.node, journal, detached }
+    }
+
+    async fn record<T>(&self, input: &str, handler: impl Future<Output = T>) -> T {
+        struct Running<'a>(&'a SharedJournal, Moment);
+
+        impl Drop for Running<'_> {
+            fn drop(&mut self) {
+                self.0.lock().handlers.remove(&self.1);
+            }
+        }
+
+        let (text, start) =
+            (format!("node {} handles {}", self.node, short(input)), self.journal.lock().now());
+        self.journal.lock().handlers.insert(start, text.clone());
+        let _guards = (Running(&self.journal, start), While(|| text.clone()));
+        handler.await
+    }
+}
+
 /// Serves [`call`]s on one node.
-pub(crate) struct Frontend<S: Machine, V> {
-    pub(crate) node: Node<S>,
-    pub(crate) service: V,
+pub(crate) struct Frontend<S: Machine, V>(Arc<Backend<S, V>>);
+
+struct Backend<S: Machine, V> {
+    node: Node<S>,
+    service: V,
+    handlers: Handlers,
 }
 
 /// The encoded output and its text.
 type Reply = Result<(Bytes, String), ServiceError>;
 
 impl<S: Machine, V: Service<S>> Frontend<S, V> {
-    async fn handle(&self, call: Incoming) -> Reply {
+    pub(crate) fn start(node: &Node<S>, service: V, handlers: Handlers) -> Arc<dyn Handler> {
+        Arc::new(Self(Arc::new(Backend { node: node.clone(), service, handlers })))
+    }
+}
+
+impl<S: Machine, V: Service<S>> Backend<S, V> {
+    async fn handle(self: Arc<Self>, call: Incoming) -> Reply {
+        let Self { node, service, handlers } = &*self;
         let output = if call.channel == CallKind::Command as u64 {
             let command = decode_command(&call.body).map_err(ServiceError::not_done)?;
-            Value::of(&self.service.command(&self.node, command).await?)
+            let input = Value::of_command(&command).map_err(ServiceError::not_done)?.text;
+            Value::of(&handlers.record(&input, async { service.command(node, command).await }).await?)
         } else {
-            let query = decode(&call.body).map_err(ServiceError::not_done)?;
-            Value::of(&self.service.query(&self.node, query).await?)
+            let query: S::Query = decode(&call.body).map_err(ServiceError::not_done)?;
+            let input = format!("the query {query:?}");
+            Value::of(&handlers.record(&input, async { service.query(node, query).await }).await?)
         };
         output.map(|Value { bytes, text }| (bytes, text)).map_err(ServiceError::unknown)
     }
@@ -117,8 +176,19 @@ impl<S: Machine, V: Service<S>> Frontend<S, V> {
 #[async_trait::async_trait]
 impl<S: Machine, V: Service<S>> Handler for Frontend<S, V> {
     async fn on_call(&self, _: NodeIdentity, call: Incoming) -> Result<Body, Status> {
-        let reply = CODEC.encode(&self.handle(call).await);
-        reply.map(Body::from).map_err(|error| Status::new(StatusCode::Failed, error.to_string()))
+        let handler = Arc::clone(&self.0).handle(call);
+        let reply = match &self.0.handlers.detached {
+            None => handler.await,
+            Some(detached) => {
+                let (sender, reply) = oneshot::channel();
+                drop(detached.send(Box::pin(async { drop(sender.send(handler.await)) })));
+                reply.await.unwrap_or_else(|_| Err(ServiceError::unknown("the node has crashed")))
+            }
+        };
+        CODEC
+            .encode(&reply)
+            .map(Body::from)
+            .map_err(|error| Status::new(StatusCode::Failed, error.to_string()))
     }
 }
 

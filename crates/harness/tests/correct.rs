@@ -30,7 +30,7 @@ passes!(lock_service, locks::harness::<NONE>());
 passes!(scheduler_service, scheduler::served::<NONE>());
 passes!(scheduler_upgrade, scheduler::served::<NONE>().upgrade_to(scheduler::next::<NONE>()));
 
-fn assert_passes<S: Machine>(harness: Harness<S>) {
+pub(crate) fn assert_passes<S: Machine>(harness: Harness<S>) {
     let summary = harness.run().unwrap_or_else(|error| panic!("{error}"));
     println!("{summary:?}");
     assert!(summary.undecided * 100 <= summary.seeds, "{summary:?}");

@@ -90,3 +90,25 @@ fn an_upgrade_that_adds_a_command_without_a_version() {
         scheduler::direct::<NONE>().upgrade_to(scheduler::next::<{ scheduler::UNVERSIONED_COMMAND }>());
     assert_found(harness, "nodes keep running", &["CancelAll", "restarts on the new version"]);
 }
+
+#[test]
+fn a_batch_that_is_answered_in_reverse() {
+    let harness = locks::harness::<{ locks::REVERSED_BATCH }>();
+    assert_found(harness, "a batch equals its commands", &["to 2:", "alone:", "in the batch:"]);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_handler_that_hangs_after_an_error() {
+    assert_found(
+        bank::served::<{ bank::HANGS_AFTER_AN_ERROR }>(),
+        "the service answers",
+        &["handles Transfer", "allow_waiting"],
+    );
+}
+
+#[test]
+fn a_panic_in_a_handler() {
+    let words = ["too much, at ", "bank.rs:", "handles Transfer {"];
+    assert_found(bank::served::<{ bank::HANDLER_PANICS }>(), "nothing panics", &words);
+}

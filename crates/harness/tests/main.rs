@@ -6,6 +6,8 @@ mod correct;
 mod injected;
 mod reports;
 mod settings;
+mod tolerance;
+mod upgrades;
 
 use quorate_harness::{Error, Harness, Machine, Report};
 

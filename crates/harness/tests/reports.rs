@@ -53,13 +53,52 @@ fn a_panic_in_apply_names_the_command() {
 
 #[test]
 fn a_panic_that_raft_catches_fails_the_run() {
-    assert_found(notes("a").queries(|_| ()), "nothing panics", &["no queries today"]);
+    assert_found(
+        notes("a").queries(|_| ()),
+        "nothing panics",
+        &["no queries today, at ", "reports.rs:", "without a result is ()"],
+    );
 }
 
 #[test]
 fn a_panic_on_the_blocking_pool_fails_the_run() {
     let harness = notes("a").service(|_, _| drop(tokio::task::spawn_blocking(|| panic!("out of sight"))));
     assert_found(harness, "nothing panics", &["out of sight"]);
+}
+
+#[test]
+fn a_panic_in_a_task_of_a_node_has_its_line() {
+    let harness = notes("a").service(|_, boot| boot.spawn(async { panic!("one\ntwo\n3\n4\n5\n6\n7") }));
+    assert_found(harness, "nothing panics", &["7, at ", "reports.rs:"]);
+}
+
+#[test]
+fn a_service_that_hangs_after_its_first_call_fails() {
+    struct Stuck(tokio::sync::Mutex<()>);
+    impl Service<Notes> for Stuck {
+        async fn command(&self, node: &Node<Notes>, note: Typed<String>) -> Result<String, ServiceError> {
+            std::mem::forget(self.0.lock().await);
+            Ok(node.propose(note).await?)
+        }
+    }
+    let harness = || notes("a").calls(6).service(|_, _| Stuck(Default::default()));
+    assert_found(harness(), "the service answers", &["still", "allow_waiting"]);
+    harness().allow_waiting().run().unwrap();
+}
+
+#[test]
+fn a_service_that_never_knows_the_outcome_fails() {
+    struct Lost;
+    impl Service<Notes> for Lost {
+        async fn command(&self, _: &Node<Notes>, _: Typed<String>) -> Result<String, ServiceError> {
+            Err(ServiceError::unknown("the pool is empty"))
+        }
+    }
+    assert_found(
+        notes("a").service(|_, _| Lost),
+        "the service answers",
+        &["calls in a row", "the pool is empty"],
+    );
 }
 
 #[test]
@@ -109,7 +148,7 @@ fn a_clock_that_ticks_between_seeds_is_blamed_on_apply() {
 #[test]
 fn a_panic_in_the_generator_is_reported() {
     let harness = Harness::new(Notes::default, |_| -> String { panic!("no ideas") });
-    assert_found(harness, "nothing panics", &["no ideas"]);
+    assert_found(harness, "nothing panics", &["no ideas, at ", "reports.rs:"]);
 }
 
 #[test]
@@ -189,6 +228,9 @@ fn check_saves_a_page_in_which_markup_is_text() {
     let page = std::fs::read_to_string(path).unwrap();
     std::fs::remove_file(path).unwrap();
     assert!(page.contains("&lt;img src=x&gt;&lt;script&gt;alert(1)&lt;/script&gt;&amp;lt;"));
+    assert!(
+        page.contains("<th>clients<th>node 1<th>node 2<th>node 3") && page.contains("<tfoot><tr tabindex")
+    );
     assert!(!page.contains("<img") && !page.contains("<script"));
 }
 
@@ -219,8 +261,11 @@ mod browser {
             command.arg("--no-sandbox");
         }
         command.arg(format!("--user-data-dir={}", path("profile").display()));
-        let output =
-            command.args(["--timeout=60000", "--dump-dom"]).arg(path("driver.html")).output().unwrap();
+        let output = command
+            .args(["--timeout=60000", "--virtual-time-budget=5000", "--dump-dom"])
+            .arg(path("driver.html"))
+            .output()
+            .unwrap();
         let dom = String::from_utf8_lossy(&output.stdout);
         assert!(
             dom.contains("<output>passed</output>"),

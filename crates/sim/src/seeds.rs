@@ -467,11 +467,15 @@ impl Seeds {
 ///
 /// # Errors
 ///
-/// Returns the scenario's violation, or `nothing panics` if it panics.
+/// Returns the scenario's violation, or `nothing panics` with the message and the source line.
 pub fn quietly<T>(scenario: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
     let _quiet = panics::Quiet::new();
-    catch_unwind(AssertUnwindSafe(scenario))
-        .unwrap_or_else(|panic| Err(Violation::new("nothing panics", panics::text(panic.as_ref()))))
+    panics::take_first();
+    catch_unwind(AssertUnwindSafe(scenario)).unwrap_or_else(|panic| {
+        let text = panics::text(panic.as_ref());
+        let located = panics::take_first().filter(|first| first.starts_with(&text));
+        Err(Violation::new("nothing panics", located.unwrap_or(text)))
+    })
 }
 
 /// How often each seed runs.

@@ -1,6 +1,10 @@
 //! Users' values as short, single lines.
 
+use std::time::Duration;
+
 use quorate_core::svg::truncate;
+
+use crate::machine::Value;
 
 /// A value that shares its line with other text.
 pub(crate) fn short(text: &str) -> String {
@@ -14,6 +18,14 @@ pub(crate) fn line(text: &str, chars_max: usize) -> String {
         if c.is_control() { line.extend(c.escape_debug()) } else { line.push(c) }
     }
     line
+}
+
+/// A time of at least two seconds, roughly.
+pub(crate) fn period(time: Duration) -> String {
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    let (unit, name) =
+        units.into_iter().find(|(unit, _)| time.as_secs() >= 5 * unit).unwrap_or((1, "seconds"));
+    format!("{} {name}", time.as_secs() / unit)
 }
 
 /// Two labelled values on two lines. Long ones are cut to the part around their first difference.
@@ -33,6 +45,21 @@ pub(crate) fn contrast(values: [(&str, &str); 2]) -> String {
 
 /// `Debug` text with the entries of each map and set in order, so that hash order does not look like a difference.
 pub(crate) fn sorted(text: &str) -> String {
+    sort_items(text, false)
+}
+
+/// Whether two values differ at most in the order of their lists.
+pub(crate) fn have_same_items(one: &Value, other: &Value) -> bool {
+    sort_items(&one.text, true) == sort_items(&other.text, true)
+}
+
+/// A further line for the report of two values that differ.
+pub(crate) fn order_hint(one: &Value, other: &Value) -> &'static str {
+    let is_reordered = one.text != other.text && have_same_items(one, other);
+    if is_reordered { "\nonly the order differs; if it has no meaning, add `.ignore_order()`" } else { "" }
+}
+
+fn sort_items(text: &str, sorts_lists: bool) -> String {
     // Each open bracket has its finished items and the current one, and may be a map or set.
     let (mut open, mut item) = (Vec::<(String, Vec<String>, bool)>::new(), String::new());
     let mut chars = text.chars();
@@ -50,7 +77,8 @@ pub(crate) fn sorted(text: &str) -> String {
             }
             ('{' | '[' | '(', _) => {
                 // A struct has a space after its brace.
-                let is_unordered = c == '{' && !chars.as_str().starts_with(' ');
+                let is_unordered =
+                    (c == '{' && !chars.as_str().starts_with(' ')) || (c == '[' && sorts_lists);
                 open.push((format!("{}{c}", std::mem::take(&mut item)), Vec::new(), is_unordered));
             }
             (',', Some((_, items, _))) if chars.as_str().starts_with(' ') => {

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display, Write};
 
+use quorate_core::NodeId;
+
 use super::Report;
 use super::recording::{Event, Kind, seconds};
 use crate::journal::NoteKind;
@@ -30,7 +32,11 @@ fn write_page(page: &mut String, report: &Report) -> fmt::Result {
         writeln!(page, r#"<input type="radio" name="node" id="n{id}"><label for="n{id}">{name}</label>"#)?;
     }
     page.push_str(TABLE_HEAD);
-    for Event { at, kind, nodes, text, is_heartbeat } in &report.recording.events {
+    let members =
+        Vec::from_iter(names.iter().filter(|(_, name)| name.starts_with("node")).map(|(id, _)| *id));
+    members.iter().try_for_each(|id| write!(page, "<th>node {id}"))?;
+    page.push_str("\n<tbody>\n");
+    for event @ Event { at, kind, nodes, is_heartbeat, .. } in &report.recording.events {
         let word = match kind {
             Kind::Note(NoteKind::Fault) => "fault",
             Kind::Note(NoteKind::Recovery) => "recovery",
@@ -42,9 +48,31 @@ fn write_page(page: &mut String, report: &Report) -> fmt::Result {
         };
         write!(page, r#"<tr class="{word}{}"#, if *is_heartbeat { " heartbeat" } else { "" })?;
         nodes.iter().try_for_each(|id| write!(page, " n{id}"))?;
-        writeln!(page, r#""><td>{}<td>{word}<td>{}"#, seconds(*at), Text(text))?;
+        write!(page, r#""{}><td>{}"#, if word == "blamed" { FOCUS } else { "" }, seconds(*at))?;
+        write_lanes(page, &members, event)?;
     }
+    let (focus, finding) =
+        (if report.recording.blamed.is_none() { FOCUS } else { "" }, report.finding().join("\n"));
+    writeln!(page, r#"<tfoot><tr{focus}><td colspan="{}">{}"#, members.len() + 2, Text(&finding))?;
     writeln!(page, "</table>\n</html>")
+}
+
+/// The clients share the first lane. A message or a call is in its sender's lane, and a fault spans its nodes.
+fn write_lanes(page: &mut String, members: &[NodeId], event: &Event) -> fmt::Result {
+    let lanes = Vec::from_iter(
+        event.nodes.iter().map(|id| members.binary_search(id).map_or(0, |position| position + 1)),
+    );
+    let spanned = if matches!(event.kind, Kind::Note(_)) { &lanes[..] } else { &lanes[..lanes.len().min(1)] };
+    let [first, last] = [spanned.iter().min(), spanned.iter().max()].map(|lane| lane.copied().unwrap_or(0));
+    for lane in (0..=members.len()).filter(|lane| !(first + 1..=last).contains(lane)) {
+        match lane == first {
+            true => {
+                write!(page, r#"<td class="event" colspan="{}">{}"#, last - first + 1, Text(&event.text))?
+            }
+            false => page.push_str(if lanes.contains(&lane) { r#"<td class="peer">"# } else { "<td>" }),
+        }
+    }
+    writeln!(page)
 }
 
 /// The content of an element.
@@ -70,7 +98,7 @@ const HEAD: &str = r#"<!doctype html>
 const TABLE_HEAD: &str = r#"<br><input type="checkbox" id="messages" checked><label for="messages">messages</label>
 <input type="checkbox" id="heartbeats"><label for="heartbeats">heartbeats</label>
 <table>
-<thead><tr><th>Time<th>Kind<th>Event
-<tbody>
-"#;
+<thead><tr><th>time<th>clients"#;
+/// A browser scrolls to this element, without a script.
+const FOCUS: &str = r#" tabindex="-1" autofocus"#;
 const STYLE: &str = include_str!("timeline.css");

@@ -31,11 +31,11 @@ pub(super) async fn inject(
     aims_at_leader: bool,
     lasting: Duration,
 ) {
-    use Fault::{GrowAndShrink, LoseDisk, Replace, Upgrade};
+    use Fault::{GrowAndShrink, LoseDisk, Replace, Rollback, Upgrade};
     let hosts = cluster.program();
     // Two lost disks at once could lose committed entries, which Raft does not promise to survive.
     let mut operator = match fault {
-        LoseDisk | Replace | GrowAndShrink | Upgrade => Some(hosts.operator.lock().await),
+        LoseDisk | Replace | GrowAndShrink | Upgrade | Rollback => Some(hosts.operator.lock().await),
         _ => None,
     };
     let members = hosts.members();
@@ -70,6 +70,7 @@ pub(super) async fn inject(
             injection.reinstall("loses its disk, and restarts empty", |server| server.disk = None).await
         }
         Upgrade => injection.reinstall("restarts on the new version", |server| server.release = 1).await,
+        Rollback => injection.roll_back().await,
         Replace | GrowAndShrink => {
             let Some(spares) = operator.as_deref_mut() else { return };
             let Some(spare) = hosts.ids.spare(*spares) else { return };
@@ -183,6 +184,23 @@ impl Injection<'_> {
         sleep(self.lasting).await;
         self.start(node).await;
         settled(self.cluster).await;
+    }
+
+    /// While another member has the old version, the new one cannot be committed.
+    async fn roll_back(&self) {
+        let (hosts, node) = (self.cluster.program(), self.node);
+        if hosts.with_server(node, |server| server.release) != Some(1)
+            || !hosts.releases_in_use().contains(&0)
+        {
+            return;
+        }
+        if let Some(member) = member(self.cluster, node).filter(|_| self.cluster.rng().chance(500_000)) {
+            self.note(&[node], format!("node {node} is asked for a snapshot"));
+            member.snapshot().await;
+        }
+        self.reinstall("is rolled back to the old version", |server| server.release = 0).await;
+        // The leader may still hold the canary's report of the new version.
+        sleep(hosts.election_timeout_max()).await;
     }
 
     async fn replace(&self, fault: Fault, slot: usize, new: NodeId) {

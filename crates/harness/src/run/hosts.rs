@@ -23,7 +23,7 @@ use crate::journal::SharedJournal;
 use crate::plan::{CLIENTS, Plan, StepKind};
 use crate::release::{Caller, Member, Release, Releases, address};
 use crate::replicas::Probe;
-use crate::service;
+use crate::service::{self, Handlers};
 
 /// The IDs of a run: the initial members, then the spare nodes, then the clients.
 #[derive(Clone, Copy)]
@@ -42,8 +42,9 @@ pub(super) struct Hosts {
     pub(super) members: RefCell<Vec<NodeId>>,
     /// The members, and a node that is being added.
     pub(super) servers: RefCell<BTreeMap<NodeId, Server>>,
-    releases: Releases,
+    pub(super) releases: Releases,
     snapshot_after_entries: u64,
+    handlers_outlast_callers: bool,
     segment_bytes: u32,
 }
 
@@ -97,7 +98,10 @@ impl Hosts {
         let members = Vec::from_iter((1..=plan.size.nodes as u64).map(NodeId::new));
         let sizes = plan.steps.iter().map(|step| match &step.kind {
             StepKind::Call { input, .. } => input.bytes.len(),
-            StepKind::Fault { .. } => 0,
+            StepKind::Probe { inputs, .. } => {
+                inputs.iter().flatten().map(|input| input.bytes.len()).max().unwrap_or(0)
+            }
+            StepKind::Fault { .. } | StepKind::Idle(_) => 0,
         });
         // A command can take a quarter of a segment.
         let segment_bytes =
@@ -113,6 +117,7 @@ impl Hosts {
             members: RefCell::new(members),
             releases,
             snapshot_after_entries: plan.snapshot_after_entries,
+            handlers_outlast_callers: plan.handlers_outlast_callers,
         }
     }
 
@@ -122,6 +127,10 @@ impl Hosts {
 
     pub(super) fn releases_in_use(&self) -> Vec<usize> {
         self.servers.borrow().values().map(|server| server.release).collect()
+    }
+
+    pub(super) fn election_timeout_max(&self) -> Duration {
+        node_config(NodeId::new(1), &[], 1, self.releases.newest()).election_timeout_max
     }
 
     /// Does nothing to a node that has been removed.
@@ -140,7 +149,9 @@ impl Hosts {
         let config = node_config(node, &listed, self.snapshot_after_entries, program);
         let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(self.segment_bytes));
         let probe = Probe { node, release, releases: self.releases.clone(), journal: self.journal.clone() };
-        let member = program.start(boot, config, log.map_err(|error| error.to_string())?, probe).await;
+        let handlers = Handlers::new(boot, self.journal.clone(), self.handlers_outlast_callers);
+        let member =
+            program.start(boot, config, log.map_err(|error| error.to_string())?, probe, handlers).await;
         Ok(Process::Member(member.map_err(|error| error.to_string())?))
     }
 }

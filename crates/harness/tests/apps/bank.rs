@@ -12,6 +12,8 @@ pub(crate) const SELF_TRANSFER_MINTS: u8 = 1;
 pub(crate) const RETRY_WITHOUT_SESSION: u8 = 2;
 pub(crate) const LOCAL_READ: u8 = 3;
 pub(crate) const TIMEOUT_IS_NOT_DONE: u8 = 4;
+pub(crate) const HANGS_AFTER_AN_ERROR: u8 = 5;
+pub(crate) const HANDLER_PANICS: u8 = 6;
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Bank<const BUG: u8> {
@@ -57,6 +59,7 @@ impl<const BUG: u8> Service<Bank<BUG>> for Teller {
         if BUG == TIMEOUT_IS_NOT_DONE {
             return node.propose(transfer).await.map_err(ServiceError::not_done);
         }
+        assert!(BUG != HANDLER_PANICS || transfer.0.amount < 50, "too much");
         let session = node.open_session().await.map_err(ServiceError::not_done)?;
         for _ in 0..3 {
             let attempt = match BUG {
@@ -65,6 +68,9 @@ impl<const BUG: u8> Service<Bank<BUG>> for Teller {
             };
             if let Ok(is_paid) = attempt {
                 return Ok(is_paid);
+            }
+            if BUG == HANGS_AFTER_AN_ERROR {
+                std::future::pending::<()>().await;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const SYSTEM_CLOCK: u8 = 1;
 pub(crate) const SNAPSHOT_OMITS_A_FIELD: u8 = 2;
 pub(crate) const RESTORE_MERGES: u8 = 3;
+pub(crate) const REVERSED_BATCH: u8 = 4;
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Locks<const BUG: u8> {
@@ -67,7 +68,13 @@ impl<const BUG: u8> StateMachine for Locks<BUG> {
     }
 
     fn apply_with(&mut self, batch: Vec<Self::Command>, contexts: &[ApplyContext]) -> Vec<Option<u64>> {
-        batch.into_iter().zip(contexts).map(|(command, context)| self.apply_one(command.0, context)).collect()
+        let commands = batch.into_iter().zip(contexts);
+        let mut responses =
+            Vec::from_iter(commands.map(|(command, context)| self.apply_one(command.0, context)));
+        if BUG == REVERSED_BATCH {
+            responses.reverse();
+        }
+        responses
     }
 
     fn snapshot(&self) -> Bytes {

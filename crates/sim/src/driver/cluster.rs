@@ -360,7 +360,8 @@ impl<P: Program> Cluster<P> {
         let running = self.running();
         for (id, slot) in self.0.slots.borrow().iter() {
             if let Some(panic) = slot.tasks.panicked() {
-                return Err(Violation::new("nothing panics", format!("n{id}: {panic}")));
+                let located = panics::take_first().filter(|first| first.starts_with(&panic));
+                return Err(Violation::new("nothing panics", format!("n{id}: {}", located.unwrap_or(panic))));
             }
         }
         if let Some(panic) = panics::take_first() {

@@ -45,7 +45,6 @@ fn install_hook() {
 }
 
 /// Describes this thread's first panic since the last call, even if it was caught.
-#[cfg(feature = "tokio")]
 pub(crate) fn take_first() -> Option<String> {
     install_hook();
     FIRST.with_borrow(|first| first.lock().unwrap_or_else(PoisonError::into_inner).take())
