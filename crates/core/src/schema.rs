@@ -1,18 +1,15 @@
 //! What a program does with stored fields that its types lack.
 
-#[cfg(feature = "schema")]
-mod census;
 #[cfg(feature = "alloc")]
 mod dropped;
 
-#[cfg(feature = "schema")]
-pub use self::census::Counter;
 #[cfg(feature = "alloc")]
 pub use self::dropped::Dropped;
 
 /// Says what happens when a stored value has data in a field that the program's type lacks, as after a removal or a rename.
 ///
-/// A field holds no data if it is zero, `false`, `None` or empty. The default is [`lenient`](Self::lenient).
+/// A field that is zero, `false`, `None` or empty holds no data, unless a new field with another default takes its place. The
+/// default is [`lenient`](Self::lenient).
 ///
 /// ```
 /// use quorate_core::Schema;

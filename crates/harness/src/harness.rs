@@ -93,7 +93,7 @@ impl<S: Machine> Harness<S> {
         self
     }
 
-    /// Ignores the order of the lists in responses and answers, for example of keys from a `HashMap`.
+    /// Ignores the order of the lists, and of the words of strings, in responses and answers, for example of keys from a `HashMap`.
     pub fn ignore_order(mut self) -> Self {
         self.application.tolerance.order = true;
         self
@@ -124,6 +124,17 @@ impl<S: Machine> Harness<S> {
     ///
     /// `new` supplies that version's state, generators, invariants, service and node settings. The seeds and sizes are
     /// those of `self`.
+    ///
+    /// ```
+    /// use quorate_harness::{Harness, Machine, Rng};
+    ///
+    /// fn check_upgrade<Old: Machine + Default, New: Machine + Default>(
+    ///     old_commands: fn(&mut Rng) -> Old::Command,
+    ///     new_commands: fn(&mut Rng) -> New::Command,
+    /// ) {
+    ///     Harness::new(Old::default, old_commands).upgrade_to(Harness::new(New::default, new_commands)).check();
+    /// }
+    /// ```
     #[doc(alias = "rolling upgrade")]
     pub fn upgrade_to<N: Machine>(mut self, new: Harness<N>) -> Self {
         let is_single = self.upgrade.is_none() && new.upgrade.is_none();

@@ -108,7 +108,7 @@ impl<S: Machine> State for S {
                 Vec::from_iter(commands.iter().map(|(command, context)| {
                     format!("{} at index {}", short(&command.text), context.index())
                 }));
-            format!("the model applies {}", what.join(", and in the same batch "))
+            format!("the harness applies {}", what.join(", and in the same batch "))
         });
         let batch =
             commands.iter().map(|(command, _)| decode_command(&command.bytes)).collect::<Result<_, _>>()?;
@@ -122,14 +122,14 @@ impl<S: Machine> State for S {
     }
 
     fn run_query(&self, query: &Value) -> Result<Value, String> {
-        let _while = While(|| format!("the model answers the query {}", short(&query.text)));
+        let _while = While(|| format!("the harness runs the query {}", short(&query.text)));
         Value::of(&self.query(decode(&query.bytes)?))
     }
 
     fn run_migration(&mut self, versions: RangeInclusive<u32>, context: ApplyContext) {
         let _while = While(|| {
             format!(
-                "the model applies the migration to version {} at index {}",
+                "the harness tries the migration to version {} at index {}",
                 context.application_version(),
                 context.index()
             )
@@ -138,7 +138,8 @@ impl<S: Machine> State for S {
     }
 
     fn restore_snapshot_of(&mut self, other: &dyn State) -> Result<Dropped, String> {
-        let mut dropped = Dropped::new(self.schema());
+        let mut dropped =
+            Dropped { is_upgrade: self.version() > other.version(), ..Dropped::new(self.schema()) };
         self.restore_noting(&mut &other.snapshot_bytes()?[..], &mut dropped)
             .map_err(|error| error.to_string())?;
         Ok(dropped)

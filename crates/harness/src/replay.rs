@@ -94,7 +94,10 @@ pub(crate) fn compare(
     let advice = if is_mixed {
         "both versions must apply it alike until the application version rises"
     } else {
-        "apply may depend on hash order, a clock or randomness"
+        match first.action {
+            Action::Command { .. } => "apply may depend on hash order, a clock or randomness",
+            Action::Migration(_) => "migrate may depend on hash order, a clock or randomness",
+        }
     };
     if let (Some(theirs), Some(ours)) = (first.response(), second.response()) {
         if !releases.same_output(CallKind::Command, theirs, ours, is_mixed) {

@@ -125,7 +125,10 @@ impl Probe {
                 true => Violation::new(UPGRADE, format!("{dropped}\n{}", violation.detail)),
                 false => violation,
             })?;
-            upgrade::check_rollback(&self.releases, &replayed)?;
+            if journal.log.is_empty() {
+                upgrade::check_rollback(&self.releases, &*self.releases.newest().initial(), "at the start")?;
+            }
+            upgrade::check_rollback(&self.releases, &*replayed.state, &format!("after {what}"))?;
             upgrade::check_migration(&self.releases, &replayed)?;
         }
         journal.log.insert(context.index(), entry);

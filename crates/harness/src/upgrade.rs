@@ -22,19 +22,19 @@ pub(crate) fn as_newest(
     }
 }
 
-/// `entry` has the state that the new version reaches.
-pub(crate) fn check_rollback(releases: &Releases, entry: &Entry) -> Result<(), Violation> {
-    let what = format!("a snapshot of the new version after {}", entry.describe());
+/// `state` is the one that the new version has `when`.
+pub(crate) fn check_rollback(releases: &Releases, state: &dyn State, when: &str) -> Result<(), Violation> {
+    let what = format!("a snapshot of the new version {when}");
     let failed = |error: String| Violation::new(ROLLBACK, format!("{what}: {error}"));
-    let (old, dropped) = convert(&*releases.0[0], &*entry.state).map_err(failed)?;
-    let is_versioned = old.version() < entry.state.version();
+    let (old, dropped) = convert(&*releases.0[0], state).map_err(failed)?;
+    let is_versioned = old.version() < state.version();
     if !dropped.is_empty() && dropped.schema.is_strict() && (dropped.may_be_renamed || !is_versioned) {
         let advice = if is_versioned { "" } else { "\nif the field is new, raise APPLICATION_VERSION" };
         return Err(failed(format!("{dropped}{advice}")));
     }
     let (again, _) = convert(releases.newest(), &*old).map_err(failed)?;
     let cause = if dropped.is_empty() { String::new() } else { format!(": {dropped}") };
-    let states = [("before the rollback", &*entry.state), ("afterwards", &*again)];
+    let states = [("before the rollback", state), ("afterwards", &*again)];
     same_state(ROLLBACK, &format!("the old version loses data from {what}{cause}"), states)
 }
 

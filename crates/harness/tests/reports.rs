@@ -82,7 +82,7 @@ fn a_service_that_hangs_after_its_first_call_fails() {
         }
     }
     let harness = || notes("a").calls(6).service(|_, _| Stuck(Default::default()));
-    assert_found(harness(), "the service answers", &["still", "allow_waiting"]);
+    assert_found(harness(), "the service answers", &["has not returned", "allow_waiting"]);
     harness().allow_waiting().run().unwrap();
 }
 

@@ -55,13 +55,18 @@ pub(crate) struct Identity {
     pub(crate) lease_ms: u32,
     /// A restore has begun. Unless there is a log, it was interrupted.
     pub(crate) restored: bool,
-    /// The last program with a strict schema that has read the store's data at the cluster's version: 24 bits, or zero.
+    /// The last program with a strict schema that has read the store's data at the cluster's version: 24 bits, zero if there is
+    /// none, or `ANY_PROGRAM`.
     pub(crate) program: u32,
     /// The named cluster ID under which the node has known a leader.
     pub(crate) name: Option<ClusterId>,
 }
 
 impl Identity {
+    /// The store has started empty under a strict schema, so it has only its cluster's data.
+    #[cfg(feature = "driver")]
+    pub(crate) const ANY_PROGRAM: u32 = 0xFF_FFFF;
+
     pub(crate) fn read(hard: &HardState) -> Option<Self> {
         let owner = hard.stores.get(&OWNER_KEY)?.get();
         let cluster = hard.stores.get(&CLUSTER_KEY).map_or(0, |value| value.get());

@@ -315,7 +315,8 @@ impl<S: StateMachine> Node<S> {
         self.0.seeding.as_ref()?.doubt().filter(|_| self.status().availability != Availability::Ready)
     }
 
-    /// The names of the stored fields whose data this process has dropped, at most 64. See [`Event::FieldsDropped`].
+    /// The names of the stored fields whose data this process has dropped, or whose backups are still kept; at most 64.
+    /// See [`Event::FieldsDropped`].
     pub fn dropped_fields(&self) -> Vec<String> {
         self.0.findings.lock().dropped_fields.iter().cloned().collect()
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use quorate_core::Fingerprint;
+use quorate_core::schema::Dropped;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
@@ -197,8 +198,8 @@ impl<S: Shard> Range<S> {
                     .ok_or(INTERRUPTED)?;
                 let bytes = Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat();
                 // Another replica may be able to decode them, so this one cannot go on.
-                let contents = SelfDescribing::new()
-                    .decode_checked(&bytes, S::SCHEMA)
+                let contents = self
+                    .decode_adopted(&bytes)
                     .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
                 self.adopt(epoch, keys, contents);
             }
@@ -210,6 +211,15 @@ impl<S: Shard> Range<S> {
             }
         }
         Ok(())
+    }
+
+    /// A replica with a newer program may have encoded them.
+    fn decode_adopted(&self, bytes: &[u8]) -> Result<Contents<S>, String> {
+        let mut dropped = Dropped::new(S::SCHEMA);
+        let contents =
+            SelfDescribing::new().decode_noting(bytes, &mut dropped).map_err(|error| error.to_string())?;
+        let is_upgrade = S::APPLICATION_VERSION > self.application_version;
+        if is_upgrade { dropped } else { dropped.allowing_additions() }.enforce::<S>().map(|()| contents)
     }
 
     /// A state that does not survive its encoding stays where it is.

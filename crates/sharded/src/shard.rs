@@ -46,7 +46,7 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
     }
 
     /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::strict`], so that the server stops
-    /// instead of losing them. The default drops them, logs an error, and keeps the range's snapshot as a backup.
+    /// instead of losing them. The default drops and logs them, and keeps a range's snapshot that had them as a backup.
     const SCHEMA: Schema = Schema::lenient();
 
     /// The version of this program's commands. Raise it with each new command and each change of `apply`. A range

@@ -11,6 +11,10 @@ pub struct Dropped {
     pub fields: BTreeSet<String>,
     /// Whether the type also has a field that the stored value lacks, as after a rename.
     pub may_be_renamed: bool,
+    /// Whether a declared field held data.
+    pub has_removed_data: bool,
+    /// Whether the value will be written again before it is migrated. A field that is read but not written is then lost too.
+    pub is_upgrade: bool,
 }
 
 impl Dropped {
@@ -19,7 +23,13 @@ impl Dropped {
 
     #[inline]
     pub const fn new(schema: Schema) -> Self {
-        Self { schema, fields: BTreeSet::new(), may_be_renamed: false }
+        Self {
+            schema,
+            fields: BTreeSet::new(),
+            may_be_renamed: false,
+            has_removed_data: false,
+            is_upgrade: false,
+        }
     }
 
     #[inline]
@@ -27,10 +37,22 @@ impl Dropped {
         self.fields.is_empty()
     }
 
+    pub fn is_declared(&self, field: &str) -> bool {
+        self.schema.removed.contains(&field)
+    }
+
+    /// For a value that a newer program may have written: makes a strict schema refuse only what may be a rename.
+    #[must_use]
+    pub fn allowing_additions(mut self) -> Self {
+        self.schema.is_strict &= self.may_be_renamed;
+        self
+    }
+
     /// Records a field. Returns false if its removal is declared.
     #[cold]
     pub fn note(&mut self, field: &str) -> bool {
-        let is_undeclared = !self.schema.removed.contains(&field);
+        let is_undeclared = !self.is_declared(field);
+        self.has_removed_data |= !is_undeclared;
         if is_undeclared && self.fields.len() < Self::FIELDS_MAX && !self.fields.contains(field) {
             self.fields.insert(field.into());
         }

@@ -66,6 +66,7 @@ fn sort_items(text: &str, sorts_lists: bool) -> String {
     while let Some(c) = chars.next() {
         match (c, open.last_mut()) {
             ('"' | '\'', _) => {
+                let start = item.len();
                 item.push(c);
                 while let Some(inner) = chars.next() {
                     item.push(inner);
@@ -73,6 +74,12 @@ fn sort_items(text: &str, sorts_lists: bool) -> String {
                         break;
                     }
                     item.extend((inner == '\\').then(|| chars.next()).flatten());
+                }
+                if sorts_lists {
+                    let text = item.split_off(start).replace("\\n", " ");
+                    let mut words = Vec::from_iter(text.split([',', ';', '|', ' ', '"']));
+                    words.sort_unstable();
+                    item += &words.join(" ");
                 }
             }
             ('{' | '[' | '(', _) => {

@@ -39,7 +39,7 @@ pub(super) async fn check(cluster: &Cluster<Hosts>, plan: &Plan) -> Result<(), V
     };
     cluster.demand(ANSWERS, RECOVERY_MAX, finished).await.map_err(|_| {
         unanswered(format!(
-            "{} still, {RECOVERY_MAX:?} after the cluster has recovered",
+            "{}, and has not returned {RECOVERY_MAX:?} after the cluster has recovered",
             oldest().unwrap_or_default()
         ))
     })
@@ -70,7 +70,9 @@ async fn probe(
 fn unanswered(finding: String) -> Violation {
     Violation::new(
         ANSWERS,
-        format!("{finding}\nif a handler may wait without a limit, add `.allow_waiting()`"),
+        format!(
+            "{finding}\nlook for a lock, flag or session that a fault has left unusable; if the wait is intended, add `.allow_waiting()`"
+        ),
     )
 }
 

@@ -49,7 +49,7 @@ pub struct MemberHealth {
     pub applied: Option<Index>,
     /// If it leads: how many more voters can fail.
     pub fault_tolerance: Option<usize>,
-    /// The stored fields whose data its process [has dropped](crate::Node::dropped_fields).
+    /// The stored fields whose data it [has dropped](crate::Node::dropped_fields).
     pub dropped_fields: Vec<String>,
 }
 

@@ -13,7 +13,7 @@ use crate::state_machine::StateMachine;
 use crate::storage::StorageError;
 
 /// Outlasts the events, some of which come before a caller can subscribe.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Findings(Mutex<Found>);
 
 #[derive(Debug, Default)]
@@ -23,6 +23,13 @@ pub(crate) struct Found {
 }
 
 impl Findings {
+    /// Starts with the fields of the backups that earlier processes have kept.
+    pub(super) fn new(snapshots: &Snapshots) -> Result<Self, StorageError> {
+        let kept = snapshots.files().map(|files| files.backed_up_fields()).transpose()?;
+        let dropped_fields = kept.into_iter().flatten().take(FIELDS_MAX).collect();
+        Ok(Self(Mutex::new(Found { dropped_fields, ..Found::default() })))
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, Found> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -37,7 +44,7 @@ impl Findings {
         let known = &mut self.lock().dropped_fields;
         let count = known.len();
         known.extend(fields.iter().take(FIELDS_MAX - count).cloned());
-        (known.len() > count || backup.is_some())
+        (known.len() > count || (backup.is_some() && !fields.is_empty()))
             .then(|| done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup }))))
     }
 
@@ -46,7 +53,7 @@ impl Findings {
         done(Completion::Tried(result))
     }
 
-    /// Restores a snapshot. If that drops a field, it keeps a backup before the node can take another.
+    /// Restores a snapshot. If that drops a field, even a declared one, it keeps a backup before the node can take another.
     pub(super) fn restore<S: StateMachine>(
         &self,
         applier: &mut Applier<S>,
@@ -55,10 +62,12 @@ impl Findings {
     ) -> Result<Option<EngineInput>, ApplyError> {
         let again = snapshot.duplicate();
         applier.restore(snapshot)?;
-        let (Some(fields), index) = (applier.take_dropped_fields(), applier.applied().index) else {
+        let (Some(dropped), index) = (applier.drops.take(), applier.applied().index) else {
             return Ok(None);
         };
-        let backup = snapshots.files().map(|files| files.keep_backup(index, &as_backup(again)?.to_bytes()));
+        let fields = Vec::from_iter(dropped.fields);
+        let backup =
+            snapshots.files().map(|files| files.keep_backup(index, &fields, &as_backup(again)?.to_bytes()));
         Ok(self.dropped(fields, index, backup.transpose()?.flatten()))
     }
 }

@@ -30,6 +30,8 @@ use super::verification::digest_tag;
 use super::{EngineInput, SnapshotReader};
 use crate::entry::{EntryId, EntryPayload, Membership};
 use crate::error::{Misconfiguration, ProposeError};
+#[cfg(feature = "driver")]
+use crate::identity::Identity;
 use crate::identity::Instance;
 use crate::membership::Configuration;
 use crate::session::SessionId;
@@ -159,7 +161,10 @@ impl<S: StateMachine> Applier<S> {
     /// The stored fields that the state machine has dropped since the last call, because its types lack them. Report them.
     #[inline]
     pub fn take_dropped_fields(&mut self) -> Option<Vec<String>> {
-        self.drops.take().map(|dropped| dropped.fields.into_iter().collect())
+        self.drops
+            .take()
+            .filter(|dropped| !dropped.is_empty())
+            .map(|dropped| dropped.fields.into_iter().collect())
     }
 
     /// Under a strict schema: a nonzero hash of 24 bits that tells this program from its other versions.
@@ -167,7 +172,7 @@ impl<S: StateMachine> Applier<S> {
     pub(super) fn program(&self) -> Option<u32> {
         self.drops.schema.is_strict().then(|| {
             let types = self.machine.type_layout().unwrap_or(0) ^ S::Command::type_layout().rotate_left(32);
-            ((types as u32).wrapping_add(self.application_version) & 0xFF_FFFF).max(1)
+            ((types as u32).wrapping_add(self.application_version) % (Identity::ANY_PROGRAM - 1)) + 1
         })
     }
 
@@ -288,10 +293,11 @@ impl<S: StateMachine> Applier<S> {
     fn collect(&mut self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
         let mut dropped = Dropped::new(self.drops.schema);
         let command = S::Command::decode_noting(bytes, &mut dropped).map_err(|error| at(id, error))?;
-        if !dropped.is_empty() {
-            self.drops.admit(&dropped).map_err(|error| at(id, error))?;
-        }
         let context = self.checkpoint.ledger.context(id.index);
+        if !dropped.is_empty() {
+            dropped.is_upgrade = self.application_version > context.application_version;
+            self.drops.admit(dropped).map_err(|error| at(id, error))?;
+        }
         let is_too_new = S::required_version(&command) > context.application_version;
         if is_too_new && S::Command::IS_BINCODE.is_some_and(|is_bincode| is_bincode(bytes)) {
             let text = "it is bincode and decodes as a command that did not exist yet; run the older types until \
@@ -328,7 +334,8 @@ impl<S: StateMachine> Applier<S> {
             .as_ref()
             .map(|codec| codec.encode_self_describing.filter(|_| is_revised).unwrap_or(codec.encode));
         for (position, session, sequence) in pending.once.drain(..) {
-            let encoded = encode.and_then(|encode| encode(&responses[position]).ok());
+            let index = pending.contexts[position].index;
+            let encoded = self.poison.guard((index, index), || encode?(&responses[position]).ok())?;
             self.checkpoint.ledger.record(session, sequence, encoded);
         }
         pending.contexts.clear();
@@ -433,14 +440,10 @@ impl<S: StateMachine> Applier<S> {
                     .unwrap_or_else(|| ApplyError::machine(RestoreError::from(error)))
             }),
             None => {
-                let mut dropped = Dropped::new(self.drops.schema);
+                let is_upgrade = self.application_version > self.checkpoint.ledger.application.unwrap_or(0);
+                let mut dropped = Dropped { is_upgrade, ..Dropped::new(self.drops.schema) };
                 self.machine.restore_noting(&mut state, &mut dropped).map_err(ApplyError::machine)?;
-                match dropped.is_empty() {
-                    true => Ok(()),
-                    false => {
-                        self.drops.admit(&dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
-                    }
-                }
+                self.drops.admit(dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
             }
         }
     }

@@ -12,7 +12,7 @@ use self::duplicates::Duplicates;
 pub(super) use self::leader_transfer::{LeaderTransfer, successor};
 use super::replication::{Leadership, Progress};
 use super::state::State;
-use super::{Event, handshake, versions};
+use super::{Event, handshake, trial, versions};
 use crate::entry::{EntryPayload, Index};
 use crate::membership::{Configuration, Members, Replica, Report};
 
@@ -116,7 +116,7 @@ impl Membership {
         } else if !current.binds(&current.voters, state.node(), state.store()) {
             self.transfer.begin(state, successor(state)?);
         } else if let Some(raised) = versions::raised_configuration(state) {
-            return Some(raised);
+            return trial::allows(state, &raised).then_some(raised);
         } else if let Some(leadership) = state.leadership().filter(|leadership| has_work(state, leadership)) {
             let may_promote =
                 |node| may_promote_disks(state, leadership) && !self.duplicates.suspects(state, node);

@@ -89,6 +89,8 @@ pub(super) struct Attachment {
     pub(super) has_type_layout: bool,
     pub(super) tries_migrations: bool,
     pub(super) trial: Trial,
+    /// When the last trial ended.
+    pub(super) tried_at: Time,
     /// The state's application version at the trial. That of a restored backup can be ahead of the cluster's.
     pub(super) state_version: u32,
     /// This program, until the identity records that it has read the node's data.

@@ -5,6 +5,7 @@ use super::tasks::Task;
 use super::{Engine, Event};
 use crate::entry::Index;
 use crate::identity::Identity;
+use crate::membership::Configuration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Trial {
@@ -34,6 +35,17 @@ pub(super) fn repeat(state: &mut State) {
     if state.attachment.tries_migrations && is_upgrading(state) && !state.attachment.trial.is_pending() {
         state.attachment.trial = Trial::Due(None);
     }
+}
+
+/// On a leader: whether it may commit this configuration. Otherwise it first repeats a trial that has become stale.
+pub(super) fn allows(state: &mut State, raised: &Configuration) -> bool {
+    let is_stale = state.attachment.tries_migrations
+        && raised.application_version() > state.configuration().application_version()
+        && state.now.since(state.attachment.tried_at) > state.config.election_timeout_max;
+    if is_stale {
+        repeat(state);
+    }
+    !is_stale
 }
 
 impl Engine {
@@ -68,6 +80,7 @@ impl Engine {
 
     pub(super) fn trial_ended(&mut self, result: Result<u32, String>) {
         let state = &mut self.state;
+        state.attachment.tried_at = state.now;
         match result {
             Ok(version) => {
                 (state.attachment.trial, state.attachment.state_version) = (Trial::Passed, version)

@@ -96,7 +96,8 @@ pub trait DiskStateMachine: Send + Sync + 'static {
         Ok(())
     }
 
-    /// As [`StateMachine::try_migrate`], for example in a transaction that is then aborted. The default tries nothing.
+    /// As [`StateMachine::try_migrate`], for example in a transaction that is then aborted. The default tries nothing, so
+    /// implement it with `migrate`.
     fn try_migrate(&self, versions: RangeInclusive<u32>, context: &ApplyContext) -> io::Result<()> {
         let _ = (versions, context);
         Ok(())

@@ -8,7 +8,10 @@ use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{APPLYING, ApplyContext, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, Unencodable};
+use super::{
+    APPLYING, ApplyContext, CommandError, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
+    Unencodable,
+};
 use crate::typed::{self, Typed};
 
 /// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions, time and divergence
@@ -146,7 +149,12 @@ impl<T: SerdeStateMachine> StateMachine for T {
         Some(ResponseCodec {
             encode: |response| BINCODE.encode_complete(response).map_err(typed::invalid),
             encode_self_describing: Some(typed::encode),
-            decode: |bytes| typed::decode(&bytes),
+            decode: |bytes| {
+                let mut dropped = Dropped::new(T::SCHEMA);
+                let response =
+                    SelfDescribing::new().decode_noting(&bytes, &mut dropped).map_err(typed::invalid)?;
+                dropped.allowing_additions().enforce::<T::Response>().map(|()| response).map_err(CommandError)
+            },
         })
     }
 
@@ -171,22 +179,21 @@ impl<T: SerdeStateMachine> StateMachine for T {
         versions: RangeInclusive<u32>,
         context: &ApplyContext,
     ) -> Option<Result<(), String>> {
-        let copy = |codec: SelfDescribing, state: &T| codec.decode::<T>(&codec.encode(state)?);
         let tried = at_any_depth(|codec| {
-            let mut state = match copy(codec, self) {
+            let mut state: T = match codec.encode(self) {
                 Err(too_deep @ CodecError::TooDeep { .. }) => return Err(too_deep),
                 // The migration may be the fix for a state that has no encoding.
                 Err(_) => return Ok(()),
-                Ok(state) => state,
+                Ok(bytes) => codec.decode(&bytes)?,
             };
             SerdeStateMachine::migrate(&mut state, versions.clone(), context);
-            copy(codec, &state).map(drop)
+            codec.decode::<T>(&codec.encode(&state)?).map(drop)
         });
-        Some(tried.map_err(|error| format!("the migrated state cannot be stored: {}", typed::cause(&error))))
+        Some(tried.map_err(|error| format!("the state cannot be stored: {}", typed::cause(&error))))
     }
 
     fn type_layout(&self) -> Option<u64> {
-        at_any_depth(|codec| codec.layout(Some(self))).ok()
+        Some(SelfDescribing::layout::<T>())
     }
 
     fn state_digest(&self) -> Option<u64> {

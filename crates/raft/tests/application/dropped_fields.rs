@@ -115,9 +115,10 @@ async fn a_dropped_field_is_reported_and_its_snapshot_is_kept_as_a_backup() {
         try_out::<Renamed>(&mut group).await;
         try_out::<Named>(&mut group).await;
     }
+    assert_eq!(deploy::<Named>(&mut group, 3).await.unwrap().dropped_fields(), ["entries", "items"]);
     let disk = &group.disks[&3];
     assert_eq!(disk.list().unwrap().iter().filter(|name| name.starts_with("raft-dropped-")).count(), 8);
-    let file = disk.open(&format!("raft-dropped-0-{index}.backup"), Open::Existing).unwrap();
+    let file = disk.open(&format!("raft-dropped-0-{index}+entries.backup"), Open::Existing).unwrap();
     let mut bytes = vec![0; file.len().unwrap() as usize];
     assert_eq!(file.read_at(&mut bytes, 0).unwrap(), bytes.len());
     assert_eq!(Backup::from_bytes(bytes).unwrap().check(Named::default()).unwrap().entries.len(), 50);
@@ -139,6 +140,79 @@ async fn a_strict_program_drops_only_declared_fields() {
     );
     backup.check(Declared::default()).unwrap();
     assert!(deploy::<Declared>(&mut group, 3).await.unwrap().dropped_fields().is_empty());
+    assert!(group.disks[&3].list().unwrap().iter().any(|name| name.ends_with(".backup")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_only_the_migration_reads_is_refused() {
+    program!(
+        Legacy {
+            #[serde(skip_serializing)]
+            entries: Map,
+            items: Map
+        },
+        |it| &mut it.items,
+        {
+            const APPLICATION_VERSION: u32 = 1;
+            const SCHEMA: Schema = Schema::strict();
+        }
+    );
+    assert_refused(deploy::<Legacy>(&mut filled::<Strict>(|_| {}).await, 3).await, "`entries`");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canarys_snapshot_is_read_on_a_new_disk_and_after_a_forced_recovery() {
+    program!(Old { #[serde(alias = "map")] entries: Map, #[serde(skip_serializing_if = "Option::is_none")] note: Option<u8> }, |it| &mut it.entries, {
+        const SCHEMA: Schema = Schema::strict();
+    });
+    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries, {
+        const APPLICATION_VERSION: u32 = 1;
+    });
+    let mut group = filled::<Old>(|_| {}).await;
+    try_out::<Added>(&mut group).await;
+    let back = deploy::<Old>(&mut group, 3).await.unwrap();
+    pass(3).await;
+    back.transfer_leadership(3).await.unwrap();
+    group.stop(2).await;
+    group.disks.insert(2, quorate_wal::SimulatedDisk::new(9));
+    let replaced = deploy::<Old>(&mut group, 2).await.unwrap();
+    pass(15).await;
+    assert_eq!(
+        (replaced.read(|it| it.entries.len()).await, replaced.dropped_fields()),
+        (Ok(50), vec!["mode".into()])
+    );
+
+    back.shutdown().await;
+    quorate_raft::recovery::force_recover(crate::group::open(&group.disks[&3]), 3).unwrap();
+    deploy::<Old>(&mut group, 3).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_gets_no_response_that_has_lost_a_field() {
+    macro_rules! tickets {
+        ($name:ident, $field:ident) => {
+            #[derive(Default, Debug, PartialEq, Serialize, Deserialize)]
+            struct $name {
+                $field: Option<u64>,
+            }
+            impl SerdeStateMachine for $name {
+                type Command = u64;
+                type Response = Self;
+                const SCHEMA: Schema = Schema::strict();
+                fn apply(&mut self, number: u64, _: &ApplyContext) -> Self {
+                    Self { $field: Some(number) }
+                }
+            }
+        };
+    }
+    tickets!(Old, ticket);
+    tickets!(New, number);
+    let mut group = Group::new(|_| {}, |_| Old::default()).await;
+    let session = group[3].open_session().await.unwrap();
+    group[3].propose_once(session, 1, 7).await.unwrap();
+    group[3].snapshot().await.unwrap();
+    let retried = deploy::<New>(&mut group, 3).await.unwrap().propose_once(session, 1, 7).await;
+    assert_eq!(retried, Err(quorate_raft::ProposeError::ResponseLost));
 }
 
 #[tokio::test(start_paused = true)]
@@ -247,7 +321,10 @@ async fn allowed_changes_raise_no_alarm() {
             #[serde(flatten)]
             inner: WithMode
         },
-        |it| &mut it.inner.entries
+        |it| &mut it.inner.entries,
+        {
+            const APPLICATION_VERSION: u32 = 1;
+        }
     );
     upgrade::<Named, Wrapped>().await;
     upgrade::<Named, WithMode>().await;

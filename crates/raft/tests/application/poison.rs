@@ -115,3 +115,26 @@ async fn a_restart_names_each_poison_command_of_a_batch() {
     group.start(1, Batched).await.unwrap();
     assert_eq!(group[1].propose(4).await, Ok(()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_while_a_response_is_stored_names_the_entry() {
+    #[derive(Default, Deserialize)]
+    struct Echo(u64);
+    impl Serialize for Echo {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            assert!(self.0 != 13, "unlucky");
+            self.0.serialize(serializer)
+        }
+    }
+    impl SerdeStateMachine for Echo {
+        type Command = u64;
+        type Response = Self;
+        fn apply(&mut self, number: u64, _: &ApplyContext) -> Self {
+            Self(number)
+        }
+    }
+    let group = Group::new(|_| {}, |_| Echo::default()).await;
+    let session = group[1].open_session().await.unwrap();
+    assert!(group[1].propose_once(session, 1, 13).await.is_err());
+    assert_stops(&group[1], &format!("at entry {};", group[1].status().last.index)).await;
+}

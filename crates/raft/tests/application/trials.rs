@@ -106,6 +106,19 @@ async fn the_first_canary_reports_a_migration_that_panics_and_all_nodes_can_go_b
     fail_and_roll_back::<ByHand>(false).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_leader_repeats_an_old_trial_before_it_commits() {
+    let mut group = Group::new(|_| {}, |_| Sum::<0>::default()).await;
+    let nodes = [deploy::<Sum<1>>(&mut group, 1).await, deploy(&mut group, 2).await];
+    nodes[0].propose(7).await.unwrap();
+    group.stop(3).await;
+    pass(3).await;
+    nodes[0].change_members(quorate_raft::Change::new().remove(3)).await.unwrap();
+    pass(10).await;
+    assert_eq!((nodes[0].propose(0).await, nodes[0].status().application_version), (Ok(7), 0));
+    assert!(nodes.iter().any(|node| node.status().has_failed_migration));
+}
+
 fn manual(config: &mut Config) {
     config.manual_version_commit = true;
 }

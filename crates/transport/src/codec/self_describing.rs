@@ -1,5 +1,6 @@
 //! The storage encoding for users' values. The [design page](crate::manual::design) gives its layout.
 
+mod census;
 mod decoder;
 mod digest;
 mod encoder;
@@ -40,7 +41,8 @@ fn collection_name<T>() -> &'static str {
 /// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
 /// - `T` changes to `Option<T>`, unless `T` is an `Option`. The older type can still read `Some`.
 /// - A newtype becomes a struct whose first field has `#[serde(rename = "(newtype)")]`. While its other fields are
-///   skipped with `skip_serializing_if`, it is stored as the newtype was. Inside `flatten`, `tag` and `untagged`, it is not.
+///   skipped with `skip_serializing_if`, it is stored as the newtype was. Such a struct does not decode inside `flatten`,
+///   `tag` and `untagged`, and does not encode as the first field of another.
 ///
 /// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
 /// another, so keep the stored name with `#[serde(rename)]`. [`decode_checked`](Self::decode_checked) reports or refuses a
@@ -102,7 +104,7 @@ impl SelfDescribing {
     }
 
     /// Like [`decode_stored`](Self::decode_stored), but applies `schema` to stored fields that `T` lacks. A lenient one logs a
-    /// warning, once for each type and field. Values with `flatten`, `tag` or `untagged` are encoded again for the check.
+    /// warning, once for each type and field. A value with such a field, `flatten`, `tag` or `untagged` is encoded again for the check.
     ///
     /// # Errors
     ///
@@ -125,20 +127,20 @@ impl SelfDescribing {
         dropped: &mut Dropped,
     ) -> Result<T, CodecError> {
         self.or_bincode(bytes, || {
-            let (value, is_buffered) = self.decode_once(bytes, dropped)?;
-            if let Some(kept) =
-                is_buffered.then(|| self.encode(&value).ok()).flatten().filter(|kept| kept != bytes)
-            {
-                let count = |bytes: &[u8], counter: quorate_core::schema::Counter<'_>| {
-                    decoder::count(&bytes[PREFIX.len()..], self.depth_max, counter)
-                };
-                dropped.compare(|counter| count(bytes, counter), |counter| count(&kept, counter));
+            let (value, is_doubtful) = self.decode_once(bytes, dropped)?;
+            match (is_doubtful || dropped.is_upgrade).then(|| self.encode(&value)) {
+                Some(Ok(kept)) if kept == bytes => dropped.fields.clear(),
+                Some(Ok(kept)) => {
+                    census::compare(bytes, &kept, |bytes| self.decode::<T>(bytes).is_ok(), dropped)
+                        .map_err(|error| error.into_codec(CodecError::Decode))?
+                }
+                _ => {}
             }
             Ok(value)
         })
     }
 
-    /// Also returns whether serde has buffered a part of the value. Fields that it drops there are not noted.
+    /// Also returns whether the notes are in doubt: serde drops fields unseen from its buffers, and may write those that it ignores.
     #[doc(hidden)]
     pub fn decode_once<T: DeserializeOwned>(
         &self,
@@ -149,7 +151,7 @@ impl SelfDescribing {
             return Err(CodecError::Decode("the prefix of the self-describing encoding is missing".into()));
         };
         match decoder::decode(body, self.depth_max, dropped) {
-            Ok(Decoded { value, trailing: 0, is_buffered }) => Ok((value, is_buffered)),
+            Ok(Decoded { value, trailing: 0, is_doubtful }) => Ok((value, is_doubtful)),
             Ok(Decoded { trailing: count, .. }) => Err(CodecError::Trailing { count }),
             Err(error) => Err(error.into_codec(CodecError::Decode)),
         }
@@ -170,14 +172,10 @@ impl SelfDescribing {
         })
     }
 
-    /// A hash of `T`'s fields, variants and options. Where the type hides its fields, those in `value` count instead.
+    /// A hash of `T`'s fields, variants and options, except for those inside `flatten`, `tag` and `untagged`.
     #[doc(hidden)]
-    pub fn layout<T: Serialize + DeserializeOwned>(&self, value: Option<&T>) -> Result<u64, CodecError> {
-        let layout = layout::of::<T>();
-        let hidden = value
-            .filter(|_| !layout.is_complete)
-            .map(|value| digest::fields(value, self.depth_max, &layout.names));
-        Ok(layout.hash ^ hidden.unwrap_or(Ok(0)).map_err(|error| error.into_codec(CodecError::Encode))?)
+    pub fn layout<T: DeserializeOwned>() -> u64 {
+        layout::of::<T>()
     }
 
     /// A hash for comparing replicas, stable across processes, platforms and releases. It is not cryptographic.

@@ -102,24 +102,79 @@ fn a_map_does_not_decode_as_a_struct_with_none_of_its_keys() {
 }
 
 #[test]
-fn a_layout_follows_the_type_and_not_the_value() {
-    fn of<T: Serialize + DeserializeOwned>(value: Option<T>) -> u64 {
-        CODEC.layout(value.as_ref()).unwrap()
-    }
+fn a_layout_follows_the_fields_and_options_of_a_type() {
+    use quorate_transport::SelfDescribing as Codec;
     type Deep<T> = Option<HashMap<IpAddr, Vec<(u8, String, Result<Tree, [Item<T>; 2]>)>>>;
-    assert_eq!(of::<Deep<u8>>(None), of::<Deep<u64>>(None));
-    assert_ne!(of::<Deep<u8>>(None), of::<Deep<Option<u8>>>(None));
-    assert_ne!(of::<Deep<Bare>>(None), of::<Deep<Item<u8>>>(None));
-    assert_eq!(of(Some(Vec::<Item<u8>>::new())), of(Some(vec![Item { id: 1, extra: 2u8 }])));
+    assert_eq!(Codec::layout::<Deep<u8>>(), Codec::layout::<Deep<u64>>());
+    assert_ne!(Codec::layout::<Deep<u8>>(), Codec::layout::<Deep<Option<u8>>>());
+    assert_ne!(Codec::layout::<Deep<Bare>>(), Codec::layout::<Deep<Item<u8>>>());
+    assert_ne!(Codec::layout::<(Bare, u8)>(), Codec::layout::<(Bare, Option<u8>)>());
 
-    #[derive(Default, Serialize, Deserialize)]
-    struct Flat<T> {
-        #[serde(flatten)]
-        inner: T,
+    fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        Ok(u8::deserialize(deserializer).unwrap_or_default())
     }
-    assert_ne!(of(Some(Flat::<Bare>::default())), of(Some(Flat::<Item<u8>>::default())));
-    assert_ne!(of(Some(Flat::<Item<Option<u8>>>::default())), of(Some(Flat::<Item<u8>>::default())));
-    assert_eq!(of(Some(Flat::<Bare>::default())), of(Some(Flat { inner: Bare { id: 9 } })));
+    #[derive(Serialize, Deserialize)]
+    struct Forgiving(#[serde(deserialize_with = "or_default")] u8);
+    assert_eq!(Codec::layout::<Vec<Forgiving>>(), Codec::layout::<Vec<u8>>());
+}
+
+fn yes() -> bool {
+    true
+}
+
+#[test]
+fn a_new_default_hides_no_loss() {
+    #[derive(Serialize, Deserialize)]
+    struct Plain {
+        id: u8,
+        #[serde(default = "yes")]
+        active: bool,
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Buffered {
+        Plain(Plain),
+    }
+    for extra in [true, false] {
+        assert_eq!(lost::<Plain>(&Item { id: 1, extra }, &[]), ["extra"]);
+        assert_eq!(lost::<Buffered>(&Item { id: 1, extra }, &[]), ["extra"]);
+    }
+    assert_eq!(lost::<Buffered>(&Item { id: 1, extra: Some(0) }, &[]), ["extra"]);
+}
+
+#[test]
+fn fields_are_seen_inside_an_alias_and_inside_a_declared_name() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Aliased {
+        Item {
+            id: u8,
+            #[serde(alias = "extra")]
+            inner: Bare,
+        },
+    }
+    assert!(lost::<Aliased>(&Item { id: 1, extra: Bare { id: 2 } }, &[]).is_empty());
+    assert_eq!(lost::<Aliased>(&Item { id: 1, extra: json!({ "id": 2, "zip": 3 }) }, &[]), ["zip"]);
+    let nested = Item { id: 1, extra: json!({ "id": 2, "zip": 3 }) };
+    assert_eq!(lost::<Item<Bare>>(&nested, &["extra"]), ["zip"]);
+}
+
+#[test]
+fn a_field_that_the_type_writes_itself_is_not_lost() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    struct Cached {
+        #[serde(skip_deserializing)]
+        total: u8,
+    }
+    assert!(lost::<Cached>(&Cached { total: 1 }, &[]).is_empty());
+}
+
+#[test]
+fn a_marked_newtype_cannot_hold_another() {
+    let inner = || Grown { value: 1, count: Some(2) };
+    assert!(CODEC.encode(&Grown { value: inner(), count: None }).is_err());
+    round_trip(Grown { value: vec![inner(), inner()], count: None });
 }
 
 proptest! {

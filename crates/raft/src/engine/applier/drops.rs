@@ -5,8 +5,8 @@ use quorate_core::schema::Dropped;
 
 pub(crate) struct Drops {
     pub(super) schema: Schema,
-    /// Whether this program has the cluster's version, and has read this node's data before. A field that it does not know then
-    /// comes from a newer version that is not committed, and so is not in use yet.
+    /// Whether this program has read this node's data before, or the node has joined with none. A field that the program does not
+    /// know, in data of its own version, then comes from a newer version that is not committed, and so is not in use yet.
     pub(crate) has_read_data: bool,
     /// What was dropped since the last report.
     unreported: Dropped,
@@ -19,16 +19,21 @@ impl Drops {
 
     /// Fails with the fields' names if the schema refuses to drop them.
     #[cold]
-    pub(super) fn admit(&mut self, dropped: &Dropped) -> Result<(), String> {
-        if self.schema.is_strict() && (!self.has_read_data || dropped.may_be_renamed) {
+    pub(super) fn admit(&mut self, dropped: Dropped) -> Result<(), String> {
+        let dropped =
+            if self.has_read_data && !dropped.is_upgrade { dropped.allowing_additions() } else { dropped };
+        if dropped.schema.is_strict() && !dropped.is_empty() {
             return Err(dropped.to_string());
         }
         dropped.fields.iter().for_each(|field| _ = self.unreported.note(field));
+        self.unreported.has_removed_data |= dropped.has_removed_data;
         Ok(())
     }
 
+    /// `None` if no data was dropped, not even that of a declared field.
     #[inline]
-    pub(super) fn take(&mut self) -> Option<Dropped> {
-        (!self.unreported.is_empty()).then(|| std::mem::take(&mut self.unreported))
+    pub(crate) fn take(&mut self) -> Option<Dropped> {
+        let has_dropped = !self.unreported.is_empty() || self.unreported.has_removed_data;
+        has_dropped.then(|| std::mem::take(&mut self.unreported))
     }
 }

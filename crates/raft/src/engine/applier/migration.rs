@@ -51,7 +51,10 @@ impl<S: StateMachine> Applier<S> {
     /// Takes a backup's state through all that an upgrade does with it. It fails if any field is dropped.
     pub(crate) fn rehearse_upgrade(mut self, index: Index, mut backup: &[u8]) -> Result<S, ApplyError> {
         self.read(&mut backup, true, None)?;
-        self.drops.take().map_or(Ok(()), |dropped| Err(ApplyError::machine(dropped)))?;
+        self.drops
+            .take()
+            .filter(|it| !it.is_empty())
+            .map_or(Ok(()), |dropped| Err(ApplyError::machine(dropped)))?;
         let from = self.checkpoint.ledger.application.replace(self.application_version).unwrap_or(0);
         if from < self.application_version {
             self.migrate(from + 1..=self.application_version, index + 1)?;

@@ -1,9 +1,9 @@
-use std::io;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
-use quorate_wal::{Disk, File, Open, Sealed};
+use quorate_wal::{Disk, Sealed};
 
+use super::backups;
 use super::errors::{failed, reading};
 use super::shared::lock;
 use crate::entry::Index;
@@ -79,36 +79,24 @@ impl<D: Disk> SnapshotFiles for Files<D> {
         Ok(names.iter().filter_map(|name| name.strip_prefix(&self.prefix)).map(str::to_owned).collect())
     }
 
-    fn keep_backup(&self, index: Index, backup: &[u8]) -> Result<Option<String>, StorageError> {
+    fn keep_backup(
+        &self,
+        index: Index,
+        fields: &[String],
+        backup: &[u8],
+    ) -> Result<Option<String>, StorageError> {
         let not_kept =
             |error| StorageError::Failed(format!("cannot keep a backup of the snapshot at {index}: {error}"));
-        self.current
-            .with(|sealed| keep_backup(sealed.disk(), self.group, index, backup).map(Some).map_err(not_kept))
+        self.current.with(|sealed| {
+            backups::keep(sealed.disk(), self.group, index, fields, backup).map(Some).map_err(not_kept)
+        })
+    }
+
+    fn backed_up_fields(&self) -> Result<Vec<String>, StorageError> {
+        let not_listed = |error| StorageError::Failed(format!("cannot list the log's directory: {error}"));
+        self.current.with(|sealed| backups::fields(sealed.disk(), self.group).map_err(not_listed))
     }
 }
-
-/// Beyond the limit it replaces the newest backup, because only the oldest may have the data.
-fn keep_backup(disk: &impl Disk, group: u64, index: Index, backup: &[u8]) -> io::Result<String> {
-    let prefix = format!("raft-dropped-{group}-");
-    let name = |index| format!("{prefix}{index}.backup");
-    let index_of = |name: &String| name.strip_prefix(&prefix)?.strip_suffix(".backup")?.parse::<Index>().ok();
-    let kept = Vec::from_iter(disk.list()?.iter().filter_map(index_of));
-    if !kept.contains(&index) {
-        let temporary = format!("{prefix}partial");
-        let file = disk.open(&temporary, Open::Empty)?;
-        file.write_at(backup, 0).and_then(|()| file.sync())?;
-        drop(file);
-        disk.rename(&temporary, &name(index))?;
-        kept.iter()
-            .max()
-            .filter(|_| kept.len() >= BACKUPS_MAX)
-            .map(|newest| disk.remove(&name(*newest)))
-            .transpose()?;
-    }
-    disk.sync_directory().map(|()| name(index))
-}
-
-const BACKUPS_MAX: usize = 8;
 
 /// The group whose snapshot a file belongs to.
 pub(super) fn group_of(file: &str) -> Option<u64> {

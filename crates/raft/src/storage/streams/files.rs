@@ -30,11 +30,21 @@ pub trait SnapshotFiles: Send + Sync + 'static {
     /// The names of all files.
     fn list(&self) -> Result<Vec<String>, StorageError>;
 
-    /// Stores a backup of the snapshot at `index`, from which a field is being dropped, where an operator can get it. Returns its
-    /// name once it is durable. It is not one of the [listed](Self::list) files. The default keeps nothing.
-    fn keep_backup(&self, index: Index, backup: &[u8]) -> Result<Option<String>, StorageError> {
-        let _ = (index, backup);
+    /// Stores a backup of the snapshot at `index`, where an operator can get it, because these `fields` or only declared ones are
+    /// being dropped. Returns its name once it is durable. It is not one of the [listed](Self::list) files. The default keeps nothing.
+    fn keep_backup(
+        &self,
+        index: Index,
+        fields: &[String],
+        backup: &[u8],
+    ) -> Result<Option<String>, StorageError> {
+        let _ = (index, fields, backup);
         Ok(None)
+    }
+
+    /// The `fields` of the backups that are still kept.
+    fn backed_up_fields(&self) -> Result<Vec<String>, StorageError> {
+        Ok(Vec::new())
     }
 }
 

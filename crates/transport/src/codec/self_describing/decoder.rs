@@ -4,10 +4,9 @@
 
 mod access;
 
-use quorate_core::Schema;
-use quorate_core::schema::{Counter, Dropped};
+use quorate_core::schema::Dropped;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
+use serde::de::{Deserialize, Deserializer, Error as _, Expected, Visitor};
 
 use self::access::{Fields, Items, Named, Variant, VariantEntry};
 use super::NEWTYPE;
@@ -18,7 +17,7 @@ pub(super) struct Decoded<T> {
     pub(super) value: T,
     /// The number of bytes that follow the value.
     pub(super) trailing: usize,
-    pub(super) is_buffered: bool,
+    pub(super) is_doubtful: bool,
 }
 
 pub(super) fn decode<'de, T: Deserialize<'de>>(
@@ -27,21 +26,15 @@ pub(super) fn decode<'de, T: Deserialize<'de>>(
     dropped: &mut Dropped,
 ) -> Result<Decoded<T>> {
     let mut decode_as = |in_order| {
-        let mut decoder = Decoder::new(input, depth_max, dropped.schema, in_order);
+        let mut decoder = Decoder::new(input, depth_max, dropped.clone(), in_order);
         let value = T::deserialize(&mut decoder)?;
         decoder.depth.finish()?;
         let trailing = decoder.reader.finish()?;
-        if !decoder.dropped.is_empty() {
-            *dropped = decoder.dropped;
-        }
-        Ok(Decoded { value, trailing, is_buffered: decoder.is_buffered })
+        *dropped = decoder.dropped;
+        Ok(Decoded { value, trailing, is_doubtful: decoder.is_doubtful })
     };
     // A visitor that was written for bincode may accept a struct only as a sequence.
     decode_as(false).or_else(|error| decode_as(true).map_err(|_: Error| error))
-}
-
-pub(super) fn count(input: &[u8], depth_max: usize, counter: Counter<'_>) -> bool {
-    counter.deserialize(&mut Decoder::new(input, depth_max, Schema::lenient(), false)).is_ok()
 }
 
 struct Decoder<'de> {
@@ -54,15 +47,15 @@ struct Decoder<'de> {
     dropped: Dropped,
     /// If the type has just ignored a value: whether that held data.
     ignored: Option<bool>,
-    /// Whether serde has copied fields into a buffer, from which it drops them unseen.
-    is_buffered: bool,
+    /// Whether serde has ignored an undeclared field, or has copied fields into a buffer from which it drops them unseen.
+    is_doubtful: bool,
 }
 
 impl<'de> Decoder<'de> {
     #[inline]
-    fn new(input: &'de [u8], depth_max: usize, schema: Schema, in_order: bool) -> Self {
-        let (reader, depth, dropped) = (Reader::new(input), Depth::new(depth_max), Dropped::new(schema));
-        Self { reader, depth, text: "", in_order, dropped, ignored: None, is_buffered: false }
+    fn new(input: &'de [u8], depth_max: usize, dropped: Dropped, in_order: bool) -> Self {
+        let (reader, depth) = (Reader::new(input), Depth::new(depth_max));
+        Self { reader, depth, text: "", in_order, dropped, ignored: None, is_doubtful: false }
     }
 
     /// Reads a token, and enters the level that it opens. The caller leaves that level unless it fails.
@@ -260,7 +253,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
             Token::Some => self.some(visitor),
             Token::Sequence => self.sequence(visitor),
             Token::Map => {
-                self.is_buffered = true;
+                self.is_doubtful = true;
                 self.map(visitor)
             }
             Token::Variant => self.variant_as_map(visitor),
@@ -270,7 +263,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     /// Only a struct with `flatten` asks for this.
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.is_buffered = true;
+        self.is_doubtful = true;
         self.deserialize_any(visitor)
     }
 

@@ -1,7 +1,6 @@
 //! A hash of serde's data model. Replicas of different releases compare it, so every constant here is frozen.
 
 use std::any::type_name;
-use std::collections::BTreeSet;
 use std::fmt::{Display, Write};
 
 use serde::ser::{self, Serialize, Serializer};
@@ -11,19 +10,8 @@ use super::collection_name;
 use super::error::{Depth, Error, Result};
 
 pub(super) fn digest<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<u64> {
-    let mut hasher = Hasher { depth: Depth::new(depth_max), text: String::new(), fields: None };
+    let mut hasher = Hasher { depth: Depth::new(depth_max), text: String::new() };
     Ok(value.serialize(&mut hasher)?.hash)
-}
-
-/// A hash of which fields occur in a value, other than the `known` ones, and of which of them have options.
-pub(super) fn fields<T: Serialize>(value: &T, depth_max: usize, known: &BTreeSet<&str>) -> Result<u64> {
-    let mut hasher =
-        Hasher { depth: Depth::new(depth_max), text: String::new(), fields: Some(BTreeSet::new()) };
-    value.serialize(&mut hasher)?;
-    let known = BTreeSet::from_iter(known.iter().map(|name| Digest::text(name).hash));
-    let fields = hasher.fields.into_iter().flatten().filter(|(name, _)| !known.contains(name));
-    let fields = fields.map(|(name, kind)| chain(name, kind.matches("Option<").count() as u64));
-    Ok(BTreeSet::from_iter(fields).into_iter().fold(0, chain))
 }
 
 /// Keeps values of different kinds apart.
@@ -99,18 +87,9 @@ struct Hasher {
     depth: Depth,
     /// Reused for values that serialize through `Display`.
     text: String,
-    /// If it is wanted: the hash of each field's name, with the name of its type.
-    fields: Option<BTreeSet<(u64, &'static str)>>,
 }
 
 impl Hasher {
-    #[inline]
-    fn note_field<T: ?Sized>(&mut self, name: impl FnOnce() -> u64) {
-        if let Some(fields) = &mut self.fields {
-            fields.insert((name(), type_name::<T>()));
-        }
-    }
-
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<Digest> {
         self.depth.enter()?;
         let digest = value.serialize(&mut *self)?;
@@ -336,7 +315,6 @@ macro_rules! named {
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
                 let value = value.serialize(&mut *self.hasher).map_err(|error| error.within(name))?;
-                self.hasher.note_field::<T>(|| Digest::text(name).hash);
                 if !value.empty {
                     self.entry(Digest::text(name).hash, value);
                 }
@@ -375,11 +353,7 @@ impl ser::SerializeMap for Compound<'_> {
         self.serialize_key(key)?;
         let value = value.serialize(&mut *self.hasher)?;
         // The fields of a struct with `flatten` have `str` keys. The keys of a real map have a sized type.
-        let is_field = self.flattened && type_name::<K>() == "str";
-        if is_field {
-            self.hasher.note_field::<V>(|| self.key);
-        }
-        if !(value.empty && is_field) {
+        if !(value.empty && self.flattened && type_name::<K>() == "str") {
             self.entry(self.key, value);
         }
         Ok(())

@@ -10,12 +10,12 @@ use super::{NEWTYPE, collection_name};
 const RUN_TUPLE_MIN: usize = 3;
 
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
-    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: false }.finish(value)
+    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: false, content_at: 0 }.finish(value)
 }
 
 /// An encoding for comparisons, in which the items of maps and sets are sorted.
 pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
-    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: true }.finish(value)
+    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: true, content_at: 0 }.finish(value)
 }
 
 struct Encoder {
@@ -23,6 +23,8 @@ struct Encoder {
     depth: Depth,
     /// Items must then be movable, so there are no runs and no interned names.
     sorts: bool,
+    /// The offset of the last value of a [`NEWTYPE`] field.
+    content_at: usize,
 }
 
 impl Encoder {
@@ -250,6 +252,21 @@ impl Compound<'_> {
         value.serialize(&mut *self.encoder)
     }
 
+    /// Starts a [`NEWTYPE`] field.
+    fn start_content(&mut self) -> Result<()> {
+        let encoder = &mut *self.encoder;
+        if encoder.writer.has_opened_struct_at(encoder.content_at) {
+            return Err(Error::new("a `(newtype)` field cannot hold a struct that has one too"));
+        }
+        if self.is_newtype {
+            encoder.writer.untag()
+        } else {
+            encoder.name(NEWTYPE)
+        }
+        encoder.content_at = encoder.writer.offset();
+        Ok(())
+    }
+
     #[inline]
     fn close(self) -> Result<()> {
         if !self.starts.is_empty() {
@@ -306,8 +323,12 @@ macro_rules! named {
             type Error = Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<()> {
-                self.is_newtype &= name == NEWTYPE;
-                if self.is_newtype { self.encoder.writer.untag() } else { self.encoder.name(name) }
+                if name == NEWTYPE {
+                    self.start_content()?;
+                } else {
+                    self.is_newtype = false;
+                    self.encoder.name(name);
+                }
                 value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
             }
 

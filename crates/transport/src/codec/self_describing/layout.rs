@@ -16,15 +16,8 @@ use serde::de::{
 
 use super::error::{Error, Result};
 
-pub(super) struct Layout {
-    pub(super) hash: u64,
-    pub(super) names: BTreeSet<&'static str>,
-    /// False if a part hides its fields, as `flatten`, `tag` and `untagged` do.
-    pub(super) is_complete: bool,
-}
-
-pub(super) fn of<T: DeserializeOwned>() -> Layout {
-    let (mut hash, mut names, mut is_complete) = (Fingerprint::default(), BTreeSet::new(), true);
+pub(super) fn of<T: DeserializeOwned>() -> u64 {
+    let mut hash = Fingerprint::default();
     let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
     while let Some(path) = paths.pop() {
         let found = Cell::new(Node::leaf(Kind::Hidden));
@@ -32,13 +25,16 @@ pub(super) fn of<T: DeserializeOwned>() -> Layout {
         let node = found.get();
         hash.write_u8(node.kind as u8);
         node.names.iter().for_each(|name| name.hash(&mut hash));
-        names.extend(node.names);
-        is_complete &= node.kind != Kind::Hidden;
+        // The elements of a tuple cannot all be reached, but its name shows their options.
+        let tuple = node.visitor.filter(|visitor| {
+            node.kind == Kind::Sequence && node.children > 1 && visitor.contains("TupleVisitor")
+        });
+        hash.write_u8(tuple.map_or(0, |visitor| visitor.matches("Option<").count() as u8));
         if node.visitor.is_none_or(|visitor| expanded.insert((visitor, node.names))) {
             paths.extend((0..node.children).map(|child| [&path[..], &[child]].concat()));
         }
     }
-    Layout { hash: hash.finish(), names, is_complete }
+    hash.finish()
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -85,20 +81,30 @@ struct Child<'a> {
     number: usize,
     node: Node,
     probe: Probe<'a>,
+    /// A type may turn the probe's failure into a default, and ask for more.
+    is_probed: bool,
 }
 
 impl<'a> Probe<'a> {
     /// Fails at the end of the path.
     fn enter(self, node: Node) -> Result<Child<'a>> {
         match self.path.split_first() {
-            Some((&number, path)) => Ok(Child { number, node, probe: Probe { path, newtypes: 0, ..self } }),
+            Some((&number, path)) => {
+                Ok(Child { number, node, probe: Probe { path, newtypes: 0, ..self }, is_probed: false })
+            }
             None => self.end(node),
         }
     }
 
     fn end<T>(self, node: Node) -> Result<T> {
         self.found.set(node);
-        Err(Error::new("the type is only being inspected"))
+        Err(Error::new(INSPECTED))
+    }
+}
+
+impl<'a> Child<'a> {
+    fn once(&mut self) -> Result<Probe<'a>> {
+        if std::mem::replace(&mut self.is_probed, true) { Err(Error::new(INSPECTED)) } else { Ok(self.probe) }
     }
 }
 
@@ -180,7 +186,9 @@ impl<'de> SeqAccess<'de> for Child<'_> {
 
     /// The earlier elements of a tuple need values, so only those of standard types can be passed.
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let Some(rest) = self.number.checked_sub(1) else { return seed.deserialize(self.probe).map(Some) };
+        let Some(rest) = self.number.checked_sub(1) else {
+            return self.once().and_then(|probe| seed.deserialize(probe)).map(Some);
+        };
         self.number = rest;
         match type_name::<S::Value>() {
             "bool" => seed.deserialize(false.into_deserializer()),
@@ -198,9 +206,10 @@ impl<'de> MapAccess<'de> for Child<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        let probe = self.once()?;
         match self.node.names.get(self.number) {
             Some(name) => seed.deserialize(name.into_deserializer()).map(Some),
-            None => seed.deserialize(self.probe).map(Some),
+            None => seed.deserialize(probe).map(Some),
         }
     }
 
@@ -250,4 +259,5 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 }
 
+const INSPECTED: &str = "the type is only being inspected";
 const NEWTYPES_MAX: u8 = 32;

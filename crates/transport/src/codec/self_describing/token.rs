@@ -99,7 +99,8 @@ impl<'a> Token<'a> {
             Self::F64(number) => Unexpected::Float(number),
             Self::Text(text) => Unexpected::Str(text),
             Self::Bytes(bytes) => Unexpected::Bytes(bytes),
-            Self::None | Self::Some => Unexpected::Option,
+            Self::None => Unexpected::Other("`None`"),
+            Self::Some => Unexpected::Option,
             Self::Sequence => Unexpected::Other("sequence or tuple"),
             Self::Map => Unexpected::Other("struct or map"),
             Self::Variant => Unexpected::Enum,
@@ -154,6 +155,11 @@ impl Writer {
     #[inline]
     pub(super) fn tag(&mut self, tag: u8) {
         self.out.push(tag);
+    }
+
+    /// Whether all that was written from this offset on is the start of a struct, possibly inside `Some`.
+    pub(super) fn has_opened_struct_at(&self, offset: usize) -> bool {
+        matches!(self.out.get(offset..), Some([MAP] | [SOME, MAP]))
     }
 
     /// Takes back the tag that was just written.
@@ -266,6 +272,10 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
         Self { input, names: Vec::new(), run_tag: 0, run_left: 0 }
+    }
+
+    pub(super) fn remaining(&self) -> usize {
+        self.input.len()
     }
 
     /// The number of unread bytes.

@@ -67,8 +67,7 @@ pub(super) struct Named<'a, 'de> {
     items: Items<'a, 'de>,
     /// Whether it was stored as a map, as a struct with `flatten` also is.
     is_map: bool,
-    known: usize,
-    has_dropped_data: bool,
+    has_known_field: bool,
 }
 
 impl<'a, 'de> Named<'a, 'de> {
@@ -76,13 +75,12 @@ impl<'a, 'de> Named<'a, 'de> {
     pub(super) fn new(decoder: &'a mut Decoder<'de>) -> Self {
         let mut items = Items { decoder, ended: false, key: "" };
         let is_map = !items.decoder.reader.is_at_name() && !items.has_ended();
-        Self { items, is_map, known: 0, has_dropped_data: false }
+        Self { items, is_map, has_known_field: false }
     }
 
     /// The type has this many `fields`.
     pub(super) fn close<T>(self, fields: usize, result: &mut Result<T>) {
-        self.items.decoder.dropped.may_be_renamed |= self.has_dropped_data && self.known < fields;
-        if self.is_map && self.known == 0 && fields > 0 && result.is_ok() {
+        if self.is_map && !self.has_known_field && fields > 0 && result.is_ok() {
             *result = Err(Error::new(MAP_AS_STRUCT));
         }
         self.items.close(result);
@@ -108,8 +106,9 @@ impl<'de> MapAccess<'de> for Named<'_, 'de> {
         let value = self.items.next_value_seed(seed);
         let Items { decoder, key, .. } = &mut self.items;
         match decoder.ignored.take() {
-            Some(has_data) => self.has_dropped_data |= has_data && decoder.dropped.note(key),
-            None => self.known += 1,
+            Some(true) => decoder.is_doubtful |= decoder.dropped.note(key),
+            Some(false) => decoder.is_doubtful |= !decoder.dropped.is_declared(key),
+            None => self.has_known_field = true,
         }
         value
     }
