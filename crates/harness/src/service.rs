@@ -32,7 +32,7 @@ use crate::report::text::short;
 ///
 /// ```
 /// use quorate_harness::raft::Node;
-/// use quorate_harness::{Machine, Service, ServiceError};
+/// use quorate_harness::{Harness, Machine, Service, ServiceError};
 ///
 /// struct LocalReads;
 ///
@@ -40,6 +40,10 @@ use crate::report::text::short;
 ///     async fn query(&self, node: &Node<S>, query: S::Query) -> Result<S::Answer, ServiceError> {
 ///         Ok(node.local(|state| state.query(query)).await?) // The harness finds this stale read.
 ///     }
+/// }
+///
+/// fn check<S: Machine>(harness: Harness<S>) {
+///     harness.service(|_node, _boot| LocalReads).check();
 /// }
 /// ```
 pub trait Service<S: Machine>: Send + Sync + 'static {

@@ -55,7 +55,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     }
 
     fn type_layout() -> u64 {
-        SelfDescribing::layout::<T>()
+        SelfDescribing::layout::<T>(0)
     }
 
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));

@@ -270,3 +270,42 @@ impl<S: Shard> Range<S> {
 }
 
 const INTERRUPTED: &str = "the import was interrupted by one from another replica";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Strict {
+        total: u64,
+    }
+
+    impl Shard for Strict {
+        type Command = ();
+        type Response = ();
+        type Query = ();
+        type Answer = ();
+        const SCHEMA: Schema = Schema::strict();
+        fn apply(&mut self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn split(&mut self, _: &[u8]) -> Self {
+            Self::default()
+        }
+        fn merge(&mut self, _: Self) {}
+        fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+            [("", self.total)].into_iter()
+        }
+    }
+
+    #[test]
+    fn a_strict_range_adopts_a_newer_programs_addition_but_no_rename() {
+        let adopt = |state| {
+            let mut contents = serde_json::to_value(Contents::<Strict>::default()).unwrap();
+            contents["state"] = state;
+            Range::<Strict>::default().decode_adopted(&encode(&contents).unwrap()).map(|it| it.state.total)
+        };
+        assert_eq!(adopt(serde_json::json!({ "total": 7, "mode": "new" })), Ok(7));
+        assert!(adopt(serde_json::json!({ "sum": 7 })).is_err());
+    }
+}

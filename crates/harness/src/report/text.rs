@@ -115,6 +115,13 @@ const CONTRAST_CHARS_MAX: usize = 160;
 mod tests {
     use proptest::collection::{hash_map, hash_set};
 
+    #[test]
+    fn the_words_of_a_string_are_a_list() {
+        let sorted = |text: &str| super::sort_items(&format!("{text:?}"), true);
+        assert_eq!(sorted("12,3\na=1"), sorted("a=1,3\n12"));
+        assert_ne!(sorted("12,3"), sorted("13,2"));
+    }
+
     proptest::proptest! {
         #[test]
         fn equal_maps_print_alike(map in hash_map(".{0,4}", hash_set(proptest::prelude::any::<(char, i8)>(), 0..4), 0..6)) {

@@ -193,7 +193,7 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn type_layout(&self) -> Option<u64> {
-        Some(SelfDescribing::layout::<T>())
+        Some(SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
     }
 
     fn state_digest(&self) -> Option<u64> {

@@ -182,7 +182,7 @@ async fn a_canarys_snapshot_is_read_on_a_new_disk_and_after_a_forced_recovery() 
         (Ok(50), vec!["mode".into()])
     );
 
-    back.shutdown().await;
+    tokio::join!(back.shutdown(), replaced.shutdown(), group.stop(1));
     quorate_raft::recovery::force_recover(crate::group::open(&group.disks[&3]), 3).unwrap();
     deploy::<Old>(&mut group, 3).await.unwrap();
 }

@@ -172,10 +172,10 @@ impl SelfDescribing {
         })
     }
 
-    /// A hash of `T`'s fields, variants and options, except for those inside `flatten`, `tag` and `untagged`.
+    /// A hash of `T`'s fields, variants and options. `version` stands for those inside `flatten`, `tag` and `untagged`.
     #[doc(hidden)]
-    pub fn layout<T: DeserializeOwned>() -> u64 {
-        layout::of::<T>()
+    pub fn layout<T: DeserializeOwned>(version: u32) -> u64 {
+        layout::of::<T>(version)
     }
 
     /// A hash for comparing replicas, stable across processes, platforms and releases. It is not cryptographic.

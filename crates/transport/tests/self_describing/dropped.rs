@@ -105,17 +105,20 @@ fn a_map_does_not_decode_as_a_struct_with_none_of_its_keys() {
 fn a_layout_follows_the_fields_and_options_of_a_type() {
     use quorate_transport::SelfDescribing as Codec;
     type Deep<T> = Option<HashMap<IpAddr, Vec<(u8, String, Result<Tree, [Item<T>; 2]>)>>>;
-    assert_eq!(Codec::layout::<Deep<u8>>(), Codec::layout::<Deep<u64>>());
-    assert_ne!(Codec::layout::<Deep<u8>>(), Codec::layout::<Deep<Option<u8>>>());
-    assert_ne!(Codec::layout::<Deep<Bare>>(), Codec::layout::<Deep<Item<u8>>>());
-    assert_ne!(Codec::layout::<(Bare, u8)>(), Codec::layout::<(Bare, Option<u8>)>());
+    assert_eq!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<u64>>(0));
+    assert_ne!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<Option<u8>>>(0));
+    assert_ne!(Codec::layout::<Deep<Bare>>(0), Codec::layout::<Deep<Item<u8>>>(0));
+    assert_ne!(Codec::layout::<(Bare, u8)>(0), Codec::layout::<(Bare, Option<u8>)>(0));
+
+    assert_eq!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<u8>>(1));
+    assert_ne!(Codec::layout::<Deep<Value>>(0), Codec::layout::<Deep<Value>>(1));
 
     fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
         Ok(u8::deserialize(deserializer).unwrap_or_default())
     }
     #[derive(Serialize, Deserialize)]
     struct Forgiving(#[serde(deserialize_with = "or_default")] u8);
-    assert_eq!(Codec::layout::<Vec<Forgiving>>(), Codec::layout::<Vec<u8>>());
+    assert_eq!(Codec::layout::<Vec<Forgiving>>(0), Codec::layout::<Vec<u8>>(0));
 }
 
 fn yes() -> bool {

@@ -23,7 +23,7 @@ struct Encoder {
     depth: Depth,
     /// Items must then be movable, so there are no runs and no interned names.
     sorts: bool,
-    /// The offset of the last value of a [`NEWTYPE`] field.
+    /// The offset of the value of a [`NEWTYPE`] field that is being written, or zero.
     content_at: usize,
 }
 
@@ -273,6 +273,7 @@ impl Compound<'_> {
             self.encoder.writer.sort(&self.starts);
         }
         self.encoder.depth.leave(self.levels);
+        self.encoder.content_at = 0;
         if self.is_newtype { Ok(()) } else { self.encoder.tag(token::END) }
     }
 }

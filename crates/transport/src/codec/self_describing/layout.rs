@@ -16,7 +16,7 @@ use serde::de::{
 
 use super::error::{Error, Result};
 
-pub(super) fn of<T: DeserializeOwned>() -> u64 {
+pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     let mut hash = Fingerprint::default();
     let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
     while let Some(path) = paths.pop() {
@@ -24,6 +24,7 @@ pub(super) fn of<T: DeserializeOwned>() -> u64 {
         drop(T::deserialize(Probe { path: &path, found: &found, newtypes: 0 }));
         let node = found.get();
         hash.write_u8(node.kind as u8);
+        hash.write(&if node.kind == Kind::Hidden { version } else { 0 }.to_le_bytes());
         node.names.iter().for_each(|name| name.hash(&mut hash));
         // The elements of a tuple cannot all be reached, but its name shows their options.
         let tuple = node.visitor.filter(|visitor| {
