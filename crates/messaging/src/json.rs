@@ -1,11 +1,13 @@
 //! Reads users' values from JSON, and notices the fields that their types drop.
 //!
 //! Serde hides those fields inside `tag`, `untagged` and `flatten`. So a field is suspect if a new encoding of the value lacks
-//! it, and is dropped if the type accepts values of any shape there.
+//! it, and is dropped if other values in its place change nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::io;
+use std::mem::discriminant;
 
+use quorate_core::Schema;
 use quorate_core::schema::Dropped;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,9 +20,15 @@ pub fn decode_json<T: Serialize + DeserializeOwned>(
 ) -> serde_json::Result<T> {
     let (value, mut expected) = (serde_json::from_slice(json)?, Expected(json));
     if serde_json::to_writer(&mut expected, &value).is_err() || !expected.0.is_empty() {
-        let kept = serde_json::to_vec(&value).and_then(|kept| serde_json::from_slice(&kept));
-        if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), kept) {
-            compare(&stored, &kept, |value| T::deserialize(value).is_ok(), dropped);
+        let encoded = serde_json::to_vec(&value).unwrap_or_default();
+        // The order of a map or set may differ, so it compares lengths.
+        let is_equivalent = |other: &Value| {
+            T::deserialize(other)
+                .and_then(|other| serde_json::to_vec(&other))
+                .is_ok_and(|other| other.len() == encoded.len())
+        };
+        if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), serde_json::from_slice(&encoded)) {
+            compare(&stored, &kept, &is_equivalent, dropped);
         }
     }
     Ok(value)
@@ -31,64 +39,92 @@ struct Suspect<'a> {
     path: String,
     name: &'a str,
     value: &'a Value,
+    /// What the value may have become, if it is read.
+    heir: &'a Value,
+    /// Whether the type writes the field, so that ignoring it drops nothing.
+    is_written: bool,
 }
 
-fn compare(stored: &Value, kept: &Value, decodes: fn(&Value) -> bool, dropped: &mut Dropped) {
+fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool, dropped: &mut Dropped) {
     let are_ignored = |suspects: &[Suspect<'_>]| {
         let mut spoiled = stored.clone();
         [json!(true), json!({ "": [[]] })].iter().all(|shape| {
             for suspect in suspects {
                 spoiled.pointer_mut(&suspect.path).into_iter().for_each(|value| *value = shape.clone());
             }
-            decodes(&spoiled)
+            is_equivalent(&spoiled)
         })
     };
-    let (mut suspects, mut read) = (Vec::new(), BTreeSet::new());
-    find(stored, kept, &mut String::new(), &mut suspects);
-    if suspects.iter().all(|it| dropped.is_declared(it.name)) || are_ignored(&suspects) || !decodes(stored) {
-        return suspects.iter().for_each(|suspect| _ = dropped.note(suspect.name));
+    let mut search = Search { suspects: VecDeque::new(), schema: dropped.schema };
+    search.find(stored, kept, &mut String::new());
+    let all = search.suspects.make_contiguous();
+    if all.iter().all(|it| dropped.is_declared(it.name)) || are_ignored(all) || !is_equivalent(stored) {
+        return all.iter().filter(|it| !it.is_written).for_each(|it| _ = dropped.note(it.name));
     }
-    while let Some(mut suspect) = suspects.pop().filter(|_| read.len() + dropped.fields.len() < NAMES_MAX) {
-        let is_known = dropped.is_declared(suspect.name) || dropped.fields.contains(suspect.name);
-        if !read.contains(suspect.name) && (is_known || are_ignored(std::slice::from_ref(&suspect))) {
-            dropped.note(suspect.name);
+    let (mut read, mut ignored) = (BTreeSet::new(), BTreeSet::new());
+    while let Some(mut suspect) =
+        search.suspects.pop_front().filter(|_| read.len() + ignored.len() < PLACES_MAX)
+    {
+        // One test serves for all elements of a list.
+        let place = suspect.path.replace(|c: char| c.is_ascii_digit(), "") + suspect.name;
+        if ignored.contains(&place) || (!read.contains(&place) && are_ignored(std::slice::from_ref(&suspect)))
+        {
+            ignored.insert(place);
+            if !suspect.is_written {
+                dropped.note(suspect.name);
+            }
         } else {
-            read.insert(suspect.name);
-            find(suspect.value, &Value::Null, &mut suspect.path, &mut suspects);
+            read.insert(place);
+            search.find(suspect.value, suspect.heir, &mut suspect.path);
         }
     }
 }
 
-/// Finds the outermost fields of `stored` that `kept` lacks.
-fn find<'a>(stored: &'a Value, kept: &Value, path: &mut String, suspects: &mut Vec<Suspect<'a>>) {
-    let len = path.len();
-    for (index, item) in stored.as_array().into_iter().flatten().enumerate() {
-        path.extend(["/", &index.to_string()]);
-        find(item, &kept[index], path, suspects);
-        path.truncate(len);
-    }
-    // An empty field matters if it may have become one whose default is not empty.
-    let is_changed = count_lacking(kept, stored) > count_lacking(stored, kept);
-    for (name, value) in stored.as_object().into_iter().flatten() {
-        let kept = kept.get(name);
-        if kept.map_or(is_changed || has_data(value), |kept| kept != value) {
+struct Search<'a> {
+    suspects: VecDeque<Suspect<'a>>,
+    schema: Schema,
+}
+
+impl<'a> Search<'a> {
+    /// Finds the outermost fields of `stored` that `kept` lacks.
+    fn find(&mut self, stored: &'a Value, kept: &'a Value, path: &mut String) {
+        let len = path.len();
+        if let Value::Array(items) = stored {
+            // A set has another order, so only the items that have changed are paired.
+            let others = kept.as_array().map_or(&[][..], Vec::as_slice);
+            let (before, after) = (HashSet::<&Value>::from_iter(items), HashSet::<&Value>::from_iter(others));
+            let mut changed = others.iter().filter(|other| !before.contains(other));
+            for (index, item) in items.iter().enumerate().filter(|(_, item)| !after.contains(item)) {
+                path.extend(["/", &index.to_string()]);
+                self.find(item, changed.next().unwrap_or(&Value::Null), path);
+                path.truncate(len);
+            }
+        }
+        // An empty field matters if it may have become one whose default is not empty.
+        let gains = Vec::from_iter(lacking(kept, stored).map(|(_, value)| value));
+        let losses = lacking(stored, kept).filter(|(name, _)| !Dropped::new(self.schema).is_declared(name));
+        let has_new_default = gains.len() > losses.count();
+        for (name, value) in stored.as_object().into_iter().flatten() {
+            let kept = kept.get(name);
+            if !kept.map_or(has_new_default || has_data(value), |kept| kept != value) {
+                continue;
+            }
             path.extend(["/", &name.replace('~', "~0").replace('/', "~1")]);
-            match kept {
-                Some(kept) => find(value, kept, path, suspects),
-                None => suspects.push(Suspect { path: path.clone(), name, value }),
+            if let Some(kept) = kept.filter(|kept| has_data(kept)) {
+                self.find(value, kept, path);
+            } else {
+                let heir = gains.iter().find(|gain| discriminant(**gain) == discriminant(value));
+                let (heir, is_written) = (kept.or(heir.copied()).unwrap_or(&Value::Null), kept.is_some());
+                self.suspects.push_back(Suspect { path: path.clone(), name, value, heir, is_written });
             }
             path.truncate(len);
         }
     }
 }
 
-/// How many fields that hold data in `one` are missing from `other`.
-fn count_lacking(one: &Value, other: &Value) -> usize {
-    one.as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(name, value)| other.get(name).is_none() && has_data(value))
-        .count()
+/// The fields that hold data in `one`, and are missing from `other`.
+fn lacking<'a>(one: &'a Value, other: &Value) -> impl Iterator<Item = (&'a String, &'a Value)> {
+    one.as_object().into_iter().flatten().filter(|(name, value)| other.get(name).is_none() && has_data(value))
 }
 
 fn has_data(value: &Value) -> bool {
@@ -117,5 +153,5 @@ impl io::Write for Expected<'_> {
     }
 }
 
-/// Each name costs two more decodings.
-const NAMES_MAX: usize = 64;
+/// Each place costs two more decodings. The outer ones come first.
+const PLACES_MAX: usize = 64;

@@ -44,6 +44,10 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
         notify: bool,
         #[serde(default, alias = "job")]
         jobs: Vec<Job>,
+        #[serde(default, alias = "meta")]
+        details: Value,
+        #[serde(skip_deserializing)]
+        age: Option<std::time::Duration>,
     }
     let refusal = |body: Value| {
         let decoded = Order::decode_checked(&body.to_string().into(), Schema::strict().removed(&["jobs"]));
@@ -51,6 +55,8 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
     };
     let mail = json!({ "kind": "Mail", "address": "a" });
     assert_eq!(refusal(json!({ "is_new": true, "job": [mail, mail] })), None);
+    assert_eq!(refusal(json!({ "meta": { "id": 1 }, "age": { "secs": 1, "nanos": 0 } })), None);
+    assert_eq!(refusal(json!({ "meta": { "id": 1 }, "id": 2 })).unwrap(), "id");
     assert_eq!(refusal(json!({ "is_fraud": true })).unwrap(), "is_fraud");
     assert_eq!(refusal(json!({ "enabled": false })).unwrap(), "enabled");
     assert_eq!(refusal(json!({ "a/b": { "alice": 0 } })).unwrap(), "a/b");

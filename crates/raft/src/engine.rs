@@ -257,7 +257,7 @@ impl Engine {
             has_snapshot_files: files.is_some(),
             is_on_disk: applier.on_disk,
             has_digest: applier.has_digest,
-            has_type_layout: applier.machine().type_layout().is_some(),
+            has_type_layout: applier.type_layout.is_some(),
             is_bincode: S::Command::IS_BINCODE,
             ..Attachment::default()
         };

@@ -53,6 +53,7 @@ pub struct Applier<S: StateMachine> {
     pub(crate) interceptor: AssertUnwindSafe<Option<Box<dyn Interceptor<S>>>>,
     pub(super) on_disk: bool,
     pub(super) has_digest: bool,
+    pub(super) type_layout: Option<u64>,
     pub(super) application_version: u32,
     /// The corruption that was found at the start.
     pub(crate) damage: Option<String>,
@@ -128,6 +129,7 @@ impl<S: StateMachine> Applier<S> {
             has_digest,
             damage,
             application_version: machine.application_version(),
+            type_layout: machine.type_layout(),
             poison: Poison::default(),
             drops: Drops::new(machine.schema()),
             machine,
@@ -171,7 +173,7 @@ impl<S: StateMachine> Applier<S> {
     #[cfg(feature = "driver")]
     pub(super) fn program(&self) -> Option<u32> {
         self.drops.schema.is_strict().then(|| {
-            let types = self.machine.type_layout().unwrap_or(0) ^ S::Command::type_layout().rotate_left(32);
+            let types = self.type_layout.unwrap_or(0) ^ S::Command::type_layout().rotate_left(32);
             ((types as u32).wrapping_add(self.application_version) % (Identity::ANY_PROGRAM - 1)) + 1
         })
     }
@@ -373,8 +375,7 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError::StateMachine`] if the state machine fails.
     pub fn digest(&mut self) -> Result<EngineInput, ApplyError> {
         let digest = digest(&mut self.machine)?;
-        let digest =
-            digest.map(|digest| (digest_tag(self.application_version, self.machine.type_layout()), digest));
+        let digest = digest.map(|digest| (digest_tag(self.application_version, self.type_layout), digest));
         Ok(EngineInput::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, digest))))
     }
 

@@ -59,7 +59,7 @@ impl<S: StateMachine> Handle for Node<S> {
         }
         if status.has_failed_migration {
             return Err(Unhealthy::new(format!(
-                "the trial of this program's migration failed ({}); go back to the older program, or fix `migrate`",
+                "the trial of this program's migration failed ({}); go back to the older program, or fix `migrate` or the data and restart",
                 self.0.findings.lock().migration_failure
             )));
         }

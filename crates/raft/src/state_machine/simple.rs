@@ -193,7 +193,9 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn type_layout(&self) -> Option<u64> {
-        Some(SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
+        // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
+        (cfg!(panic = "unwind") || T::SCHEMA.is_strict())
+            .then(|| SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
     }
 
     fn state_digest(&self) -> Option<u64> {

@@ -149,7 +149,8 @@ async fn a_field_that_only_the_migration_reads_is_refused() {
         Legacy {
             #[serde(skip_serializing)]
             entries: Map,
-            items: Map
+            items: Map,
+            mode: Mode
         },
         |it| &mut it.items,
         {

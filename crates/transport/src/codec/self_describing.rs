@@ -6,6 +6,7 @@ mod digest;
 mod encoder;
 mod error;
 mod layout;
+mod losses;
 mod token;
 
 use bytes::Bytes;
@@ -128,12 +129,11 @@ impl SelfDescribing {
     ) -> Result<T, CodecError> {
         self.or_bincode(bytes, || {
             let (value, is_doubtful) = self.decode_once(bytes, dropped)?;
-            match (is_doubtful || dropped.is_upgrade).then(|| self.encode(&value)) {
-                Some(Ok(kept)) if kept == bytes => dropped.fields.clear(),
-                Some(Ok(kept)) => {
-                    census::compare(bytes, &kept, |bytes| self.decode::<T>(bytes).is_ok(), dropped)
-                        .map_err(|error| error.into_codec(CodecError::Decode))?
-                }
+            let decodes = |bytes: &[u8]| self.decode::<T>(bytes).is_ok();
+            match (is_doubtful || dropped.is_upgrade).then(|| encoder::with_skipped(&value, self.depth_max)) {
+                Some(Ok((kept, _))) if kept == bytes => dropped.fields.clear(),
+                Some(Ok((kept, skipped))) => losses::find(bytes, (&kept, &skipped), &decodes, dropped)
+                    .map_err(|error| error.into_codec(CodecError::Decode))?,
                 _ => {}
             }
             Ok(value)

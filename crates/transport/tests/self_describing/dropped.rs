@@ -111,11 +111,18 @@ fn a_layout_follows_the_fields_and_options_of_a_type() {
     assert_ne!(Codec::layout::<(Bare, u8)>(0), Codec::layout::<(Bare, Option<u8>)>(0));
 
     assert_eq!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<u8>>(1));
+    assert_ne!(Codec::layout::<Vec<u8>>(0), Codec::layout::<std::collections::BTreeSet<u8>>(0));
     assert_ne!(Codec::layout::<Deep<Value>>(0), Codec::layout::<Deep<Value>>(1));
 
     fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
         Ok(u8::deserialize(deserializer).unwrap_or_default())
     }
+    #[derive(Deserialize)]
+    struct Unwrapping(#[serde(deserialize_with = "unwrapped")] u8);
+    fn unwrapped<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        Ok(u8::deserialize(deserializer).unwrap())
+    }
+    assert_eq!((Codec::layout::<Unwrapping>(0), Unwrapping(1).0), (Codec::layout::<u8>(0), 1));
     #[derive(Serialize, Deserialize)]
     struct Forgiving(#[serde(deserialize_with = "or_default")] u8);
     assert_eq!(Codec::layout::<Vec<Forgiving>>(0), Codec::layout::<Vec<u8>>(0));
@@ -168,9 +175,41 @@ fn a_field_that_the_type_writes_itself_is_not_lost() {
     #[serde(tag = "kind")]
     struct Cached {
         #[serde(skip_deserializing)]
-        total: u8,
+        total: Option<Bare>,
     }
-    assert!(lost::<Cached>(&Cached { total: 1 }, &[]).is_empty());
+    assert!(lost::<Cached>(&Cached { total: Some(Bare { id: 1 }) }, &[]).is_empty());
+}
+
+#[test]
+fn a_field_that_only_another_struct_keeps_is_lost() {
+    #[derive(Serialize, Deserialize)]
+    struct Other {
+        name: u8,
+        extra: Option<u8>,
+    }
+    let item = |extra| Item { id: 1, extra };
+    assert_eq!(lost::<(Bare, Other)>(&(item(3), json!({ "name": 1 })), &[]), ["extra"]);
+    assert_eq!(lost::<(Item<u8>, Bare)>(&(item(3), item(4)), &[]), ["extra"]);
+}
+
+#[test]
+fn a_rename_is_suspected_only_if_the_value_fits_a_missing_field() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        id: u8,
+        #[serde(default)]
+        nickname: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        bonus: Option<u8>,
+    }
+    fn is_rename(extra: impl Serialize) -> bool {
+        let mut dropped = quorate_core::schema::Dropped::default();
+        CODEC.decode_noting::<Old>(&encode(&Item { id: 1, extra }), &mut dropped).unwrap();
+        assert!(dropped.fields.contains("extra"));
+        dropped.may_be_renamed
+    }
+    assert!(is_rename("a") && is_rename(Some(1)));
+    assert!(!is_rename(Tree::Leaf) && !is_rename(true));
 }
 
 #[test]

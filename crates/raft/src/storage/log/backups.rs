@@ -14,7 +14,7 @@ pub(super) fn keep(
     fields: &[String],
     backup: &[u8],
 ) -> io::Result<String> {
-    let portable = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
+    let portable = |c: char| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' };
     let labels =
         fields.iter().take(FIELDS_MAX).map(|field| field.chars().take(FIELD_CHARS_MAX).map(portable));
     let label = String::from_iter(labels.flat_map(|field| std::iter::once('+').chain(field)));

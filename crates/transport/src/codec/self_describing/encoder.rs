@@ -1,5 +1,7 @@
 //! Turns serde's data model into tokens.
 
+use std::collections::BTreeSet;
+
 use serde::ser::{self, Serialize, Serializer};
 
 use super::error::{Depth, Error, Result};
@@ -10,12 +12,22 @@ use super::{NEWTYPE, collection_name};
 const RUN_TUPLE_MIN: usize = 3;
 
 pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
-    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: false, content_at: 0 }.finish(value)
+    Encoder::new(depth_max).finish(value)
 }
 
 /// An encoding for comparisons, in which the items of maps and sets are sorted.
 pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
-    Encoder { writer: Writer::new(), depth: Depth::new(depth_max), sorts: true, content_at: 0 }.finish(value)
+    Encoder { sorts: true, ..Encoder::new(depth_max) }.finish(value)
+}
+
+/// Also returns the fields that `skip_serializing_if` has left out.
+pub(super) fn with_skipped<T: Serialize>(
+    value: &T,
+    depth_max: usize,
+) -> Result<(Vec<u8>, BTreeSet<&'static str>)> {
+    let mut encoder = Encoder { skipped: Some(BTreeSet::new()), ..Encoder::new(depth_max) };
+    value.serialize(&mut encoder)?;
+    Ok((encoder.writer.finish(), encoder.skipped.unwrap_or_default()))
 }
 
 struct Encoder {
@@ -25,9 +37,21 @@ struct Encoder {
     sorts: bool,
     /// The offset of the value of a [`NEWTYPE`] field that is being written, or zero.
     content_at: usize,
+    skipped: Option<BTreeSet<&'static str>>,
 }
 
 impl Encoder {
+    #[inline]
+    fn new(depth_max: usize) -> Self {
+        Self {
+            writer: Writer::new(),
+            depth: Depth::new(depth_max),
+            sorts: false,
+            content_at: 0,
+            skipped: None,
+        }
+    }
+
     fn finish<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Vec<u8>> {
         value.serialize(&mut self)?;
         self.depth.finish()?;
@@ -331,6 +355,12 @@ macro_rules! named {
                     self.encoder.name(name);
                 }
                 value.serialize(&mut *self.encoder).map_err(|error| error.within(name))
+            }
+
+            #[inline]
+            fn skip_field(&mut self, name: &'static str) -> Result<()> {
+                self.encoder.skipped.iter_mut().for_each(|skipped| _ = skipped.insert(name));
+                Ok(())
             }
 
             fn end(self) -> Result<()> {

@@ -7,6 +7,7 @@ use std::any::type_name;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_core::Fingerprint;
 use serde::de::{
@@ -14,6 +15,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
+use super::collection_name;
 use super::error::{Error, Result};
 
 pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
@@ -21,16 +23,15 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     let (mut paths, mut expanded) = (vec![Vec::new()], BTreeSet::new());
     while let Some(path) = paths.pop() {
         let found = Cell::new(Node::leaf(Kind::Hidden));
-        drop(T::deserialize(Probe { path: &path, found: &found, newtypes: 0 }));
+        // A hand-written `Deserialize` may unwrap the failure.
+        drop(catch_unwind(AssertUnwindSafe(|| {
+            T::deserialize(Probe { path: &path, found: &found, newtypes: 0 })
+        })));
         let node = found.get();
         hash.write_u8(node.kind as u8);
         hash.write(&if node.kind == Kind::Hidden { version } else { 0 }.to_le_bytes());
         node.names.iter().for_each(|name| name.hash(&mut hash));
-        // The elements of a tuple cannot all be reached, but its name shows their options.
-        let tuple = node.visitor.filter(|visitor| {
-            node.kind == Kind::Sequence && node.children > 1 && visitor.contains("TupleVisitor")
-        });
-        hash.write_u8(tuple.map_or(0, |visitor| visitor.matches("Option<").count() as u8));
+        hash.write_u8(node.detail);
         if node.visitor.is_none_or(|visitor| expanded.insert((visitor, node.names))) {
             paths.extend((0..node.children).map(|child| [&path[..], &[child]].concat()));
         }
@@ -54,17 +55,19 @@ struct Node {
     kind: Kind,
     names: &'static [&'static str],
     children: usize,
+    /// Whether a sequence is a set, or how many options a tuple has, because not all its elements can be reached.
+    detail: u8,
     /// Identifies the type, which may be recursive. A variant's fields are reached only through their enum.
     visitor: Option<&'static str>,
 }
 
 impl Node {
     fn leaf(kind: Kind) -> Self {
-        Self { kind, names: &[], children: 0, visitor: None }
+        Self { kind, names: &[], children: 0, detail: 0, visitor: None }
     }
 
     fn new<V>(kind: Kind, names: &'static [&'static str], children: usize) -> Self {
-        Self { kind, names, children, visitor: Some(type_name::<V>()) }
+        Self { kind, names, children, detail: 0, visitor: Some(type_name::<V>()) }
     }
 }
 
@@ -146,8 +149,13 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value> {
-        let is_array = type_name::<V::Value>().starts_with('[');
-        visitor.visit_seq(self.enter(Node::new::<V>(Kind::Sequence, &[], if is_array { 1 } else { len }))?)
+        let name = type_name::<V::Value>();
+        let (children, detail) = match name.chars().next() {
+            Some('[') => (1, 0),
+            Some('(') => (len, name.matches("Option<").count() as u8),
+            _ => (len, collection_name::<V::Value>().ends_with("Set").into()),
+        };
+        visitor.visit_seq(self.enter(Node { detail, ..Node::new::<V>(Kind::Sequence, &[], children) })?)
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
