@@ -123,7 +123,7 @@ pub(crate) fn start<S: StateMachine>(
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
     let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
-    let findings = Arc::new(Findings::new(&snapshots)?);
+    let findings = Arc::new(Findings::new(&snapshots));
     let worker = Worker {
         findings: Arc::clone(&findings),
         feed: Arc::clone(&feed),

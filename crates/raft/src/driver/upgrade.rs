@@ -23,11 +23,11 @@ pub(crate) struct Found {
 }
 
 impl Findings {
-    /// Starts with the fields of the backups that earlier processes have kept.
-    pub(super) fn new(snapshots: &Snapshots) -> Result<Self, StorageError> {
-        let kept = snapshots.files().map(|files| files.backed_up_fields()).transpose()?;
+    /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list them, and must still start.
+    pub(super) fn new(snapshots: &Snapshots) -> Self {
+        let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
         let dropped_fields = kept.into_iter().flatten().take(FIELDS_MAX).collect();
-        Ok(Self(Mutex::new(Found { dropped_fields, ..Found::default() })))
+        Self(Mutex::new(Found { dropped_fields, ..Found::default() }))
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Found> {
