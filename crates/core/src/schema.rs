@@ -4,7 +4,7 @@
 mod dropped;
 
 #[cfg(feature = "alloc")]
-pub use self::dropped::Dropped;
+pub use self::dropped::{Dropped, is_permutation};
 
 /// Says what happens when a stored value has data in a field that the program's type lacks, as after a removal or a rename.
 ///

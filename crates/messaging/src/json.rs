@@ -4,11 +4,13 @@
 //! it, and is dropped if other values in its place change nothing.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::mem::discriminant;
+use std::panic::catch_unwind;
 
 use quorate_core::Schema;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, is_permutation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -21,11 +23,14 @@ pub fn decode_json<T: Serialize + DeserializeOwned>(
     let (value, mut expected) = (serde_json::from_slice(json)?, Expected(json));
     if serde_json::to_writer(&mut expected, &value).is_err() || !expected.0.is_empty() {
         let encoded = serde_json::to_vec(&value).unwrap_or_default();
-        // The order of a map or set may differ, so it compares lengths.
+        if is_permutation(&encoded, json) {
+            return Ok(value);
+        }
+        // Sets may change their order, and generated defaults their value, so it compares only the amount of structure.
+        let structure = |json: &[u8]| json.iter().filter(|byte| b"{[,:".contains(byte)).count();
         let is_equivalent = |other: &Value| {
-            T::deserialize(other)
-                .and_then(|other| serde_json::to_vec(&other))
-                .is_ok_and(|other| other.len() == encoded.len())
+            let again = catch_unwind(|| serde_json::to_vec(&T::deserialize(other)?));
+            matches!(again, Ok(Ok(again)) if structure(&again) == structure(&encoded))
         };
         if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), serde_json::from_slice(&encoded)) {
             compare(&stored, &kept, &is_equivalent, dropped);
@@ -39,6 +44,8 @@ struct Suspect<'a> {
     path: String,
     name: &'a str,
     value: &'a Value,
+    /// A hash of the names in its object, before and after. One test serves for all objects that change alike.
+    shapes: u64,
     /// What the value may have become, if it is read.
     heir: &'a Value,
     /// Whether the type writes the field, so that ignoring it drops nothing.
@@ -65,8 +72,7 @@ fn compare(stored: &Value, kept: &Value, is_equivalent: &dyn Fn(&Value) -> bool,
     while let Some(mut suspect) =
         search.suspects.pop_front().filter(|_| read.len() + ignored.len() < PLACES_MAX)
     {
-        // One test serves for all elements of a list.
-        let place = suspect.path.replace(|c: char| c.is_ascii_digit(), "") + suspect.name;
+        let place = (suspect.shapes, suspect.name);
         if ignored.contains(&place) || (!read.contains(&place) && are_ignored(std::slice::from_ref(&suspect)))
         {
             ignored.insert(place);
@@ -93,10 +99,13 @@ impl<'a> Search<'a> {
             // A set has another order, so only the items that have changed are paired.
             let others = kept.as_array().map_or(&[][..], Vec::as_slice);
             let (before, after) = (HashSet::<&Value>::from_iter(items), HashSet::<&Value>::from_iter(others));
+            let is_in_order =
+                items.iter().zip(others).all(|(item, other)| item == other || !after.contains(item));
             let mut changed = others.iter().filter(|other| !before.contains(other));
             for (index, item) in items.iter().enumerate().filter(|(_, item)| !after.contains(item)) {
                 path.extend(["/", &index.to_string()]);
-                self.find(item, changed.next().unwrap_or(&Value::Null), path);
+                let other = if is_in_order { others.get(index) } else { changed.next() };
+                self.find(item, other.unwrap_or(&Value::Null), path);
                 path.truncate(len);
             }
         }
@@ -104,6 +113,11 @@ impl<'a> Search<'a> {
         let gains = Vec::from_iter(lacking(kept, stored).map(|(_, value)| value));
         let losses = lacking(stored, kept).filter(|(name, _)| !Dropped::new(self.schema).is_declared(name));
         let has_new_default = gains.len() > losses.count();
+        let mut shapes = DefaultHasher::new();
+        for object in [stored, kept].into_iter().filter_map(Value::as_object) {
+            object.keys().for_each(|name| name.hash(&mut shapes));
+        }
+        let shapes = shapes.finish();
         for (name, value) in stored.as_object().into_iter().flatten() {
             let kept = kept.get(name);
             if !kept.map_or(has_new_default || has_data(value), |kept| kept != value) {
@@ -115,7 +129,14 @@ impl<'a> Search<'a> {
             } else {
                 let heir = gains.iter().find(|gain| discriminant(**gain) == discriminant(value));
                 let (heir, is_written) = (kept.or(heir.copied()).unwrap_or(&Value::Null), kept.is_some());
-                self.suspects.push_back(Suspect { path: path.clone(), name, value, heir, is_written });
+                self.suspects.push_back(Suspect {
+                    path: path.clone(),
+                    name,
+                    value,
+                    shapes,
+                    heir,
+                    is_written,
+                });
             }
             path.truncate(len);
         }

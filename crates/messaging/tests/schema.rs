@@ -60,6 +60,9 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
     assert_eq!(refusal(json!({ "is_fraud": true })).unwrap(), "is_fraud");
     assert_eq!(refusal(json!({ "enabled": false })).unwrap(), "enabled");
     assert_eq!(refusal(json!({ "a/b": { "alice": 0 } })).unwrap(), "a/b");
+    let mut jobs = vec![mail.clone(); 100];
+    jobs.push(json!({ "kind": "Mail", "address": "b", "copy": 1 }));
+    assert_eq!(refusal(json!({ "jobs": jobs })).unwrap(), "copy");
     for name in ["job", "jobs"] {
         assert_eq!(
             refusal(json!({ name: [mail, { "kind": "Mail", "to": "a", "copy": 1 }] })).unwrap(),

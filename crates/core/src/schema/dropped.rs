@@ -103,3 +103,13 @@ impl fmt::Display for Dropped {
         )
     }
 }
+
+/// Whether two encodings have the same bytes in any order, as when only a `HashMap` has been reordered. Nothing is dropped then.
+pub fn is_permutation(one: &[u8], other: &[u8]) -> bool {
+    let counts = |bytes: &[u8]| {
+        let mut counts = [0usize; 256];
+        bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+        counts
+    };
+    one.len() == other.len() && (one == other || counts(one) == counts(other))
+}

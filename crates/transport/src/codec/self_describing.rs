@@ -9,9 +9,11 @@ mod layout;
 mod losses;
 mod token;
 
+use std::panic::catch_unwind;
+
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_core::schema::Dropped;
+use quorate_core::schema::{Dropped, is_permutation};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
@@ -129,9 +131,9 @@ impl SelfDescribing {
     ) -> Result<T, CodecError> {
         self.or_bincode(bytes, || {
             let (value, is_doubtful) = self.decode_once(bytes, dropped)?;
-            let decodes = |bytes: &[u8]| self.decode::<T>(bytes).is_ok();
+            let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
             match (is_doubtful || dropped.is_upgrade).then(|| encoder::with_skipped(&value, self.depth_max)) {
-                Some(Ok((kept, _))) if kept == bytes => dropped.fields.clear(),
+                Some(Ok((kept, _))) if is_permutation(&kept, bytes) => dropped.fields.clear(),
                 Some(Ok((kept, skipped))) => losses::find(bytes, (&kept, &skipped), &decodes, dropped)
                     .map_err(|error| error.into_codec(CodecError::Decode))?,
                 _ => {}

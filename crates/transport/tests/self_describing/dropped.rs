@@ -236,3 +236,58 @@ proptest! {
         prop_assert!(lost::<HashMap<String, Value>>(&HashMap::<_, _>::from_iter(keys.iter().map(|key| (key, &nested))), &[]).is_empty());
     }
 }
+
+#[test]
+fn a_loss_is_found_in_one_variant_of_many_and_under_many_keys() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Old {
+        Created { note: u8 },
+        Updated { note: u8 },
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum New {
+        Created {
+            note: u8,
+            by: Option<u8>,
+        },
+        Updated {
+            #[serde(default = "yes")]
+            is_new: bool,
+        },
+    }
+    let events = [Old::Created { note: 1 }, Old::Updated { note: 2 }, Old::Created { note: 3 }];
+    assert_eq!(lost::<Vec<New>>(&events, &[]), ["note"]);
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Users {
+        All(BTreeMap<String, Bare>),
+    }
+    let users = BTreeMap::from_iter((0..100).map(|user| (user.to_string(), Item { id: 0, extra: 1 })));
+    assert_eq!(lost::<Users>(&users, &[]), ["extra"]);
+}
+
+#[test]
+fn an_upgrade_with_an_alias_or_a_marked_newtype_drops_nothing() {
+    fn upgrade<T: Serialize + DeserializeOwned>(old: &impl Serialize) -> bool {
+        let mut dropped = quorate_core::schema::Dropped { is_upgrade: true, ..Default::default() };
+        CODEC.decode_noting::<T>(&encode(old), &mut dropped).is_ok() && dropped.is_empty()
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Aliased {
+        #[serde(alias = "id")]
+        number: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Marked<T> {
+        #[serde(rename = "(newtype)")]
+        value: T,
+        count: Option<u8>,
+    }
+    let old = [Bare { id: 0 }, Bare { id: 1 }];
+    assert!(upgrade::<Vec<Aliased>>(&old) && upgrade::<Vec<Marked<Bare>>>(&old));
+    assert!(upgrade::<Marked<BTreeMap<String, u8>>>(&BTreeMap::from([("a", 1)])));
+}

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::PREFIX;
 use super::error::Result;
 use super::token::{END, Reader, Token};
+use super::{NEWTYPE, PREFIX};
 
 /// A path, which is a hash of the names that lead to a struct or map, and the name of one of its fields.
 pub(super) type Site<'a> = (u64, &'a str);
@@ -26,14 +26,20 @@ pub(super) struct Tally {
     pub(super) count: u64,
     pub(super) with_data: u64,
     pub(super) depth: usize,
-    /// One for each shape, if possible with data.
+    /// One for each shape and tag, if possible with data.
     pub(super) samples: Vec<Sample>,
+    /// Whether there were too many tags, so that the samples differ only in shape.
+    pub(super) is_overfull: bool,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Sample {
     /// The sum of the [hashes](shape_of) of all names in its struct.
     pub(super) shape: u64,
+    /// A hash of its struct's first value, if that is a string. A tagged enum has its variant there.
+    tag: u64,
+    /// False for a key of a map, and in a struct with `flatten`.
+    pub(super) is_field: bool,
     pub(super) name_at: usize,
     pub(super) value: Range<usize>,
     pub(super) has_data: bool,
@@ -65,6 +71,10 @@ impl<'a> Census<'a> {
         self.shapes.get(&(path, shape)).copied().unwrap_or(0)
     }
 
+    pub(super) fn all_structs(&self, path: u64) -> u64 {
+        self.shapes.range((path, 0)..=(path, u64::MAX)).map(|(_, count)| count).sum()
+    }
+
     fn add(&mut self, site: Site<'a>, depth: usize, sample: Sample) {
         let tally = self.sites.entry(site).or_insert(Tally { depth, ..Tally::default() });
         tally.count += 1;
@@ -72,7 +82,13 @@ impl<'a> Census<'a> {
             tally.with_data += 1;
             *self.names.entry(site.1).or_default() += 1;
         }
-        match tally.samples.iter().position(|known| known.shape == sample.shape) {
+        if tally.samples.len() == SAMPLES_MAX && !std::mem::replace(&mut tally.is_overfull, true) {
+            tally.samples.sort_by_key(|known| (known.shape, !known.has_data));
+            tally.samples.dedup_by_key(|known| known.shape);
+        }
+        let is_alike =
+            |known: &Sample| known.shape == sample.shape && (tally.is_overfull || known.tag == sample.tag);
+        match tally.samples.iter().position(is_alike) {
             Some(at) if !tally.samples[at].has_data => tally.samples[at] = sample,
             None if tally.samples.is_empty() => tally.samples = vec![sample],
             None if tally.samples.len() < SAMPLES_MAX => tally.samples.push(sample),
@@ -119,18 +135,18 @@ impl<'a> Counter<'a, '_> {
     fn map(&mut self, path: Option<u64>) -> Result<bool> {
         let (mut fields, mut has_data) = (Vec::new(), false);
         while !self.reader.skip(END) {
-            has_data |= !self.reader.is_at_name();
             let (name, sample) = self.entry(path)?;
-            has_data |= sample.has_data;
+            has_data |= sample.has_data || !sample.is_field;
             fields.extend(name.map(|name| (name, sample)));
         }
         if let Some(path) = path {
             let shape = fields.iter().map(|(name, _)| shape_of(name)).fold(0, u64::wrapping_add);
+            let tag = fields.first().map_or(0, |(_, first)| first.tag);
             *self.census.shapes.entry((path, shape)).or_default() += 1;
             for (name, sample) in
                 fields.into_iter().filter(|(name, _)| !self.left_out.contains(&(path, name)))
             {
-                self.census.add((path, name), self.depth, Sample { shape, ..sample });
+                self.census.add((path, name), self.depth, Sample { shape, tag, ..sample });
             }
         }
         Ok(has_data)
@@ -145,10 +161,26 @@ impl<'a> Counter<'a, '_> {
         let step = name.filter(|_| is_field).unwrap_or_default();
         let (start, is_unit_variant) = (self.offset(), self.reader.is_at_name());
         self.depth += 1;
-        let has_data = self.value(path.map(|path| xxh3_64_with_seed(step.as_bytes(), path)))?;
+        let (inner, token) = (
+            path.map(|path| if step == NEWTYPE { path } else { xxh3_64_with_seed(step.as_bytes(), path) }),
+            self.reader.token()?,
+        );
+        let tag = if let Token::Text(text) = token { xxh3_64(text.as_bytes()) } else { 0 };
+        let has_data = self.rest(token, inner)?;
         self.depth -= 1;
-        Ok((name, Sample { shape: 0, name_at, value: start..self.offset(), has_data, is_unit_variant }))
+        Ok((
+            name,
+            Sample {
+                shape: 0,
+                tag,
+                is_field,
+                name_at,
+                value: start..self.offset(),
+                has_data,
+                is_unit_variant,
+            },
+        ))
     }
 }
 
-const SAMPLES_MAX: usize = 64;
+const SAMPLES_MAX: usize = 24;

@@ -61,7 +61,9 @@ impl<'a> Comparison<'a> {
         let is_suspect = |(site, tally): &(&Site<'a>, &Tally)| match after.sites.get(site) {
             _ if read.contains(site) => false,
             _ if ignored.contains(site.1) && tally.with_data > 0 => true,
-            Some(kept) => tally.with_data > kept.with_data,
+            Some(kept) => {
+                tally.with_data > kept.with_data && (tally.count > kept.count || tally.samples[0].is_field)
+            }
             // Inside an alias, all paths differ.
             None if after.at(site.0).next().is_none() => before.names.get(site.1) > after.names.get(site.1),
             None => tally.with_data > 0 || defaults.contains(&site.0),
@@ -75,33 +77,43 @@ impl<'a> Comparison<'a> {
         let Self { before, after, .. } = self;
         let (tally, (count, with_data)) = (&before.sites[&site], after.counts(site));
         let has_fallen =
-            |sample: &Sample| before.structs(path, sample.shape) > after.structs(path, sample.shape);
-        let Some(sample) = tally.samples.iter().max_by_key(|it| (has_fallen(it), it.has_data)) else {
-            return true;
-        };
-        let is_ignored = (count == 0 && self.ignored.contains(name)) || self.accepts_any_value(sample);
+            |sample: &&Sample| before.structs(path, sample.shape) > after.structs(path, sample.shape);
+        let changed = Vec::from_iter(tally.samples.iter().filter(has_fallen));
+        let mut samples = if changed.is_empty() { vec![&tally.samples[0]] } else { changed };
+        samples.sort_by_key(|sample| !sample.has_data);
+        let is_certain = count == 0 && self.ignored.contains(name);
+        let ignored = samples.iter().find(|sample| is_certain || self.accepts_any_value(sample));
 
-        let without = sample.shape.wrapping_sub(shape_of(name));
-        let is_missing = count < tally.count || after.structs(path, without) > before.structs(path, without);
+        let is_removed = |sample: &&Sample| {
+            let without = sample.shape.wrapping_sub(shape_of(name));
+            after.structs(path, without) > before.structs(path, without)
+        };
+        let is_missing = count < tally.count || samples.iter().any(is_removed);
         if !is_missing || (count > 0 && with_data >= tally.with_data) {
             // The type writes the field, even if it does not read it.
-            return !is_ignored;
+            return ignored.is_none();
         }
-        // The sample may then be of a variant that keeps the field.
-        let is_ambiguous = after.structs(path, sample.shape) > 0;
         let heirs = || after.at(path).filter(|(site, heir)| heir.count > before.counts(**site).0);
+        // No sample may be of the variant that has changed.
+        let is_ambiguous = tally.is_overfull && count > 0;
         let is_alias = || {
             heirs()
                 .filter(|(site, heir)| {
-                    heir.with_data + with_data == before.counts(**site).1 + tally.with_data
+                    heir.with_data + with_data >= before.counts(**site).1 + tally.with_data
                 })
-                .any(|(site, _)| is_ambiguous || self.fits(sample, site.1))
+                .any(|(site, _)| {
+                    is_ambiguous || samples.iter().any(|it| self.fits(it, site.1) != Some(false))
+                })
         };
-        let must_be_written = is_ambiguous || (dropped.is_upgrade && after.at(path).next().is_some());
-        let is_lost = is_ignored || (must_be_written && !self.skipped.contains(name) && !is_alias());
+        let must_be_written = (is_ambiguous || (dropped.is_upgrade && samples[0].is_field))
+            && before.all_structs(path) == after.all_structs(path)
+            && !self.skipped.contains(name);
+        let is_lost = ignored.is_some() || (must_be_written && !is_alias());
         if is_lost && dropped.note(name) {
+            let sample = ignored.unwrap_or(&samples[0]);
             let unset = heirs().map(|(site, _)| site.1).chain(self.skipped.iter().copied());
-            dropped.may_be_renamed |= unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name));
+            dropped.may_be_renamed |=
+                unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name) == Some(true));
         }
         !is_lost
     }
@@ -112,16 +124,20 @@ impl<'a> Comparison<'a> {
         (self.decodes)(&[head, &NO_TYPE[..3], &self.stored[value.clone()], &NO_TYPE[3..], tail].concat())
     }
 
-    /// Whether the type would read the value under this name. The stored name becomes the value of an unknown field.
-    fn fits(&self, sample: &Sample, name: &str) -> bool {
+    /// Whether the type would read the value under this name. The stored name becomes the value of an unknown field, so there is no
+    /// answer for a struct that refuses those.
+    fn fits(&self, sample: &Sample, name: &str) -> Option<bool> {
         let (head, tail) = (&self.stored[..sample.name_at], &self.stored[sample.value.start..]);
         let (unknown, old_name) = (text(""), &self.stored[sample.name_at..sample.value.start]);
         let decodes = |inserted: &[u8]| {
             (self.decodes)(&[head, &unknown, old_name, &text(name), inserted, tail].concat())
         };
-        // A string would accept a unit variant.
-        let wrong = if sample.is_unit_variant { text("\0") } else { NO_TYPE.to_vec() };
-        decodes(&[]) && !decodes(&[wrong, text("\0")].concat())
+        if decodes(&[]) {
+            // A string would accept a unit variant.
+            let wrong = if sample.is_unit_variant { text("\0") } else { NO_TYPE.to_vec() };
+            return Some(!decodes(&[wrong, text("\0")].concat()));
+        }
+        (self.decodes)(&[head, &unknown, &NO_TYPE, old_name, tail].concat()).then_some(false)
     }
 }
 
