@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_harness::raft::client::Queryable;
-use quorate_harness::raft::{ApplyContext, Schema, SerdeStateMachine};
+use quorate_harness::raft::state_machine::Schema;
+use quorate_harness::raft::{ApplyContext, SerdeStateMachine};
 use quorate_harness::{Harness, Machine};
 use serde::{Deserialize, Serialize};
 

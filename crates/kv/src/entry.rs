@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use quorate_core::Schema;
 use quorate_core::schema::Dropped;
+use quorate_raft::state_machine::Schema;
 use quorate_transport::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,7 +33,7 @@ wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease }
 
 impl Entry {
     /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`], and applies `schema` to stored fields that `T`
-    /// lacks. Writing the value back would lose them.
+    /// lacks. Writing the value back would lose them. The type is `quorate_kv::raft::state_machine::Schema`.
     ///
     /// # Errors
     ///

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_raft::client::{Admin, Client, Consistency};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
+use quorate_raft::state_machine::Schema;
 use quorate_transport::Transport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,8 +15,7 @@ use crate::member::Services;
 use crate::message::{Command, Query, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 use crate::txn::{Compare, TxnResult};
 use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Schema, Store, Txn, Usage,
-    Watch,
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
 };
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.

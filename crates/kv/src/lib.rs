@@ -43,7 +43,7 @@ pub use lease::{Lease, LeaseId};
 pub use member::Member;
 pub use quorate_raft as raft;
 #[doc(no_inline)]
-pub use quorate_raft::{Config, Handle, Log, Schema, Seed, client::ServerConfig, feed::Keys};
+pub use quorate_raft::{Config, Handle, Log, Seed, client::ServerConfig, feed::Keys};
 pub use scan::Scan;
 pub use store::Store;
 #[doc(inline)]

@@ -170,7 +170,7 @@ async fn a_typed_value_survives_a_new_field_and_is_not_misread() {
         kv.put_typed("a", &Old { port: 80 }).await.unwrap();
         assert_eq!(kv.get_typed("a").await, Ok(Some(New { host: None, port: 80 })));
         kv.put_typed("b", &New { host: Some("db".into()), port: 80 }).await.unwrap();
-        let strict = quorate_kv::Schema::strict();
+        let strict = quorate_kv::raft::state_machine::Schema::strict();
         assert!(matches!(kv.get_checked::<Old>("b", strict).await, Err(Error::Codec(text)) if text.contains("`host`")));
         assert!(kv.get_checked::<Old>("b", strict.removed(&["host"])).await.is_ok() && kv.get_typed::<Old>("b").await.is_ok());
         kv.put("raw", [1, 0]).await.unwrap();

@@ -78,7 +78,7 @@ pub use error::{ProposeError, ReadError};
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 #[doc(alias("consensus"))]
 pub use node::Node;
-pub use quorate_core::{NodeId, Schema};
+pub use quorate_core::NodeId;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::Handle;

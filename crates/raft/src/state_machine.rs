@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
-use quorate_core::Schema;
+pub use quorate_core::Schema;
 use quorate_core::schema::Dropped;
 
 pub use self::codec::ResponseCodec;

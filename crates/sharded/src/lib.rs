@@ -43,7 +43,7 @@ pub use protocol::PROTOCOL;
 pub use quorate_partition as partition;
 pub use quorate_raft as raft;
 #[doc(no_inline)]
-pub use quorate_raft::{Handle, Log, NodeId, Schema, Seed, feed::Keys};
+pub use quorate_raft::{Handle, Log, NodeId, Seed, feed::Keys, state_machine::Schema};
 #[doc(hidden)]
 pub use released::Released;
 pub use server::Server;

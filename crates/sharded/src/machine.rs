@@ -5,8 +5,8 @@ use std::ops::{Deref, RangeInclusive};
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
-use quorate_raft::state_machine::{Command, CommandError, RestoreError, SnapshotWriter, Typed};
-use quorate_raft::{ApplyContext, Schema, SerdeStateMachine, StateMachine};
+use quorate_raft::state_machine::{Command, CommandError, RestoreError, Schema, SnapshotWriter, Typed};
+use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::SelfDescribing;
 
 use crate::protocol::{decode, encode};

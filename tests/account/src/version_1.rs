@@ -4,7 +4,8 @@ mod server;
 
 use std::ops::RangeInclusive;
 
-use quorate_raft::{ApplyContext, Schema, SerdeStateMachine};
+use quorate_raft::state_machine::Schema;
+use quorate_raft::{ApplyContext, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]

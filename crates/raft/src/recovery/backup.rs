@@ -118,7 +118,7 @@ impl Backup {
     ///
     /// # Errors
     ///
-    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the [`Schema`](crate::Schema) does not declare
+    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the [`Schema`](crate::state_machine::Schema) does not declare
     /// as removed, even a lenient one.
     #[doc(alias("dry run", "upgrade test"))]
     pub fn check<S: StateMachine>(&self, machine: S) -> Result<S, RecoveryError> {

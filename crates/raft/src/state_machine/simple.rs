@@ -24,7 +24,7 @@ use crate::typed::{self, Typed};
 /// keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
 ///
 /// ```
-/// use quorate_raft::{ApplyContext, Schema, SerdeStateMachine};
+/// use quorate_raft::{ApplyContext, SerdeStateMachine, state_machine::Schema};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Default, Serialize, Deserialize)]

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_raft::recovery::{Backup, RecoveryError};
-use quorate_raft::{
-    ApplyContext, Config, Event, Handle, Node, Schema, SerdeStateMachine, StartError, StateMachine,
-};
+use quorate_raft::state_machine::Schema;
+use quorate_raft::{ApplyContext, Config, Event, Handle, Node, SerdeStateMachine, StartError, StateMachine};
 use quorate_wal::{Disk, File, Open};
 use serde::{Deserialize, Serialize};
 
