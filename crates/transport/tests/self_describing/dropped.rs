@@ -110,9 +110,9 @@ fn a_layout_follows_the_fields_and_options_of_a_type() {
     assert_ne!(Codec::layout::<Deep<Bare>>(0), Codec::layout::<Deep<Item<u8>>>(0));
     assert_ne!(Codec::layout::<(Bare, u8)>(0), Codec::layout::<(Bare, Option<u8>)>(0));
 
-    assert_eq!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<u8>>(1));
+    assert_eq!(Codec::layout::<Item<u8>>(0), Codec::layout::<Item<u8>>(1));
     assert_ne!(Codec::layout::<Vec<u8>>(0), Codec::layout::<std::collections::BTreeSet<u8>>(0));
-    assert_ne!(Codec::layout::<Deep<Value>>(0), Codec::layout::<Deep<Value>>(1));
+    assert_ne!(Codec::layout::<Item<Value>>(0), Codec::layout::<Item<Value>>(1));
 
     fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
         Ok(u8::deserialize(deserializer).unwrap_or_default())

@@ -29,7 +29,7 @@ pub(super) struct Tally {
     /// One for each shape and tag, if possible with data.
     pub(super) samples: Vec<Sample>,
     /// Whether there were too many tags, so that the samples differ only in shape.
-    pub(super) is_overfull: bool,
+    is_overfull: bool,
 }
 
 #[derive(Clone, Default)]

@@ -81,7 +81,7 @@ impl<'a> Comparison<'a> {
         let changed = Vec::from_iter(tally.samples.iter().filter(has_fallen));
         let mut samples = if changed.is_empty() { vec![&tally.samples[0]] } else { changed };
         samples.sort_by_key(|sample| !sample.has_data);
-        let is_certain = count == 0 && self.ignored.contains(name);
+        let is_certain = count < tally.count && self.ignored.contains(name);
         let ignored = samples.iter().find(|sample| is_certain || self.accepts_any_value(sample));
 
         let is_removed = |sample: &&Sample| {
@@ -94,8 +94,8 @@ impl<'a> Comparison<'a> {
             return ignored.is_none();
         }
         let heirs = || after.at(path).filter(|(site, heir)| heir.count > before.counts(**site).0);
-        // No sample may be of the variant that has changed.
-        let is_ambiguous = tally.is_overfull && count > 0;
+        // A sample may then be of another struct or variant, which keeps the field.
+        let is_ambiguous = samples.iter().any(|sample| after.structs(path, sample.shape) > 0);
         let is_alias = || {
             heirs()
                 .filter(|(site, heir)| {
