@@ -4,7 +4,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::address;
 
@@ -30,12 +30,19 @@ async fn blocking<T: Send + 'static>(
     permits: &'static Semaphore,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let permit = permits.acquire().await.map_err(io::Error::other)?;
-    let working = spawn_blocking(move || {
-        let _permit = permit;
-        work()
-    });
-    working.await.map_err(io::Error::other)?
+    let start = move |permit| {
+        spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        })
+    };
+    if let Ok(permit) = permits.try_acquire() {
+        return start(permit).await?;
+    }
+    // A task waits, because a caller that is not polled would keep the permit that the queue hands it.
+    let mut waiter = JoinSet::new();
+    waiter.spawn(async move { start(permits.acquire().await.map_err(io::Error::other)?).await? });
+    waiter.join_next().await.ok_or(io::ErrorKind::Interrupted)??
 }
 
 static LOOKUPS: Semaphore = Semaphore::const_new(LOOKUPS_MAX);
@@ -77,6 +84,16 @@ mod tests {
         // Both threads end, and only the two that had a permit had ever begun.
         let _both = timeout(Duration::from_secs(20), TWO.acquire_many(2)).await.expect("they end");
         assert_eq!(begun.load(SeqCst), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unpolled_lookup_blocks_no_other() {
+        static ONE: Semaphore = Semaphore::const_new(1);
+        let held = ONE.acquire().await;
+        let mut unpolled = Box::pin(blocking(&ONE, || Ok(())));
+        assert!(timeout(Duration::from_millis(1), &mut unpolled).await.is_err());
+        drop(held);
+        assert!(matches!(timeout(Duration::from_secs(20), blocking(&ONE, || Ok(()))).await, Ok(Ok(()))));
     }
 
     #[tokio::test]
