@@ -91,8 +91,13 @@ pub struct EndpointConfig {
     ///
     /// Clients cannot lock the cluster's nodes out. A peer whose address this node has is admitted above the limit. Other
     /// nodes with a listener, which may be joining, can exceed it by an eighth.
+    ///
+    /// On Unix, clients are also refused [near the open file limit](crate::manual::operations#file-descriptors), so that
+    /// the process's files and peers have descriptors.
     pub connections_max: usize,
     /// Maximum incoming handshakes in progress. At the limit, a new connection evicts a random one. Default: 64.
+    ///
+    /// At most 8 of them use the descriptors that are reserved below the open file limit.
     pub handshakes_max: usize,
     /// Timeout for connecting, and again for the handshake. Allow several round trips to the farthest peer. Default: 3
     /// s.

@@ -1,6 +1,7 @@
 //! The task that accepts connections and runs their handshakes.
 
 mod arrive;
+mod headroom;
 mod places;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
 use self::arrive::{Arrived, Arriving};
+use self::headroom::Headroom;
 use self::places::Places;
 use crate::endpoint::Shared;
 use crate::guests::Invitation;
@@ -31,6 +33,10 @@ pub(crate) struct Listener {
     /// Connections whose handshake isn't done.
     handshakes: JoinSet<Option<Arrived>>,
     arrivals: Vec<AbortHandle>,
+    /// The arrivals that hold a reserved descriptor.
+    in_reserve: Vec<AbortHandle>,
+    /// The latest of those to be evicted. It keeps its descriptor until its task has ended.
+    evicted: Option<AbortHandle>,
     connections: JoinSet<()>,
     /// Each peer's newest connection of each class.
     newest: BTreeMap<(NodeId, Class), Served>,
@@ -73,6 +79,8 @@ impl Listener {
             closing,
             handshakes: JoinSet::new(),
             arrivals: Vec::new(),
+            in_reserve: Vec::new(),
+            evicted: None,
             connections: JoinSet::new(),
             newest: BTreeMap::new(),
             places,
@@ -90,6 +98,7 @@ impl Listener {
         let mut failing =
             Failing { resume: None, warnings: Throttle::default(), reporter: self.shared.reporter.clone() };
         loop {
+            let may_accept = self.evicted.as_ref().is_none_or(AbortHandle::is_finished);
             tokio::select! {
                 biased;
                 () = closed(&mut closing) => break,
@@ -99,16 +108,16 @@ impl Listener {
                     }
                 }
                 Some(_) = self.connections.join_next() => {}
-                accepted = failing.accept(&acceptor) => match accepted {
+                accepted = failing.accept(&acceptor), if may_accept => match accepted {
                     Ok(accepted) => {
                         failing.recover();
-                        self.welcome(|arriving| arriving.accept(accepted));
+                        self.welcome(Headroom::probe(), |arriving| arriving.accept(accepted));
                     }
                     Err(error) => failing.note(&error),
                 },
                 () = failing.quiet() => failing.recover(),
                 Some((node, invitation)) = invited.recv() => {
-                    self.welcome(|arriving| arriving.reverse(node, invitation));
+                    self.welcome(Headroom::Whole, |arriving| arriving.reverse(node, invitation));
                 }
             }
         }
@@ -119,17 +128,18 @@ impl Listener {
 
     /// Starts a handshake, evicting a random one at the limit. Evicting the oldest would let a connection flood starve
     /// all others.
-    fn welcome<F>(&mut self, handshake: impl FnOnce(Arriving) -> F)
+    fn welcome<F>(&mut self, headroom: Headroom, handshake: impl FnOnce(Arriving) -> F)
     where
         F: Future<Output = Option<Arrived>> + Send + 'static,
     {
-        self.arrivals.retain(|arrival| !arrival.is_finished());
-        if self.arrivals.len() >= self.shared.config.handshakes_max {
-            let drawn = self.rng.index(self.arrivals.len());
-            self.arrivals.swap_remove(drawn).abort();
+        evict(&mut self.arrivals, self.shared.config.handshakes_max, &mut self.rng);
+        let arriving = Arriving::new(self.shared.clone(), self.places.clone(), headroom);
+        let task = self.handshakes.spawn(handshake(arriving));
+        if headroom < Headroom::Whole {
+            self.evicted = evict(&mut self.in_reserve, IN_RESERVE_MAX, &mut self.rng);
+            self.in_reserve.push(task.clone());
         }
-        let arriving = Arriving::new(self.shared.clone(), self.places.clone());
-        self.arrivals.push(self.handshakes.spawn(handshake(arriving)));
+        self.arrivals.push(task);
     }
 
     /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and starts
@@ -208,6 +218,12 @@ impl Listener {
     }
 }
 
+/// Aborts and returns a random task if `max` are running.
+fn evict(tasks: &mut Vec<AbortHandle>, max: usize, rng: &mut Rng) -> Option<AbortHandle> {
+    tasks.retain(|task| !task.is_finished());
+    (tasks.len() >= max).then(|| tasks.swap_remove(rng.index(tasks.len()))).inspect(AbortHandle::abort)
+}
+
 /// Backoff after accept errors, which usually mean that file descriptors are exhausted.
 struct Failing {
     resume: Option<Instant>,
@@ -253,6 +269,8 @@ async fn closed(closing: &mut watch::Receiver<bool>) {
     let _ = in_order(closing.wait_for(|closing| *closing)).await;
 }
 
+/// How many handshakes may hold reserved descriptors.
+const IN_RESERVE_MAX: usize = 8;
 /// How long to wait after a failure to accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How long accepting must go without an error before the listener counts as recovered.

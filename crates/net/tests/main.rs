@@ -14,6 +14,8 @@ mod certificates;
 mod conformance;
 #[cfg(feature = "tls")]
 mod credentials;
+#[cfg(unix)]
+mod descriptors;
 mod dns;
 mod endpoint;
 mod handle;

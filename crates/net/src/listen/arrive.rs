@@ -8,6 +8,7 @@ use quorate_core::NodeId;
 use quorate_transport::{Access, Refusal};
 use tokio::time::timeout;
 
+use super::headroom::Headroom;
 use super::places::{Caller, Place, Places};
 use crate::endpoint::Shared;
 use crate::frame::FrameReader;
@@ -35,11 +36,12 @@ pub(super) struct Arriving {
     shared: Arc<Shared>,
     places: Arc<Places>,
     arrival: u64,
+    headroom: Headroom,
 }
 
 impl Arriving {
-    pub(super) fn new(shared: Arc<Shared>, places: Arc<Places>) -> Self {
-        Self { arrival: shared.boots.arrival(), shared, places }
+    pub(super) fn new(shared: Arc<Shared>, places: Arc<Places>, headroom: Headroom) -> Self {
+        Self { arrival: shared.boots.arrival(), shared, places, headroom }
     }
 
     /// Runs the handshake of an incoming stream.
@@ -85,7 +87,7 @@ impl Arriving {
 
     /// Returns `None` for a reverse connection, which goes to the link that asked for it.
     async fn shake(&self, mut stream: Stream) -> Result<Option<Arrived>, HandshakeError> {
-        let Self { shared, places, arrival } = self;
+        let Self { shared, places, arrival, headroom } = self;
         let mut reader = FrameReader::new(0);
         let (mut place, mut visit, mut link) = (None, None, None);
         let (mut order, mut access) = (*arrival, Access::Member);
@@ -105,9 +107,10 @@ impl Arriving {
             }
             match (theirs.is_reverse, is_anonymous) {
                 (true, true) => return Rejection::Distrust,
+                (true, false) if !places.has_descriptor(node, self.caller(theirs), *headroom) => {}
                 (true, false) => link = shared.lock_peers().take_invited(node, theirs.class),
-                (false, true) => place = places.take(node, theirs.class, Caller::Client),
-                (false, false) => place = places.take(node, theirs.class, self.caller(theirs)),
+                (false, true) => place = places.take(node, theirs.class, Caller::Client, *headroom),
+                (false, false) => place = places.take(node, theirs.class, self.caller(theirs), *headroom),
             }
             if place.is_some() && theirs.is_invitable && !is_anonymous {
                 visit = Some(Visit::new(shared.clone(), node));
@@ -145,14 +148,14 @@ impl Arriving {
     }
 
     async fn open_reverse(self, node: NodeId, invitation: Invitation) -> Result<Arrived, HandshakeError> {
-        let Self { shared, places, arrival } = self;
+        let Self { shared, places, arrival, headroom } = self;
         let Invitation { class, continues } = invitation;
         let address = shared.peer(node).and_then(|peer| {
             let location = peer.location();
             location.found.clone().or_else(|| location.address.clone())
         });
         let address = address.ok_or_else(|| io::Error::other("the peer was removed"))?;
-        let place = places.take(node, class, Caller::Peer).ok_or(Refusal::Full)?;
+        let place = places.take(node, class, Caller::Peer, headroom).ok_or(Refusal::Full)?;
         let mut stream = shared.connect(node, &address).await?;
         let (mut reader, ours) =
             (FrameReader::new(0), Hello { is_reverse: true, ..shared.hello(node, class) });

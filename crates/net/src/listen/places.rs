@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::NodeId;
 
+use super::headroom::Headroom;
 use crate::handshake::Class;
 use crate::throttle::Throttle;
 
@@ -11,6 +12,7 @@ use crate::throttle::Throttle;
 pub(super) struct Places {
     state: Mutex<State>,
     max: usize,
+    shortage_warnings: Throttle,
 }
 
 #[derive(Default)]
@@ -38,11 +40,17 @@ pub(super) struct Place {
 
 impl Places {
     pub(super) fn new(max: usize) -> Self {
-        Self { state: Mutex::default(), max }
+        Self { state: Mutex::default(), max, shortage_warnings: Throttle::default() }
     }
 
     /// Acquires a slot for a connection. `None` if others hold all that this caller may use.
-    pub(super) fn take(self: &Arc<Self>, node: NodeId, class: Class, caller: Caller) -> Option<Place> {
+    pub(super) fn take(
+        self: &Arc<Self>,
+        node: NodeId,
+        class: Class,
+        caller: Caller,
+        headroom: Headroom,
+    ) -> Option<Place> {
         let mut state = self.lock();
         let key = (node, class);
         let max = match caller {
@@ -59,8 +67,24 @@ impl Places {
             }
             return None;
         }
+        if !state.taken.contains_key(&key) && !self.has_descriptor(node, caller, headroom) {
+            return None;
+        }
         *state.taken.entry(key).or_default() += 1;
         Some(Place { places: self.clone(), key })
+    }
+
+    /// Whether the caller may keep the descriptor of a further connection. Warns if not.
+    pub(super) fn has_descriptor(&self, node: NodeId, caller: Caller, headroom: Headroom) -> bool {
+        let needed = match caller {
+            Caller::Peer => Headroom::UnderHalf,
+            Caller::Server => Headroom::Half,
+            Caller::Client => Headroom::Whole,
+        };
+        if headroom < needed && self.shortage_warnings.is_due() {
+            tracing::warn!(peer = %node, "rejected peer for lack of file descriptors; raise the open file limit");
+        }
+        headroom >= needed
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -85,17 +109,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_descriptor_shortage_refuses_new_clients_first_and_peers_never() {
+        let places = Arc::new(Places::new(8));
+        let take = |node, caller, headroom| places.take(NodeId::new(node), Class::Main, caller, headroom);
+        let _connected = take(1, Caller::Client, Headroom::Whole);
+        assert!(take(1, Caller::Client, Headroom::UnderHalf).is_some());
+        assert!(take(2, Caller::Client, Headroom::Half).is_none());
+        assert!(take(2, Caller::Server, Headroom::Half).is_some());
+        assert!(take(2, Caller::Server, Headroom::UnderHalf).is_none());
+        assert!(take(2, Caller::Peer, Headroom::UnderHalf).is_some());
+    }
+
+    #[test]
     fn connections_of_one_peer_and_class_share_a_slot() {
         let places = Arc::new(Places::new(2));
         let (one, two) = (NodeId::new(1), NodeId::new(2));
-        let first = places.take(one, Class::Main, Caller::Client);
-        let renewed = places.take(one, Class::Main, Caller::Client);
-        let bulk = places.take(one, Class::Bulk, Caller::Client);
+        let first = places.take(one, Class::Main, Caller::Client, Headroom::Whole);
+        let renewed = places.take(one, Class::Main, Caller::Client, Headroom::Whole);
+        let bulk = places.take(one, Class::Bulk, Caller::Client, Headroom::Whole);
         assert!(first.is_some() && renewed.is_some() && bulk.is_some());
-        assert!(places.take(two, Class::Main, Caller::Client).is_none());
+        assert!(places.take(two, Class::Main, Caller::Client, Headroom::Whole).is_none());
         drop(first);
-        assert!(places.take(two, Class::Main, Caller::Client).is_none());
+        assert!(places.take(two, Class::Main, Caller::Client, Headroom::Whole).is_none());
         drop(renewed);
-        assert!(places.take(two, Class::Main, Caller::Client).is_some());
+        assert!(places.take(two, Class::Main, Caller::Client, Headroom::Whole).is_some());
     }
 }
