@@ -33,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::{Backoff, Checkable, ClusterId, HasOutcome, InvalidConfig, Jitter, NodeId, Outcome};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::cache::Cache;
@@ -175,8 +175,7 @@ struct Shared<S> {
     source: S,
     config: Config,
     cache: Mutex<Cache>,
-    /// Held during a fetch. Holds the start of the previous one.
-    fetching: tokio::sync::Mutex<Option<Instant>>,
+    fetch_ended: Notify,
 }
 
 impl<S: MapSource> Router<S> {
@@ -188,7 +187,7 @@ impl<S: MapSource> Router<S> {
     pub fn new(map: PartitionMap, source: S, config: Config) -> Result<Self, Error> {
         config.validate()?;
         let cache = Mutex::new(Cache::new(map, &config));
-        Ok(Self(Arc::new(Shared { source, config, cache, fetching: tokio::sync::Mutex::new(None) })))
+        Ok(Self(Arc::new(Shared { source, config, cache, fetch_ended: Notify::new() })))
     }
 
     /// The cached map. Redirects can make routes newer than it, so [`refresh`](Self::refresh) before you list it.
@@ -272,30 +271,60 @@ impl<S: MapSource> Router<S> {
 
     /// Fetches the changes to the map. Concurrent callers share one fetch, which may have started before the call.
     ///
-    /// If the fetching caller is dropped, a waiting one takes over.
+    /// If the fetching caller is dropped, a waiting one takes over. If it is no longer polled, that happens once
+    /// [`refresh_timeout`](Config::refresh_timeout) has passed.
     ///
     /// # Errors
     ///
     /// See [`RefreshError`].
     pub async fn refresh(&self) -> Result<(), RefreshError> {
-        let Shared { source, config, fetching, .. } = &*self.0;
-        let fetches = self.cache().fetches;
-        let mut previous = fetching.lock().await;
-        if self.cache().fetches == fetches {
-            let wait = previous.map(|at| config.refresh_interval_min.saturating_sub(at.elapsed()));
-            if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
-                sleep(wait).await;
-            }
-            *previous = Some(Instant::now());
-            let since = self.cache().map.version();
-            let fetched = timeout(config.refresh_timeout, source.fetch(since)).await;
-            let applied =
-                fetched.unwrap_or_else(|late| Err(late.into())).and_then(|delta| Ok(self.apply(&delta)?));
-            let mut cache = self.cache();
-            cache.fetches += 1;
-            cache.last_fetch = applied.map_err(|error| RefreshError(error.into()));
+        let Shared { source, config, .. } = &*self.0;
+        let Some(fetch) = self.claim_fetch().await else { return self.cache().last_fetch.clone() };
+        let previous = self.cache().fetch_started;
+        let wait = previous.map(|at| config.refresh_interval_min.saturating_sub(at.elapsed()));
+        if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+            sleep(wait).await;
         }
-        self.cache().last_fetch.clone()
+        self.cache().fetch_started = Some(Instant::now());
+        let since = self.cache().map.version();
+        let fetched = timeout(config.refresh_timeout, source.fetch(since)).await;
+        let applied =
+            fetched.unwrap_or_else(|late| Err(late.into())).and_then(|delta| Ok(self.apply(&delta)?));
+        let result = applied.map_err(|error| RefreshError(error.into()));
+        let mut cache = self.cache();
+        // After a takeover, the waiting callers get the result of the newer fetch.
+        if cache.fetch_claimed == Some(fetch.claimed) {
+            cache.fetches += 1;
+            cache.last_fetch = result.clone();
+        }
+        result
+    }
+
+    /// Waits for the right to fetch. `None` if another caller has completed a fetch meanwhile.
+    async fn claim_fetch(&self) -> Option<Fetch<'_, S>> {
+        let Shared { config, fetch_ended, .. } = &*self.0;
+        let limit =
+            config.refresh_timeout.saturating_add(config.refresh_interval_min).saturating_add(TAKEOVER_GRACE);
+        let fetches = self.cache().fetches;
+        loop {
+            let ended = fetch_ended.notified();
+            let left = {
+                let mut cache = self.cache();
+                if cache.fetches != fetches {
+                    return None;
+                }
+                match cache.fetch_claimed.map(|at| limit.saturating_sub(at.elapsed())) {
+                    Some(left) if !left.is_zero() => left,
+                    _ => {
+                        return Some(Fetch {
+                            shared: &self.0,
+                            claimed: *cache.fetch_claimed.insert(Instant::now()),
+                        });
+                    }
+                }
+            };
+            let _ = timeout(left, ended).await;
+        }
     }
 
     /// Applies a delta that was pushed to this process.
@@ -324,6 +353,20 @@ impl<S> fmt::Debug for Router<S> {
     }
 }
 
+/// The right to fetch. Unlike a lock it expires, so a caller that is not polled cannot keep it.
+struct Fetch<'a, S> {
+    shared: &'a Shared<S>,
+    claimed: Instant,
+}
+
+impl<S> Drop for Fetch<'_, S> {
+    fn drop(&mut self) {
+        let Shared { cache, fetch_ended, .. } = self.shared;
+        cache.lock().unwrap_or_else(PoisonError::into_inner).fetch_claimed.take_if(|at| *at == self.claimed);
+        fetch_ended.notify_waiters();
+    }
+}
+
 /// A request in flight. Without an answer it counts against its node, also if the caller gives up on it.
 struct Attempt<'a> {
     cache: &'a Mutex<Cache>,
@@ -337,3 +380,6 @@ impl Drop for Attempt<'_> {
         if self.is_answered { cache.trust(self.route.node) } else { cache.fail(self.route) }
     }
 }
+
+/// Lets a fetch report its own timeout before another caller takes over.
+const TAKEOVER_GRACE: Duration = Duration::from_millis(10);

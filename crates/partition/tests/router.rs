@@ -125,6 +125,21 @@ async fn waiter_takes_over_a_dropped_fetch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unpolled_refreshes_delay_another_by_one_timeout() {
+    let (router, authority) = router(&map_on([[1]]), 50);
+    let mut unpolled = [Box::pin(router.refresh()), Box::pin(router.refresh())];
+    for refresh in &mut unpolled {
+        assert!(timeout(Duration::from_millis(1), refresh).await.is_err());
+    }
+    authority.map.lock().unwrap().set_replicas(p(1), [2]).unwrap();
+    timeout(Duration::from_millis(2100), router.refresh()).await.unwrap().unwrap();
+    for refresh in unpolled {
+        refresh.await.unwrap();
+    }
+    assert_eq!((router.route(b"k").node, authority.fetches.load(SeqCst)), (n(2), 2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn leader_is_followed_and_remembered() {
     let (router, authority) = router(&map_on([[1, 2, 3]]), 0);
     let start = Instant::now();

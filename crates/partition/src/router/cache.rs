@@ -22,6 +22,10 @@ pub(super) struct Cache {
     avoid_for: Duration,
     /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no redirects.
     outdated: BTreeSet<PartitionId>,
+    /// When the caller that is fetching got the right to.
+    pub(super) fetch_claimed: Option<Instant>,
+    /// When the source was last asked.
+    pub(super) fetch_started: Option<Instant>,
     pub(super) fetches: u64,
     pub(super) last_fetch: Result<(), RefreshError>,
     pub(super) rng: Rng,
@@ -36,6 +40,8 @@ impl Cache {
             suspects: BTreeMap::new(),
             avoid_for: config.avoid_for,
             outdated: BTreeSet::new(),
+            fetch_claimed: None,
+            fetch_started: None,
             fetches: 0,
             last_fetch: Ok(()),
             rng: Rng::from_seed(config.seed),
