@@ -1,5 +1,9 @@
 //! The rules that `quorate-postgres` and `quorate-cqrs` share with this crate. Any release may change them.
 
+use futures_util::FutureExt;
+use tokio::task::{AbortHandle, JoinError};
+use tracing::Instrument;
+
 use crate::error::Result;
 pub use crate::json::decode_json;
 use crate::stored::{StoredGroup, StoredTopic};
@@ -61,4 +65,30 @@ pub const EXHAUSTED: &str = DeadLetter::EXHAUSTED;
 
 pub fn postgres_schema<T>(topic: &crate::Topic<T>) -> Option<&str> {
     topic.broker.postgres_schema()
+}
+
+/// Runs `work` so that it goes on while the caller is not polled, and so releases the locks that it holds or is handed.
+///
+/// The first poll is the caller's, which keeps the order of arrival, and needs no task if `work` need not wait.
+///
+/// # Cancel safety
+/// Dropping the future aborts `work`.
+pub async fn in_abortable_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> std::result::Result<T, JoinError> {
+    let mut work = Box::pin(work);
+    if let Some(output) = work.as_mut().now_or_never() {
+        return Ok(output);
+    }
+    let task = tokio::spawn(work.in_current_span());
+    let _abort = AbortOnDrop(task.abort_handle());
+    task.await
+}
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }

@@ -3,13 +3,14 @@
 //! The server's own limits are not safe. At `max_bytes`, NATS before 2.10.5 can admit a message and delete the oldest
 //! one. At `max_msgs`, the replicas of a 2.9 queue can decide differently, and a 2.10 cluster blocks the message's ID.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{SETTINGS_LIFE, lock};
 use crate::error::Result;
+use crate::internal::in_abortable_task;
 use crate::nats::api::{Failure, StreamInfo};
 use crate::{Message, Outcome, Overflow, TopicConfig};
 
@@ -37,25 +38,39 @@ struct Amount {
 }
 
 /// Room for one message, until its publish ends.
-pub(super) struct Permit<'a> {
-    admission: &'a Admission,
+pub(super) struct Permit {
+    admission: Arc<Admission>,
     bytes: u64,
 }
 
 impl Admission {
     /// Validates a message, and returns `None` if the limits leave no room for it. `load` reads the topic.
     pub(super) async fn admit<F>(
-        &self,
+        self: &Arc<Self>,
         message: &Message,
         patience: Duration,
-        load: impl Fn() -> F,
-    ) -> Result<Option<Permit<'_>>>
+        load: impl Fn() -> F + Send + 'static,
+    ) -> Result<Option<Permit>>
     where
-        F: Future<Output = Result<(TopicConfig, StreamInfo)>>,
+        F: Future<Output = Result<(TopicConfig, StreamInfo)>> + Send + 'static,
     {
         if let Some(permit) = self.spend(message)? {
             return Ok(Some(permit));
         }
+        let (admission, message) = (Arc::clone(self), message.clone());
+        let renewed = in_abortable_task(async move { admission.renew(&message, patience, load).await });
+        renewed.await.map_err(|error| Failure::transient(Outcome::NotDone, error))?
+    }
+
+    async fn renew<F>(
+        self: &Arc<Self>,
+        message: &Message,
+        patience: Duration,
+        load: impl Fn() -> F,
+    ) -> Result<Option<Permit>>
+    where
+        F: Future<Output = Result<(TopicConfig, StreamInfo)>>,
+    {
         let busy =
             || Failure::transient(Outcome::NotDone, "earlier publishes to the topic have no answer yet");
         let renewal = timeout(patience, self.renewal.lock()).await.map_err(|_| busy())?;
@@ -99,7 +114,7 @@ impl Admission {
         lock(&self.state).config = None;
     }
 
-    fn spend(&self, message: &Message) -> Result<Option<Permit<'_>>> {
+    fn spend(self: &Arc<Self>, message: &Message) -> Result<Option<Permit>> {
         let mut state = lock(&self.state);
         let Some(config) = state.recent_config() else { return Ok(None) };
         message.validate(config)?;
@@ -109,14 +124,14 @@ impl Admission {
         Ok(Some(self.permit(&mut state, bytes)))
     }
 
-    fn permit(&self, state: &mut State, bytes: u64) -> Permit<'_> {
+    fn permit(self: &Arc<Self>, state: &mut State, bytes: u64) -> Permit {
         state.in_flight.messages += 1;
         state.in_flight.bytes += bytes;
-        Permit { admission: self, bytes }
+        Permit { admission: Arc::clone(self), bytes }
     }
 }
 
-impl Drop for Permit<'_> {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = lock(&self.admission.state);
         state.in_flight.messages -= 1;
@@ -160,3 +175,22 @@ pub(super) fn with_margin(bytes: u64) -> u64 {
 }
 
 const IN_FLIGHT_PAUSE: Duration = Duration::from_millis(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Error;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unpolled_renewal_blocks_no_other() {
+        let (admission, message) = (Arc::new(Admission::default()), Message::new("hi".into()));
+        let load = || async {
+            sleep(Duration::from_millis(10)).await;
+            Err(Error::Closed)
+        };
+        let admit = || admission.admit(&message, Duration::from_secs(5), load);
+        let mut unpolled = Box::pin(admit());
+        assert!(timeout(Duration::from_millis(1), &mut unpolled).await.is_err());
+        assert!(matches!(admit().await, Err(Error::Closed)));
+    }
+}

@@ -33,7 +33,7 @@ pub(super) struct RemoteTopic {
     pub(super) groups: Mutex<BTreeMap<String, Weak<Cached>>>,
     pub(super) payload_max: u64,
     replicas: Option<usize>,
-    admission: Admission,
+    admission: Arc<Admission>,
 }
 
 impl RemoteTopic {
@@ -48,7 +48,7 @@ impl RemoteTopic {
             groups: Mutex::default(),
             payload_max: api.payload_max() as u64,
             replicas: config.replicas,
-            admission: Admission::default(),
+            admission: Arc::default(),
             api,
         }
     }
@@ -122,7 +122,11 @@ impl RemoteTopic {
         }
     }
 
-    pub(super) async fn publish(&self, message: &Message, headers: &HeaderMap) -> Result<Published> {
+    pub(super) async fn publish(
+        self: &Arc<Self>,
+        message: &Message,
+        headers: &HeaderMap,
+    ) -> Result<Published> {
         let framing: usize =
             headers.iter().flat_map(|(_, values)| values).map(|value| value.as_str().len()).sum();
         let (bytes, max) = ((message.body.len() + framing) as u64, self.payload_max.saturating_sub(HEADROOM));
@@ -137,9 +141,12 @@ impl RemoteTopic {
         let retry = if headers.get(NATS_MESSAGE_ID).is_some() { Retry::Always } else { Retry::IfNotDone };
         let mut freed = true;
         for _ in 0..REMOVALS_MAX {
-            if let Some(_permit) =
-                self.admission.admit(message, self.api.retry_timeout, || self.load()).await?
-            {
+            let topic = Arc::clone(self);
+            let load = move || {
+                let topic = Arc::clone(&topic);
+                async move { topic.load().await }
+            };
+            if let Some(_permit) = self.admission.admit(message, self.api.retry_timeout, load).await? {
                 match self.api.publish(&subject, headers, message.body.clone(), retry).await {
                     Ok(Stored::New(sequence)) => return Ok(Published { sequence, duplicate: false }),
                     Ok(Stored::Duplicate(sequence)) => return Ok(Published { sequence, duplicate: true }),

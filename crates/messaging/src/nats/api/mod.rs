@@ -29,6 +29,7 @@ pub use self::wire::{StreamConfig, StreamInfo, StreamState};
 use super::Connection;
 use crate::Outcome;
 use crate::error::BoxError;
+use crate::internal::in_abortable_task;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -146,7 +147,25 @@ impl Api {
         body: Bytes,
         retry: Retry,
     ) -> Result<Stored> {
-        let _turn = self.upload_turn(body.len()).await?;
+        if body.len() < UPLOAD_BYTES_MIN {
+            return self.retry_publish(subject, headers, body, retry).await;
+        }
+        let api = Self::new(self.connection.clone(), self.request_timeout, self.retry_timeout);
+        let (subject, headers) = (subject.to_owned(), headers.clone());
+        let published = in_abortable_task(async move {
+            let _turn = api.upload_turn(body.len()).await?;
+            api.retry_publish(&subject, &headers, body, retry).await
+        });
+        published.await.map_err(|error| Failure::transient(Outcome::Unknown, error))?
+    }
+
+    async fn retry_publish(
+        &self,
+        subject: &str,
+        headers: &HeaderMap,
+        body: Bytes,
+        retry: Retry,
+    ) -> Result<Stored> {
         let attempt = || async {
             match self.try_publish(subject, headers, body.clone()).await? {
                 Stored::Reserved => Err(Failure::transient(
@@ -161,8 +180,10 @@ impl Api {
     }
 
     /// Waits until a large message can be sent. Many at once would all time out, and so would the requests behind them.
+    ///
+    /// Wait for the turn and hold it in a task, so that a caller that is not polled cannot keep it.
     pub async fn upload_turn(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>> {
-        if bytes < UPLOAD_BYTES_MAX / 1024 {
+        if bytes < UPLOAD_BYTES_MIN {
             return Ok(None);
         }
         let turn = self.connection.uploads.acquire_many(bytes.min(UPLOAD_BYTES_MAX) as u32);
@@ -412,3 +433,5 @@ const CREATION_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) const UPLOAD_BYTES_MAX: usize = 4 << 20;
+/// Smaller messages need no turn.
+const UPLOAD_BYTES_MIN: usize = UPLOAD_BYTES_MAX / 1024;
