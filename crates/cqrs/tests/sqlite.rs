@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_cqrs::sqlite::rusqlite::{Connection, Transaction};
 use quorate_cqrs::sqlite::{Database, Inbox, View};
@@ -177,4 +178,15 @@ async fn a_checkpoint_whose_position_flips_to_zero_does_not_repeat_the_history()
     assert!(matches!(view.checkpoint().await, Err(Error::Diverged { .. })));
     view.reset().await.unwrap();
     assert_eq!(view.checkpoint().await.unwrap(), start);
+}
+
+#[tokio::test]
+async fn a_waiting_transaction_blocks_no_other_if_unpolled_and_does_not_run_if_dropped() {
+    let (database, (release, released)) = (with_total().await, std::sync::mpsc::channel());
+    assert!(database.transaction(move |_| Ok(released.recv()?)).now_or_never().is_none());
+    assert!(database.transaction(|sql| add(sql, 10)).now_or_never().is_none());
+    let mut unpolled = Box::pin(database.transaction(|sql| add(sql, 1)));
+    assert!(unpolled.as_mut().now_or_never().is_none());
+    release.send(()).unwrap();
+    assert_eq!(tokio::time::timeout(PATIENCE, total_of(&database)).await.unwrap(), 1);
 }

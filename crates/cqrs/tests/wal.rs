@@ -164,3 +164,15 @@ async fn a_command_that_is_not_polled_does_not_block_its_aggregate() {
     }
     assert_eq!(repository.load("alice").await.unwrap().state.balance, 3);
 }
+
+#[tokio::test]
+async fn unpolled_calls_block_no_other() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = EventStore::open(&directory).await.unwrap();
+    // The syncs are slow enough for most of these to queue up.
+    let streams = Vec::from_iter((0..500).map(|id| stream(&id.to_string())));
+    let mut unpolled =
+        Vec::from_iter(streams.iter().map(|stream| Box::pin(store.append(stream, 0, &[Changed(1)]))));
+    unpolled.retain_mut(|append| tokio::task::unconstrained(append).now_or_never().is_none());
+    tokio::time::timeout(PATIENCE, store.head()).await.unwrap().unwrap();
+}

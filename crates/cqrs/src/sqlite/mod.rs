@@ -10,9 +10,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_core::Outcome;
+use quorate_messaging::internal::in_abortable_task;
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
@@ -101,16 +103,18 @@ impl Database {
         behavior: TransactionBehavior,
         body: impl FnOnce(&Transaction<'_>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let mut connection = self.connection.clone().lock_owned().await;
         let files = Arc::clone(&self.files);
-        blocking(move || {
+        let work = move |mut connection: OwnedMutexGuard<Connection>| {
             let transaction = connection.transaction_with_behavior(behavior).map_err(not_done)?;
             let result = body(&transaction)?;
             transaction.commit().map_err(|error| convert(Outcome::Unknown, error))?;
             files.check().map_err(|error| Error::storage(Outcome::Unknown, error))?;
             Ok(result)
-        })
-        .await
+        };
+        let start =
+            self.connection.clone().lock_owned().map(|connection| spawn_blocking(|| work(connection)));
+        let task = in_abortable_task(start).await.map_err(|error| Error::storage(Outcome::Unknown, error))?;
+        task.await.map_err(|error| handler_failed(error.into()))?
     }
 }
 

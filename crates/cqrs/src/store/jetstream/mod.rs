@@ -11,25 +11,23 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_core::Outcome;
+use quorate_messaging::internal::in_abortable_task;
 use quorate_messaging::nats::Connection;
-use quorate_messaging::nats::api::{
-    Api, Cause, Failure, Retry, Select, Stored, StreamInfo, StreamState, Updates,
-};
-use quorate_messaging::nats::async_nats::header::{
-    NATS_EXPECTED_LAST_SEQUENCE, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, NATS_MESSAGE_ID,
-};
+use quorate_messaging::nats::api::{Api, Failure, Retry, Select, StreamInfo, StreamState, Updates};
 use quorate_messaging::nats::async_nats::jetstream::ErrorCode;
 use quorate_messaging::nats::async_nats::jetstream::message::StreamMessage;
 use quorate_messaging::nats::async_nats::{Client, HeaderMap};
-use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::{Availability, Backend};
 use crate::{Commit, Error, StreamId};
 
 mod config;
+mod limiter;
 mod search;
 pub use config::JetStreamConfig;
+use limiter::Limiter;
 use search::Search;
 
 /// The backend on NATS JetStream 2.9 or later, which any number of processes can share.
@@ -54,10 +52,7 @@ pub struct JetStream {
     config: JetStreamConfig,
     changes: watch::Sender<()>,
     notifier: JoinHandle<()>,
-    /// Limits the reads in flight, so that their answers fit the server's buffer for this client.
-    reads: Semaphore,
-    /// Held by an append that must know the stream's exact size.
-    sized_append: Mutex<()>,
+    limiter: Arc<Limiter>,
     has_value_limit: bool,
 }
 
@@ -91,15 +86,9 @@ impl JetStream {
                 sender.send_replace(());
             }
         });
-        Ok(Self {
-            api: Arc::new(api),
-            config,
-            changes,
-            notifier,
-            reads: Semaphore::new(READS_MAX),
-            sized_append: Mutex::new(()),
-            has_value_limit,
-        })
+        let api = Arc::new(api);
+        let limiter = Arc::new(Limiter::new(Arc::clone(&api), config.clone()));
+        Ok(Self { api, config, changes, notifier, limiter, has_value_limit })
     }
 
     /// [`open`](Self::open) for a client of async-nats 0.46.
@@ -119,15 +108,10 @@ impl JetStream {
         self.api.get(&self.config.name, select).await.map_err(read_error)?.as_ref().map(decode).transpose()
     }
 
-    /// Reads a commit that is known to exist. A new leader may need a moment until it has it.
-    async fn existing(&self, select: Select<'_>, position: u64) -> Result<Commit, Error> {
-        let turn = tokio::time::timeout(self.config.timeout, self.reads.acquire()).await;
-        let _turn = turn.map_err(|elapsed| Error::storage(Outcome::NotDone, elapsed))?;
-        let missing =
-            || Failure::transient(Outcome::NotDone, format!("the commit at position {position} is missing"));
-        let get = || async { self.api.try_get(&self.config.name, select).await?.ok_or_else(missing) };
-        let subject = self.api.subject("STREAM.MSG.GET", &self.config.name);
-        decode(&self.api.retry(&subject, Retry::Always, get).await.map_err(read_error)?)
+    /// Reads a commit that is known to exist: the one at `position`, or the first on `subject` from there.
+    async fn existing(&self, subject: Option<&str>, position: u64) -> Result<Commit, Error> {
+        let read = Arc::clone(&self.limiter).read(subject.map(str::to_owned), position);
+        in_abortable_task(read).await.map_err(|error| Error::storage(Outcome::NotDone, error))?
     }
 
     /// Fails if the server has deleted commits from this position on. Its limits delete the oldest first.
@@ -140,48 +124,6 @@ impl JetStream {
         let (name, lost) = (&self.config.name, last_seq.saturating_sub(messages));
         let reason = format!("the JetStream stream {name} has lost {lost} commits; restore it from a backup");
         Err(Error::Corrupt { reason })
-    }
-
-    /// Offers a commit as the successor of the one at position `last`, and returns the commit that became that.
-    async fn offer(
-        &self,
-        subject: &str,
-        last: u64,
-        commit: &Commit,
-        is_sized: bool,
-    ) -> Result<Commit, Failure> {
-        let (body, mut headers) = (commit.to_bytes(), HeaderMap::new());
-        headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, last.to_string());
-        // Clustered servers up to 2.9.20 check the expected sequence only before they replicate a message, so two
-        // concurrent appends can both pass. Equal message IDs make the server drop the second of them. They also find
-        // headers by substring search, so an ID must not be able to spell a header's name.
-        let id = format!("{subject}.{last}").replace('-', "%2D");
-        let mut is_full = false;
-        if is_sized {
-            let StreamInfo { config, state } = self.api.info(&self.config.name).await?;
-            let bytes = state.bytes + (body.len() + subject.len() + id.len() + OVERHEAD_BYTES) as u64;
-            is_full = config.max_bytes > 0 && bytes > config.max_bytes.unsigned_abs();
-            headers.insert(NATS_EXPECTED_LAST_SEQUENCE, state.last_seq.to_string());
-        }
-        if !is_full {
-            let mut with_id = headers.clone();
-            with_id.insert(NATS_MESSAGE_ID, id);
-            let mut stored = self.api.try_publish(subject, &with_id, body.clone().into()).await?;
-            // A refused append can leave its ID reserved. The servers that reserve IDs check sequences correctly.
-            if matches!(stored, Stored::Reserved) {
-                stored = self.api.try_publish(subject, &headers, body.into()).await?;
-            }
-            if let Stored::New(position) = stored {
-                return Ok(commit.clone().at(position));
-            }
-        }
-        // The winner may be an earlier attempt of this call.
-        match self.api.try_get(&self.config.name, Select::Next(subject, last + 1)).await? {
-            Some(winner) => decode(&winner)
-                .map_err(|error| Failure { outcome: Outcome::Unknown, ..Failure::fatal(error) }),
-            None if is_full => Err(Failure { outcome: Outcome::NotDone, cause: Cause::Full }),
-            None => Err(Failure::transient(Outcome::NotDone, "a concurrent append is still in flight")),
-        }
     }
 
     /// A server closes the connection of a client that exceeds its `max_payload`.
@@ -210,14 +152,9 @@ impl Backend for JetStream {
         commit.check_version(last.as_ref().map_or(0, Commit::version))?;
         let last = last.as_ref().map_or(0, Commit::position);
         let is_sized = can_delete && info.is_some_and(|info| info.config.max_bytes > 0);
-        // The lock only spares this process's appends their conflicts.
-        let _turn = match is_sized {
-            true => tokio::time::timeout(self.config.timeout, self.sized_append.lock()).await.ok(),
-            false => None,
-        };
-        let _upload = self.api.upload_turn(bytes).await.map_err(read_error)?;
-        let offer = || self.offer(&subject, last, commit, is_sized);
-        let winner = self.api.retry(&subject, Retry::Always, offer).await.map_err(write_error)?;
+        let append = Arc::clone(&self.limiter).append(subject, last, commit.clone(), bytes, is_sized);
+        let winner =
+            in_abortable_task(append).await.map_err(|error| Error::storage(Outcome::Unknown, error))??;
         if winner.checkpoint().commit_id() == commit.checkpoint().commit_id() {
             Ok(winner.position())
         } else {
@@ -239,9 +176,7 @@ impl Backend for JetStream {
             if probes.is_empty() {
                 return Ok(search.finish());
             }
-            let found =
-                try_join_all(probes.iter().map(|&from| self.existing(Select::Next(&subject, from), from)))
-                    .await?;
+            let found = try_join_all(probes.iter().map(|&from| self.existing(Some(&subject), from))).await?;
             probes.into_iter().zip(found).for_each(|(from, commit)| search.add(from, commit));
         }
     }
@@ -250,7 +185,7 @@ impl Backend for JetStream {
         let info = self.info().await?;
         self.check_complete(&info, from)?;
         stream::iter((from..=info.state.last_seq).take(limit))
-            .map(|position| self.existing(Select::Sequence(position), position))
+            .map(|position| self.existing(None, position))
             .buffered(READS_MAX)
             .try_collect()
             .await
@@ -332,5 +267,3 @@ fn escape(text: &str) -> String {
 const READS_MAX: usize = 64;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const HEADER_BYTES_MAX: usize = 2048;
-/// Covers the names and numbers in an append's headers, and the server's record.
-const OVERHEAD_BYTES: usize = 256;

@@ -4,10 +4,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use futures_util::FutureExt;
 use quorate_core::Outcome;
+use quorate_messaging::internal::in_abortable_task;
 use quorate_wal::{Disk, Log};
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::Backend;
 use crate::{Commit, Error, StreamId};
@@ -73,25 +75,35 @@ impl<D: Disk> Wal<D> {
         Ok(Self { marker: Marker::new(&shared), shared, calls: Arc::new(Semaphore::new(CALLS_MAX)) })
     }
 
+    /// Runs `work` on a blocking thread, with a permit of `calls`.
+    async fn call<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let start = self.calls.clone().acquire_owned().map(|permit| {
+            spawn_blocking(move || {
+                let _permit = permit;
+                work()
+            })
+        });
+        in_abortable_task(start).await?.await
+    }
+
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&State<D>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let permit = self.calls.clone().acquire_owned().await;
         let shared = self.shared.clone();
-        let task = spawn_blocking(move || {
-            let _permit = permit;
+        let task = self.call(move || {
             read(shared.state.lock().unwrap_or_else(PoisonError::into_inner).as_ref().ok_or(Error::Closed)?)
         });
         task.await.map_err(|error| Error::storage(Outcome::NotDone, error))?
     }
 
     async fn write(&self, write: Write) -> Result<u64, Error> {
-        let permit = self.calls.clone().acquire_owned().await;
         let (shared, (reply, result)) = (self.shared.clone(), oneshot::channel());
         let marker = self.marker.clone();
-        let task = spawn_blocking(move || {
-            let _permit = permit;
+        let task = self.call(move || {
             shared.queue.lock().unwrap_or_else(PoisonError::into_inner).push((write, reply));
             shared.flush();
             marker.schedule();
