@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_core::Outcome;
+use quorate_messaging::internal::in_abortable_task;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
@@ -54,19 +55,21 @@ impl<C: Batched> Batcher<C> {
         let (deadline, (reply, mut answer)) =
             (Instant::now() + self.database.config.timeout, oneshot::channel());
         let not_sent = || Error::timed_out(Outcome::NotDone, "behind other calls");
-        let permit = timeout_at(deadline, self.room.clone().acquire_owned())
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .ok_or_else(not_sent)?;
         let number = self.count.fetch_add(1, Ordering::Relaxed);
-        {
-            let mut queues = lock(&self.queues);
-            if !queues.contains_key(&key) {
-                tokio::spawn(drain(self.database.clone(), self.queues.clone(), key.clone()));
+        let enqueue = {
+            let (database, room, queues, key) =
+                (self.database.clone(), self.room.clone(), self.queues.clone(), key.clone());
+            async move {
+                let permit = timeout_at(deadline, room.acquire_owned()).await.ok()?.ok()?;
+                let mut locked = lock(&queues);
+                if !locked.contains_key(&key) {
+                    tokio::spawn(drain(database, queues.clone(), key.clone()));
+                }
+                locked.entry(key).or_default().push_back((call, (reply, permit), number));
+                Some(())
             }
-            queues.entry(key.clone()).or_default().push_back((call, (reply, permit), number));
-        }
+        };
+        in_abortable_task(enqueue).await.ok().flatten().ok_or_else(not_sent)?;
         let stopped = |_| Error::timed_out(Outcome::Unknown, "because the runtime is shutting down");
         if let Ok(answered) = timeout_at(deadline, &mut answer).await {
             return answered.map_err(stopped)?;

@@ -56,6 +56,51 @@ impl PgBroker {
         self.0.database()
     }
 
+    /// Runs a call that takes locks in a task, so that a caller that is not polled keeps none.
+    async fn locking<T: Send + 'static, F>(
+        &self,
+        topic: &str,
+        call: impl FnOnce(Arc<Database>, String) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        let stopped = |error| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(error) };
+        internal::in_abortable_task(call(self.0.database().clone(), topic.to_owned()))
+            .await
+            .map_err(stopped)?
+    }
+
+    async fn save_topic(&self, topic: &str, config: &TopicConfig, update: bool) -> Result<TopicConfig> {
+        let config = config.clone();
+        self.locking(topic, |database, topic| async move {
+            catalog::save_topic(&database, &topic, &config, update).await
+        })
+        .await
+    }
+
+    async fn save_group(
+        &self,
+        topic: &str,
+        group: &str,
+        config: &GroupConfig,
+        update: bool,
+    ) -> Result<GroupConfig> {
+        let (group, config) = (group.to_owned(), config.clone());
+        self.locking(topic, |database, topic| async move {
+            catalog::save_group(&database, &topic, &group, &config, update).await
+        })
+        .await
+    }
+
+    async fn delete(&self, topic: &str, group: Option<&str>) -> Result<()> {
+        let group = group.map(str::to_owned);
+        self.locking(topic, |database, topic| async move {
+            removal::delete(&database, &topic, group.as_deref()).await
+        })
+        .await
+    }
+
     async fn store(&self, topic: &str, message: Message, due: Option<Due>) -> Result<Published> {
         internal::check_name("topic", topic)?;
         let state = self.0.broker_state();
@@ -68,11 +113,11 @@ impl PgBroker {
 #[async_trait]
 impl Broker for PgBroker {
     async fn create_topic(&self, topic: &str, config: &TopicConfig) -> Result<()> {
-        catalog::save_topic(self.database(), topic, config, true).await.map(drop)
+        self.save_topic(topic, config, true).await.map(drop)
     }
 
     async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
-        catalog::save_topic(self.database(), topic, config, false).await
+        self.save_topic(topic, config, false).await
     }
 
     async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
@@ -80,25 +125,27 @@ impl Broker for PgBroker {
     }
 
     async fn delete_topic(&self, topic: &str) -> Result<()> {
-        removal::delete(self.database(), topic, None)
-            .await
-            .inspect(|()| _ = lock(&self.0.broker_state().rejected).remove(topic))
+        self.delete(topic, None).await.inspect(|()| _ = lock(&self.0.broker_state().rejected).remove(topic))
     }
 
     async fn create_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<()> {
-        catalog::save_group(self.database(), topic, group, config, true).await.map(drop)
+        self.save_group(topic, group, config, true).await.map(drop)
     }
 
     async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
-        catalog::save_group(self.database(), topic, group, config, false).await
+        self.save_group(topic, group, config, false).await
     }
 
     async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
-        Ok(catalog::group(self.database(), topic, group).await?.config)
+        let group = group.to_owned();
+        self.locking(topic, |database, topic| async move {
+            Ok(catalog::group(&database, &topic, &group).await?.config)
+        })
+        .await
     }
 
     async fn delete_group(&self, topic: &str, group: &str) -> Result<()> {
-        removal::delete(self.database(), topic, Some(group)).await
+        self.delete(topic, Some(group)).await
     }
 
     async fn publish(&self, topic: &str, message: Message) -> Result<Published> {
@@ -125,7 +172,11 @@ impl Broker for PgBroker {
     }
 
     async fn resolve(&self, topic: &str, group: &str, id: u64, resolution: Resolution) -> Result<()> {
-        backlog::resolve(self.database(), topic, group, id, resolution).await
+        let group = group.to_owned();
+        self.locking(topic, |database, topic| async move {
+            backlog::resolve(&database, &topic, &group, id, resolution).await
+        })
+        .await
     }
 
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
@@ -143,7 +194,9 @@ impl Broker for PgBroker {
     }
 
     async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
-        removal::purge(self.database(), topic, group).await
+        let group = group.to_owned();
+        self.locking(topic, |database, topic| async move { removal::purge(&database, &topic, &group).await })
+            .await
     }
 
     fn postgres_schema(&self) -> Option<&str> {

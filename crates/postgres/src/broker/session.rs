@@ -199,8 +199,12 @@ impl Session for PgSession {
     }
 
     async fn drain(&self) -> Result<()> {
-        drop(self.0.cursor.lock().await);
-        Ok(())
+        let cursor = self.0.cursor.clone();
+        in_task(async move {
+            drop(cursor.lock().await);
+            Ok(())
+        })
+        .await
     }
 }
 
