@@ -5,14 +5,20 @@
 //! | `kv/put`, `kv/get` | writes and linearizable reads of 256-byte values, by 64 remote clients on one connection |
 //! | `kv/watch` | the time from the start of a put to its arrival, at 1,000 watchers of the key on ten connections |
 //! | `kv/integrity` | the CPU time of checksums and the scrub; needs Linux and `perf`, and runs only if the filter names it |
+//! | `kv/failover` | delivery times, server memory, lost leases, and missed or repeated events, as 500 clients with 100 watches and a lease each go through three leader kills; needs Linux, and runs only if the filter names it |
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
 //! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
 //! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000.
+//!
+//! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at least 1) and
+//! `ETCD_ATTEMPT_MILLIS` (250), after which a put to etcd is retried. A turn takes about 25 s for each store, plus setup.
+//! `ulimit -n` must be at least three times `CLIENTS`, plus 256.
 
 #[path = "../raft/etcd.rs"]
 mod etcd;
 mod etcd_calls;
+mod failover;
 mod hiqlite;
 mod integrity;
 mod load;
@@ -36,6 +42,7 @@ fn main() {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
             compare(&runtime);
             integrity::run(&runtime);
+            failover::run();
             scale::run();
         }
     }

@@ -1,4 +1,4 @@
-//! Three members in child processes, with default settings.
+//! Three members in child processes, with default settings but that they allow administration.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,10 +38,19 @@ impl Cluster {
 
     pub(crate) fn restart(&mut self, scrub: Scrub) {
         self.members.clear();
-        self.members.extend((1..=3).map(|id| {
-            let mut command = this_program(&format!("{id} {}", self.seed));
-            Process::start(command.env("SCRUB", format!("{scrub:?}")).current_dir(&self.directory))
-        }));
+        self.members = (0..3).map(|at| self.start_member(at, scrub)).collect();
+    }
+
+    /// Kills the member at an index, and starts it on its data after `downtime`.
+    pub(crate) async fn restart_one(&mut self, at: usize, downtime: Duration) {
+        drop(self.members.remove(at));
+        tokio::time::sleep(downtime).await;
+        self.members.insert(at, self.start_member(at, Scrub::Default));
+    }
+
+    fn start_member(&self, at: usize, scrub: Scrub) -> Process {
+        let mut command = this_program(&format!("{} {}", at + 1, self.seed));
+        Process::start(command.env("SCRUB", format!("{scrub:?}")).current_dir(&self.directory))
     }
 
     pub(crate) fn pids(&self) -> [u32; 3] {
@@ -79,7 +88,10 @@ pub(crate) async fn start(
         Ok("Off") => config.scrub_interval = None,
         _ => {}
     }
-    Ok(Member::start_with(config, log, transport, store, ServerConfig::default()).await?)
+    // `kv/failover` asks the members which of them leads.
+    let mut server = ServerConfig::default();
+    server.admin = true;
+    Ok(Member::start_with(config, log, transport, store, server).await?)
 }
 
 impl Client for Kv {

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Command;
 
 use quorate_benches::setting;
@@ -33,19 +34,8 @@ impl Etcd {
     pub(crate) async fn start() -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let addresses = process::free_addresses::<6>();
-        let (peers, servers) = addresses.split_at(3);
-        let members = format!("n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]);
-        let nodes = [0, 1, 2].map(|at| {
-            let name = format!("n{at}");
-            let [peer, server] = [peers[at], servers[at]].map(|address| format!("http://{address}"));
-            let mut command = Command::new(program());
-            command.args(["--name", &name, "--initial-cluster", &members]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-            command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
-            // etcd keeps each revision, and refuses writes beyond its quota, which is 2 GiB by default.
-            command.args(["--quota-backend-bytes", &(8u64 << 30).to_string()]);
-            Process::start(command.arg("--data-dir").arg(directory.path().join(name)))
-        });
+        let nodes = [0, 1, 2].map(|at| start_member(at, &addresses, directory.path()));
+        let servers = &addresses[3..];
         let leader = process::find_leader(servers, async |server| leads(server).await.unwrap_or(false)).await;
         Self { leader, _nodes: nodes, _directory: directory }
     }
@@ -59,7 +49,22 @@ impl Etcd {
     }
 }
 
-async fn leads(server: SocketAddr) -> Result<bool, Box<dyn Error>> {
+/// Starts member `at`, or restarts it on its data. The first three addresses are for peers, the others for clients.
+pub(crate) fn start_member(at: usize, addresses: &[SocketAddr; 6], directory: &Path) -> Process {
+    let (peers, servers) = addresses.split_at(3);
+    let members = format!("n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]);
+    let name = format!("n{at}");
+    let [peer, server] = [peers[at], servers[at]].map(|address| format!("http://{address}"));
+    let mut command = Command::new(program());
+    command.args(["--name", &name, "--initial-cluster", &members]);
+    command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+    command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
+    // etcd keeps each revision, and refuses writes beyond its quota, which is 2 GiB by default.
+    command.args(["--quota-backend-bytes", &(8u64 << 30).to_string()]);
+    Process::start(command.arg("--data-dir").arg(directory.join(name)))
+}
+
+pub(crate) async fn leads(server: SocketAddr) -> Result<bool, Box<dyn Error>> {
     let mut connection = Connection::open(server).await?;
     let status: StatusResponse = connection.call("/etcdserverpb.Maintenance/Status", ()).await?;
     Ok(status.header.is_some_and(|header| header.member_id == status.leader))
