@@ -182,7 +182,9 @@ impl Handshake {
         if let Some(leadership) = state.leadership() {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
             let is_starting = state.attachment.replaying.is_some() || state.attachment.trial.is_pending();
-            let may_rise = is_starting && versions::is_ahead_of_cluster(state);
+            // A trial can end while an earlier configuration is not committed, and the next must wait for that.
+            let may_rise = (is_starting && versions::is_ahead_of_cluster(state))
+                || versions::raised_configuration(state).is_some();
             return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
         }
         let committed = state.log.committed_configuration();
