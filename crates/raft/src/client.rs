@@ -8,10 +8,12 @@ mod config;
 mod error;
 mod exchange;
 mod link;
+mod polls;
 mod protocol;
 mod server;
 mod servers;
 mod sessions;
+mod task;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -35,8 +37,10 @@ pub use self::server::Server;
 pub use self::servers::{Choice, Servers};
 pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;
+#[doc(hidden)]
+pub use self::task::in_task;
 use crate::entry::Index;
-use crate::feed::subscription::Origin;
+use crate::feed::streams::{Origin, Streams};
 use crate::feed::{Source, Subscription};
 use crate::node::Node;
 use crate::read_token::ReadToken;
@@ -85,13 +89,15 @@ pub enum Consistency {
     Local,
 }
 
-/// A client of a Raft group whose members [serve](Node::serve). Clones share the connection and the sessions.
+/// A client of a Raft group whose members [serve](Node::serve). Clones share the connections and the sessions.
 ///
 /// It follows the leader and changes of the members, and retries each call within its [timeout](ClientConfig::timeout).
-/// It stays with the cluster that it first reaches, or with one that is restored or recovered from that.
+/// It stays with the cluster that it first reaches, or with one that is restored or recovered from that. A call or a
+/// subscription that is not being polled blocks no other.
 #[doc(alias("remote client", "exactly once"))]
 pub struct Client<S> {
     sessions: Arc<Sessions>,
+    streams: Arc<Streams>,
     machine: PhantomData<fn() -> S>,
 }
 
@@ -112,8 +118,7 @@ impl<S: Service> Client<S> {
     /// [`ClientError::Config`] for an invalid setting.
     pub fn with_config(servers: Servers, config: ClientConfig) -> Result<Self, ClientError> {
         config.check()?;
-        let link = Link::new(Route::Remote(Box::new(servers)), config);
-        Ok(Self { sessions: Sessions::new(link), machine: PhantomData })
+        Ok(Self::new(Link::new(Route::Remote(Box::new(servers)), config)))
     }
 
     /// Creates a client that calls a node of this process directly, and keeps it running.
@@ -121,8 +126,12 @@ impl<S: Service> Client<S> {
         let group = node.endpoint().map_or(0, |(_, group)| group);
         // No transport limits its subscriptions.
         let config = ClientConfig { group, subscriptions_max: 1 << 16, ..ClientConfig::default() };
-        let link = Link::new(Route::Local(server::local(node)), config);
-        Self { sessions: Sessions::new(link), machine: PhantomData }
+        Self::new(Link::new(Route::Local(server::local(node)), config))
+    }
+
+    fn new(link: Arc<Link>) -> Self {
+        let streams = Streams::new(Origin::Client(Arc::clone(&link)));
+        Self { sessions: Sessions::new(link), streams, machine: PhantomData }
     }
 
     /// Replicates a command and returns its response. However often it is retried, it is applied once.
@@ -137,25 +146,36 @@ impl<S: Service> Client<S> {
     ///
     /// [`ClientError`]. After [`ClientError::Indeterminate`], proposing again makes a new command.
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
-        self.propose_in(&mut None, command.into()).await
+        let (command, sessions) = (encode::<S>(command.into())?, Arc::clone(&self.sessions));
+        let call = |attempts| async move { sessions.propose(&mut None, command, false, attempts).await };
+        self.response(self.link().admit(call).await?)
     }
 
-    /// A command cannot be applied after a later one that uses the same `session`.
+    /// Replicates a small, idempotent command ahead of this client's other calls, such as the renewal of a lease.
+    ///
+    /// It waits in no queue of the client, and has its own limits on the server. It needs no session, so a retry **may apply it
+    /// more than once**, also after the call has returned or was cancelled.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError`].
+    #[doc(alias("priority", "keep alive"))]
+    pub async fn propose_urgent(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
+        let (version, command) = encode::<S>(command.into())?;
+        let request = Request::Propose { once: None, version, command, is_urgent: true };
+        self.response(self.link().send_now(&request, Effect::Idempotent, self.link().attempts()).await?)
+    }
+
+    /// A command cannot be applied after a later one that uses the same `session`. The caller must keep polling.
     pub(crate) async fn propose_in(
         &self,
         session: &mut Option<Borrowed>,
         command: S::Command,
+        is_urgent: bool,
     ) -> Result<S::Response, ClientError> {
-        let (version, command) = encode::<S>(command)?;
-        self.response(self.sessions.propose(session, version, command).await?)
-    }
-
-    /// Needs no session, but may apply the command more than once.
-    pub(crate) async fn propose_idempotent(&self, command: S::Command) -> Result<S::Response, ClientError> {
-        let (version, command) = encode::<S>(command)?;
-        self.response(
-            self.link().call(&Request::Propose { once: None, version, command }, Effect::Idempotent).await?,
-        )
+        let (command, attempts) = (encode::<S>(command)?, self.link().attempts());
+        let _place = if is_urgent { None } else { Some(attempts.acquire(&self.link().calls).await?) };
+        self.response(self.sessions.propose(session, command, is_urgent, attempts).await?)
     }
 
     /// Runs a linearizable query.
@@ -244,7 +264,7 @@ impl<S: Service + Source> Client<S> {
     /// Follows the [change feed](crate::manual::change_feed) from a log index, inclusive, across changes of server.
     #[doc(alias("watch", "change feed"))]
     pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
-        Subscription::new(Origin::Client(Arc::clone(self.link())), from, ReadToken::default())
+        Subscription::new(Arc::clone(&self.streams), from, ReadToken::default())
     }
 
     /// Runs a linearizable query, and subscribes to exactly the events that follow the state that it saw. Use it to
@@ -259,16 +279,17 @@ impl<S: Service + Source> Client<S> {
         query: S::Query,
     ) -> Result<(S::Answer, Subscription<S::Event>), ClientError> {
         let (answer, token) = self.ask(Consistency::Linearizable, query).await?;
-        Ok((
-            answer,
-            Subscription::new(Origin::Client(Arc::clone(self.link())), token.index.saturating_add(1), token),
-        ))
+        Ok((answer, Subscription::new(Arc::clone(&self.streams), token.index.saturating_add(1), token)))
     }
 }
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        Self { sessions: Arc::clone(&self.sessions), machine: PhantomData }
+        Self {
+            sessions: Arc::clone(&self.sessions),
+            streams: Arc::clone(&self.streams),
+            machine: PhantomData,
+        }
     }
 }
 

@@ -16,6 +16,7 @@ mod watchdog;
 mod work;
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -84,6 +85,7 @@ pub(crate) struct Running<S: StateMachine> {
     pub(crate) driver: Driver<RaftHost<S>>,
     pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: Arc<Mutex<ReadToken>>,
+    pub(crate) was_ready: Arc<AtomicBool>,
     pub(crate) quota: Arc<Quota>,
     pub(crate) feed: Arc<Buffer>,
     pub(crate) findings: Arc<Findings>,
@@ -120,6 +122,7 @@ pub(crate) fn start<S: StateMachine>(
     links.start(Inbox::new(builder.inbox().clone()))?;
     let observer = Observer::new(config, core.status(), core.read_token());
     let (published, token) = (observer.publisher.observer(), Arc::clone(&observer.token));
+    let was_ready = Arc::clone(&observer.was_ready);
     let (jobs, queue) = queue::queue();
     let quota = Arc::new(Quota::new(config));
     let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
@@ -168,7 +171,15 @@ pub(crate) fn start<S: StateMachine>(
     };
     let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
     let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), monitor, healer);
-    Ok(Running { driver: builder.start(core, host, disk), published, token, quota, feed, findings })
+    Ok(Running {
+        driver: builder.start(core, host, disk),
+        published,
+        token,
+        was_ready,
+        quota,
+        feed,
+        findings,
+    })
 }
 
 impl<S: StateMachine> Host for RaftHost<S> {

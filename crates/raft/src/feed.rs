@@ -4,11 +4,17 @@
 
 #[cfg_attr(not(feature = "typed"), allow(dead_code))]
 pub(crate) mod buffer;
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
+pub(crate) mod key_set;
 mod keys;
+#[cfg(feature = "typed")]
+mod queue;
 #[cfg(feature = "typed")]
 mod source;
 #[cfg(feature = "typed")]
-pub(crate) mod subscription;
+pub(crate) mod streams;
+#[cfg(feature = "typed")]
+mod subscription;
 
 pub use self::keys::Keys;
 #[cfg(feature = "typed")]

@@ -10,6 +10,7 @@ mod sessions;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -91,6 +92,8 @@ struct Shared<S: StateMachine> {
     seeding: Option<Seeding>,
     published: Observer<Status, Event>,
     token: Arc<Mutex<ReadToken>>,
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    was_ready: Arc<AtomicBool>,
     command_bytes_max: usize,
     proposal_timeout: Duration,
     change_timeout: Duration,
@@ -213,9 +216,9 @@ impl<S: StateMachine> Node<S> {
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
         let mut applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
-        *applier.interceptor = interceptor;
+        (*applier.interceptor, applier.session_bytes_max) = (interceptor, config.session_bytes_max);
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
-        let Running { driver, published, token, quota, feed, findings } =
+        let Running { driver, published, token, was_ready, quota, feed, findings } =
             driver::start(&config, core, storage, applier, links)?;
         let driver = Arc::new(driver);
         let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
@@ -227,6 +230,7 @@ impl<S: StateMachine> Node<S> {
             seeding,
             published,
             token,
+            was_ready,
             command_bytes_max: config.command_bytes_max,
             proposal_timeout: config.proposal_timeout,
             change_timeout: config.change_timeout,
@@ -345,6 +349,18 @@ impl<S: StateMachine> Node<S> {
 
     pub(crate) fn session_timeout(&self) -> Duration {
         self.0.sessions.timeout
+    }
+
+    pub(crate) fn was_ready(&self) -> bool {
+        self.0.was_ready.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// For `quorate-kv` only. Identifies the restore or forced recovery that has left this node as the only voter.
+    #[doc(hidden)]
+    pub async fn recovery_id(&self) -> Option<u64> {
+        let (lineage, _) = self.ask(driver::Request::Lineage).await.ok()?;
+        let is_alone = self.local_members().await.ok()?.voters().eq([self.id()]);
+        lineage.last().filter(|_| is_alone && lineage.len() > 1).map(|instance| instance.0.get())
     }
 }
 

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_transport::{CallError, Message, Reason, StatusCode, Transport};
+use quorate_transport::{CallError, Lane, Message, Reason, StatusCode, Transport};
 use tokio::time::Instant;
 
 use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, Reply, Request};
+use crate::feed::streams::Filter;
 use crate::identity::Instance;
 
 pub(super) struct Exchange {
@@ -40,8 +41,12 @@ impl Exchange {
     }
 
     pub(super) fn message(&self, request: &Request, expected: Option<Expected>) -> Message {
-        let protocol = if matches!(request, Request::Poll { .. }) { FEED_PROTOCOL } else { CLIENT_PROTOCOL };
-        Message::new(protocol, request.encode(expected)).on_channel(self.group)
+        let (protocol, lane) = match request {
+            Request::Propose { is_urgent: true, .. } => (CLIENT_PROTOCOL, Lane::Control),
+            Request::Poll { .. } => (FEED_PROTOCOL, Lane::Normal),
+            _ => (CLIENT_PROTOCOL, Lane::Normal),
+        };
+        Message::new(protocol, request.encode(expected)).on_channel(self.group).on_lane(lane)
     }
 
     pub(super) async fn call(
@@ -52,8 +57,18 @@ impl Exchange {
         follows: bool,
         limit: Duration,
     ) -> Result<Reply, Failure> {
-        let send =
-            |request: &Request, expected| transport.call(node, self.message(request, expected).within(limit));
+        let send = async |request: &Request, expected| {
+            let mut message = self.message(request, expected).within(limit);
+            if message.lane == Lane::Control {
+                match transport.call(node, message.clone()).await {
+                    // Other clients' calls may have filled the transport's limit, which is for each protocol.
+                    Err(CallError::Remote(status)) if status.code() == StatusCode::Overloaded => {}
+                    result => return result,
+                }
+                message.protocol = FEED_PROTOCOL;
+            }
+            transport.call(node, message).await
+        };
         let receive = |result: Result<Bytes, CallError>, is_checked| {
             self.verify(node, result.map_err(|error| self.failure(node, &error, limit))?, is_checked)
         };
@@ -71,6 +86,9 @@ impl Exchange {
                 _ => failure,
             })?;
             self.pin.set_old(node, true);
+        }
+        if matches!(request, Request::Poll { filter: Filter::Many(_), .. }) {
+            return Err(Code::VersionRequired.because(format!("node {node} runs release 0.1.2")));
         }
         receive(send(request, None).await, false)
     }

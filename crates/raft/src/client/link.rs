@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_core::{NodeId, Rng};
 use quorate_transport::{AddressError, Refusal, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -12,22 +13,19 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admin::messages::{self, MemberList};
 use super::exchange::Exchange;
-use super::protocol::{self, Code, Failure, Reply, Request};
+use super::polls::Polls;
+use super::protocol::{Code, Failure, Reply, Request};
 use super::server::{Caller, Responder};
 use super::servers::{Choice, Servers};
-use super::{ClientConfig, ClientError};
-use crate::feed::Keys;
-use crate::feed::buffer::{Cursor, Page};
+use super::{ClientConfig, ClientError, in_task};
 use crate::read_token::ReadToken;
 
 pub(crate) struct Link {
     pub(super) route: Route,
     pub(super) config: ClientConfig,
     pub(super) exchange: Exchange,
-    calls: Semaphore,
-    waits: Semaphore,
-    /// For the subscriptions that exceed `waits`.
-    polls: Semaphore,
+    pub(super) calls: Semaphore,
+    pub(super) polls: Polls,
     seen: Mutex<Seen>,
     /// Counts the answered commands and queries. While it grows, a call that times out is no sign of a dead server.
     answers: AtomicU64,
@@ -47,6 +45,15 @@ struct Seen {
     token: ReadToken,
     /// When the client last asked for the members.
     refreshed: Option<Instant>,
+}
+
+/// Which server a client would prefer to the one that has answered.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Better {
+    None,
+    Leader(NodeId),
+    /// The answer may be stale, because its server knows no leader.
+    AnyWithLeader,
 }
 
 /// The retries of one call.
@@ -110,8 +117,7 @@ impl Link {
             config,
             exchange: Exchange::new(config.group),
             calls: Semaphore::new(config.calls_max),
-            waits: Semaphore::new(config.subscriptions_max),
-            polls: Semaphore::new(POLLS_MAX),
+            polls: Polls::new(config.subscriptions_max, node),
             seen: Mutex::default(),
             answers: 0.into(),
             has_connected: false.into(),
@@ -139,9 +145,25 @@ impl Link {
         Attempts { deadline: Instant::now() + self.config.timeout, is_in_doubt: false, reason: None }
     }
 
-    /// Waits for a place among the calls in flight.
-    pub(super) async fn admit(&self, attempts: &Attempts) -> Result<SemaphorePermit<'_>, ClientError> {
-        attempts.acquire(&self.calls).await
+    /// Runs a call once it has a place among those in flight.
+    pub(super) async fn admit<T: Send + 'static, F: Future<Output = Result<T, ClientError>> + Send>(
+        self: &Arc<Self>,
+        call: impl FnOnce(Attempts) -> F + Send + 'static,
+    ) -> Result<T, ClientError> {
+        let attempts = self.attempts();
+        // A caller may stop polling, so only a task may queue or take the second half of the places.
+        let has_room = self.calls.available_permits() > self.config.calls_max.div_ceil(2);
+        if let Some(Ok(_place)) = has_room.then(|| self.calls.try_acquire()) {
+            return call(attempts).await;
+        }
+        let link = Arc::clone(self);
+        let queued = in_task(async move {
+            let _place = attempts.acquire(&link.calls).await?;
+            call(attempts).await
+        });
+        queued
+            .await
+            .unwrap_or_else(|| Err(ClientError::Indeterminate("the runtime has shut down".to_owned())))
     }
 
     pub(super) async fn call(
@@ -149,8 +171,17 @@ impl Link {
         request: &Request,
         effect: Effect,
     ) -> Result<Answer, ClientError> {
-        let mut attempts = self.attempts();
-        let _permit = self.admit(&attempts).await?;
+        let (link, request) = (Arc::clone(self), request.clone());
+        self.admit(move |attempts| async move { link.send_now(&request, effect, attempts).await }).await
+    }
+
+    /// Takes no place among the calls in flight.
+    pub(super) async fn send_now(
+        self: &Arc<Self>,
+        request: &Request,
+        effect: Effect,
+        mut attempts: Attempts,
+    ) -> Result<Answer, ClientError> {
         self.send(request, effect, &mut attempts).await.map_err(|failure| attempts.error(failure))
     }
 
@@ -212,19 +243,32 @@ impl Link {
             }
             Route::Remote(servers) => servers,
         };
+        let is_poll = matches!(request, Request::Poll { .. });
+        if is_poll {
+            if let Some(answer) = Box::pin(self.poll_follower(servers, request, limit)).await {
+                return Ok(answer);
+            }
+        }
         let choice = match timeout_at(attempts.deadline, servers.current()).await {
             Ok(choice) => choice.map_err(|error| self.unreachable(&error))?,
             Err(_) => return Err(Code::Elsewhere.because("no server accepted a connection in time")),
         };
         self.has_connected.store(true, Relaxed);
-        let is_poll = matches!(request, Request::Poll { .. });
         let (start, answers) = (Instant::now(), self.answers.load(Relaxed));
         let mut silence =
             Silence { link: self, servers, choice, answers, start: (!is_poll).then_some(start) };
         let reply = self.call_node(servers.transport(), choice.node(), request, limit).await;
         silence.start = None;
         let result = reply.and_then(|reply| {
-            self.follow(choice.node(), reply.leader);
+            let better = match reply.leader {
+                Some(leader) if leader != choice.node() => Better::Leader(leader),
+                None if reply.result.is_ok() && matches!(request, Request::Query { .. }) => {
+                    Better::AnyWithLeader
+                }
+                _ => Better::None,
+            };
+            self.follow(choice.node(), better);
+            reply.leader.filter(|_| is_poll).inspect(|leader| self.find_follower(servers, *leader));
             attempts.reason = reply.result.as_ref().err().map(|failure| failure.text.clone());
             reply.result.map(|bytes| Answer { bytes, token: reply.token, server: choice.node() })
         });
@@ -295,10 +339,9 @@ impl Link {
         reply
     }
 
-    /// Learns the members from time to time, and moves to the leader once that has answered. Both run in the background.
-    fn follow(self: &Arc<Self>, server: NodeId, leader: Option<NodeId>) {
-        let leader = leader.filter(|leader| *leader != server);
-        let interval = if leader.is_some() { LEADER_INTERVAL } else { MEMBERS_INTERVAL };
+    /// Learns the members from time to time, and moves to a better server once that has answered. Both run in the background.
+    pub(super) fn follow(self: &Arc<Self>, server: NodeId, better: Better) {
+        let interval = if better == Better::None { MEMBERS_INTERVAL } else { LEADER_INTERVAL };
         let mut seen = self.seen();
         if seen.refreshed.is_some_and(|at| at.elapsed() < interval) {
             return;
@@ -309,78 +352,31 @@ impl Link {
         tokio::spawn(async move {
             let Route::Remote(servers) = &link.route else { return };
             link.learn_members(servers, server).await;
-            if let Some(leader) = leader.filter(|leader| !servers.has_just_failed(*leader)) {
-                let _ = servers.reach(leader).await;
-                if link.learn_members(servers, leader).await == Some(leader) {
-                    servers.choose(leader, None);
+            let candidates = match better {
+                Better::None => Vec::new(),
+                Better::Leader(leader) => vec![leader],
+                Better::AnyWithLeader => servers.members(),
+            };
+            let link = &link;
+            let try_node = |node| async move {
+                let _ = servers.reach(node).await;
+                let leader = link.learn_members(servers, node).await;
+                if leader.is_some_and(|leader| leader == node || better == Better::AnyWithLeader) {
+                    servers.choose(node);
                 }
-            }
+            };
+            join_all(candidates.into_iter().filter(|node| !servers.has_just_failed(*node)).map(try_node))
+                .await;
         });
     }
 
     /// Returns the leader that the node knows.
-    async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<NodeId> {
+    pub(super) async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<NodeId> {
         let reply =
             self.call_node(servers.transport(), node, &Request::Route, self.config.timeout).await.ok()?;
         let list: MemberList = messages::decode(&reply.result.ok()?).ok()?;
         servers.learn(list.addresses());
         reply.leader
-    }
-
-    /// Fetches a page of the change feed, and the token that names its log.
-    pub(crate) async fn poll(
-        self: Arc<Self>,
-        cursor: Cursor,
-        keys: Keys,
-        log: ReadToken,
-    ) -> Result<(Page, ReadToken), ClientError> {
-        let (mut attempts, waiting) = (self.attempts(), self.waits.try_acquire());
-        let polling = if waiting.is_ok() { None } else { Some(attempts.acquire(&self.polls).await?) };
-        let request = |wait| Request::Poll { cursor, keys: keys.clone(), log, wait };
-        let wait = if waiting.is_ok() { POLL_WAIT } else { Duration::ZERO };
-        let answer = self.send(&request(wait), Effect::None, &mut attempts).await;
-        let Answer { bytes, token, .. } = answer.map_err(|failure| attempts.error(failure))?;
-        let page = protocol::decode_page(bytes).map_err(|error| ClientError::Codec(error.to_string()))?;
-        drop((waiting, polling));
-        match (&page, &self.route) {
-            (Page::Events { events, .. }, _) if events.is_empty() && wait.is_zero() => {
-                sleep(POLL_PAUSE).await
-            }
-            // This server may have restarted or installed a snapshot, while another still has the events.
-            (Page::Gap(_), Route::Remote(servers)) => {
-                if let Some(found) = self.poll_members(servers, &request(Duration::ZERO), cursor).await {
-                    return Ok(found);
-                }
-            }
-            _ => {}
-        }
-        Ok((page, token))
-    }
-
-    async fn poll_members(
-        &self,
-        servers: &Servers,
-        request: &Request,
-        cursor: Cursor,
-    ) -> Option<(Page, ReadToken)> {
-        if let (true, Ok(choice)) = (servers.members().is_empty(), servers.current().await) {
-            self.learn_members(servers, choice.node()).await;
-        }
-        let limit = self.config.attempt_timeout;
-        let poll = |node| async move {
-            let _ = timeout_at(Instant::now() + limit, servers.reach(node)).await;
-            let reply = self.call_node(servers.transport(), node, request, limit).await.map_err(drop)?;
-            match protocol::decode_page(reply.result.map_err(drop)?) {
-                Ok(page @ Page::Events { next, .. }) if next > cursor => Ok((page, reply.token)),
-                _ => Err(()),
-            }
-        };
-        let polls = Vec::from_iter(servers.members().into_iter().map(|node| Box::pin(poll(node))));
-        if polls.is_empty() {
-            None
-        } else {
-            futures_util::future::select_ok(polls).await.ok().map(|(found, _)| found)
-        }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -418,7 +414,3 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const SILENCE_MIN: Duration = Duration::from_millis(20);
 const LEADER_INTERVAL: Duration = Duration::from_millis(500);
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a server holds a poll. A subscriber notices a frozen server after this and `attempt_timeout`.
-pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
-const POLL_PAUSE: Duration = Duration::from_millis(100);
-const POLLS_MAX: usize = 32;

@@ -7,8 +7,11 @@ use quorate_core::NodeId;
 use quorate_transport::{Access, Body, ProtocolId};
 
 use super::Consistency;
+use crate::entry::Index;
 use crate::feed::Keys;
-use crate::feed::buffer::{Cursor, Page};
+use crate::feed::buffer::{Cursor, Events, Item, Page};
+use crate::feed::key_set::KeySet;
+use crate::feed::streams::Filter;
 use crate::identity::Instance;
 use crate::read_token::ReadToken;
 use crate::session::SessionId;
@@ -18,7 +21,8 @@ use crate::wire::reader::{Reader, ReaderExt};
 
 /// The transport protocol ID of clients' commands, queries and administration. The channel is the group.
 pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0002);
-/// The transport protocol ID of subscriptions. They wait for long, so they must not use up the limit of other calls.
+/// The transport protocol ID of subscriptions. They wait for long, so they must not use up the limit of other calls. It also
+/// takes an urgent command that [`CLIENT_PROTOCOL`] has no room for.
 pub const FEED_PROTOCOL: ProtocolId = ProtocolId::new(0x0003);
 
 #[derive(Clone, PartialEq, Debug)]
@@ -31,6 +35,8 @@ pub(super) enum Request {
         once: Option<(SessionId, u64)>,
         version: u32,
         command: Bytes,
+        /// It is not encoded, but selects the control lane.
+        is_urgent: bool,
     },
     Query {
         consistency: Consistency,
@@ -39,7 +45,7 @@ pub(super) enum Request {
     },
     Poll {
         cursor: Cursor,
-        keys: Keys,
+        filter: Filter,
         log: ReadToken,
         wait: Duration,
     },
@@ -173,7 +179,7 @@ impl Request {
                 out.put_u8(2);
                 put_list(&mut out, sessions, |out, session| out.put_u128_le((*session).into()));
             }
-            Self::Propose { once, version, command } => {
+            Self::Propose { once, version, command, .. } => {
                 out.put_slice(&[3, once.is_some().into()]);
                 if let Some((session, sequence)) = *once {
                     out.put_u128_le(session.into());
@@ -187,12 +193,13 @@ impl Request {
                 put_token(&mut out, *token);
                 payload = Some(query.clone());
             }
-            Self::Poll { cursor, keys, log, wait } => {
-                out.put_u8(5);
+            Self::Poll { cursor, filter, log, wait } => {
+                out.put_u8(if matches!(filter, Filter::One(_)) { 5 } else { 7 });
                 put_cursor(&mut out, *cursor);
-                put_bytes(&mut out, keys.start());
-                out.put_u8(keys.end().is_some().into());
-                keys.end().into_iter().for_each(|end| put_bytes(&mut out, end));
+                match filter {
+                    Filter::One(keys) => put_keys(&mut out, keys),
+                    Filter::Many(set) => put_list(&mut out, set.ranges(), put_keys),
+                }
                 put_token(&mut out, *log);
                 out.put_u32_le(wait.as_millis() as u32);
             }
@@ -220,15 +227,19 @@ impl Request {
                 once: reader.optional(|reader| Ok((reader.u128()?.into(), reader.u64()?)))?,
                 version: reader.u32()?,
                 command: reader.rest(),
+                is_urgent: false,
             },
             4 => Self::Query {
                 consistency: reader.one_of(&[Linearizable, Lease, Sequential, Local], "consistency")?,
                 token: token(&mut reader)?,
                 query: reader.rest(),
             },
-            5 => Self::Poll {
+            kind @ (5 | 7) => Self::Poll {
                 cursor: cursor(&mut reader)?,
-                keys: Keys { start: reader.counted_bytes()?, end: reader.optional(Reader::counted_bytes)? },
+                filter: match kind {
+                    5 => Filter::One(keys(&mut reader)?),
+                    _ => Filter::Many(KeySet::new(reader.list(keys)?)),
+                },
                 log: token(&mut reader)?,
                 wait: Duration::from_millis(reader.u32()?.into()),
             },
@@ -286,35 +297,72 @@ pub(crate) fn describe(bytes: Bytes, is_answer: bool) -> Result<String, WireErro
     })
 }
 
-pub(super) fn encode_page(page: &Page) -> Bytes {
+/// `from` is the request's cursor. Without keys, a new progress event goes last among the others.
+pub(super) fn encode_page(page: Page, from: Cursor, has_keys: bool) -> Bytes {
     let mut out = BytesMut::new();
     match page {
-        Page::Events { events, next } => {
-            out.put_u8(0);
-            put_cursor(&mut out, *next);
-            put_list(&mut out, events, |out, (index, event)| {
-                out.put_u64_le(*index);
-                put_bytes(out, event);
-            });
-        }
         Page::Gap(first) => {
             out.put_u8(1);
-            out.put_u64_le(*first);
+            out.put_u64_le(first);
+        }
+        Page::Events(Events { items, next, has_more, progress }) if has_keys => {
+            out.put_u8(2);
+            put_cursor(&mut out, next);
+            put_list(&mut out, &items, |out, item| {
+                put_cursor(out, item.at);
+                put_optional_bytes(out, item.key.as_deref());
+                put_bytes(out, &item.event);
+            });
+            out.put_slice(&[has_more.into(), progress.is_some().into()]);
+            progress.iter().for_each(|progress| put_indexed(&mut out, progress));
+        }
+        Page::Events(Events { items, next, progress, .. }) => {
+            let last = items.last().map_or(from.index, |item| item.at.index);
+            let events = items.into_iter().map(|item| (item.at.index, item.event));
+            let events = Vec::from_iter(events.chain(progress.filter(|(index, _)| *index >= last)));
+            out.put_u8(0);
+            put_cursor(&mut out, next);
+            put_list(&mut out, &events, put_indexed);
         }
     }
     out.freeze()
 }
 
 pub(super) fn decode_page(bytes: Bytes) -> Result<Page, WireError> {
+    // A copy, because one queued event must not keep its whole page in memory.
+    let event = |reader: &mut Reader| reader.counted_bytes().map(|event| Bytes::copy_from_slice(&event));
     let mut reader = Reader::new(bytes);
-    let page = match reader.flag("page kind")? {
-        true => Page::Gap(reader.u64()?),
-        false => Page::Events {
+    let page = match reader.u8()? {
+        0 => Page::Events(Events {
             next: cursor(&mut reader)?,
-            events: reader.list(|reader| Ok((reader.u64()?, reader.counted_bytes()?)))?,
-        },
+            // It is for one subscription, which takes all events.
+            items: reader.list(|reader| {
+                let at = Cursor { index: reader.u64()?, skip: u64::MAX };
+                Ok(Item { at, key: None, event: event(reader)? })
+            })?,
+            ..Events::default()
+        }),
+        1 => Page::Gap(reader.u64()?),
+        2 => Page::Events(Events {
+            next: cursor(&mut reader)?,
+            items: reader.list(|reader| {
+                Ok(Item {
+                    at: cursor(reader)?,
+                    key: reader.optional(Reader::counted_bytes)?,
+                    event: event(reader)?,
+                })
+            })?,
+            has_more: reader.flag("has_more")?,
+            progress: reader.optional(|reader| Ok((reader.u64()?, event(reader)?)))?,
+        }),
+        _ => return Err(WireError::Field("page kind")),
     };
     reader.finish().map(|()| page)
+}
+
+fn put_indexed(out: &mut BytesMut, (index, event): &(Index, Bytes)) {
+    out.put_u64_le(*index);
+    put_bytes(out, event);
 }
 
 fn versioned(bytes: Bytes) -> Result<Reader, WireError> {
@@ -343,6 +391,20 @@ fn cursor(reader: &mut Reader) -> Result<Cursor, WireError> {
     Ok(Cursor { index: reader.u64()?, skip: reader.u64()? })
 }
 
+fn put_keys(out: &mut BytesMut, keys: &Keys) {
+    put_bytes(out, keys.start());
+    put_optional_bytes(out, keys.end());
+}
+
+fn keys(reader: &mut Reader) -> Result<Keys, WireError> {
+    Ok(Keys { start: reader.counted_bytes()?, end: reader.optional(Reader::counted_bytes)? })
+}
+
+fn put_optional_bytes(out: &mut BytesMut, bytes: Option<&[u8]>) {
+    out.put_u8(bytes.is_some().into());
+    bytes.into_iter().for_each(|bytes| put_bytes(out, bytes));
+}
+
 const VERSION: u8 = 1;
 const WITH_EXPECTED: u8 = 2;
 const TEXT_CHARS_MAX: usize = 1024;
@@ -364,9 +426,10 @@ mod tests {
                 Request::Route,
                 Request::Open,
                 Request::Close(vec![session]),
-                Request::Propose { once: Some((session, number)), version: 3, command: bytes.clone() },
+                Request::Propose { once: Some((session, number)), version: 3, command: bytes.clone(), is_urgent: false },
                 Request::Query { consistency: Consistency::Sequential, token, query: bytes.clone() },
-                Request::Poll { cursor, keys: Keys::prefix(&bytes), log: token, wait: Duration::from_secs(2) },
+                Request::Poll { cursor, filter: Filter::One(Keys::prefix(&bytes)), log: token, wait: Duration::from_secs(2) },
+                Request::Poll { cursor, filter: Filter::Many(KeySet::new(vec![Keys::prefix(&bytes), "k".into()])), log: token, wait: Duration::ZERO },
                 Request::Admin(bytes.clone()),
             ] {
                 for expected in [None, Some(Expected { current: token.instance, replaced: [Instance::decode(number), None], follows: code > 7 })] {
@@ -377,8 +440,12 @@ mod tests {
                 let reply = Reply { leader: Some(number.into()), token, result };
                 prop_assert_eq!(Reply::decode(reply.clone().encode().into_bytes()), Ok(reply));
             }
-            for page in [Page::Gap(number), Page::Events { events: vec![(number, bytes)], next: cursor }] {
-                let encoded = encode_page(&page);
+            let item = Item { at: Cursor { index: number, skip: u64::MAX }, key: None, event: bytes.clone() };
+            let plain = Events { items: vec![item.clone()], next: cursor, ..Events::default() };
+            let (items, progress) = (vec![Item { key: Some(bytes.clone()), ..item }], Some((number, bytes)));
+            let keyed = Events { items, next: cursor, has_more: true, progress };
+            for (page, has_keys) in [(Page::Gap(number), true), (Page::Events(plain), false), (Page::Events(keyed), true)] {
+                let encoded = encode_page(page.clone(), cursor, has_keys);
                 prop_assert!(decode_page(encoded.slice(..encoded.len() - 1)).is_err());
                 prop_assert_eq!(decode_page(encoded), Ok(page));
             }
@@ -393,7 +460,8 @@ mod tests {
 
     #[test]
     fn the_layout_is_frozen() {
-        let request = Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into() };
+        let request =
+            Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into(), is_urgent: true };
         let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
         assert_eq!(request.encode(None).into_bytes(), expected.concat());
         let cluster =

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use futures_util::future::BoxFuture;
 use quorate_core::{Checkable, NodeId};
 use quorate_driver::network::Network;
-use quorate_transport::{Access, Body, Incoming, Status, StatusCode, Transport};
+use quorate_transport::{Access, Body, Incoming, Lane, Status, StatusCode, Transport};
 
 use self::calls::Calls;
 use self::handle::AnyNode;
@@ -81,9 +81,17 @@ struct Served {
 
 #[derive(Clone, Copy, Default, PartialEq)]
 struct Load {
-    calls: usize,
+    /// For each [`Class`].
+    calls: [usize; 3],
     bytes: usize,
-    subscriptions: usize,
+}
+
+/// Each has its own limit, so that a client's other calls keep none of them out.
+#[derive(Clone, Copy)]
+enum Class {
+    Ordinary,
+    Urgent,
+    Poll,
 }
 
 /// A transport takes one handler for each protocol, so its groups share one.
@@ -180,9 +188,9 @@ impl Shared {
                     Ok::<_, WireError>(())
                 },
                 move |from, call| {
-                    let bytes = call.body.len();
+                    let (bytes, lane) = (call.body.len(), call.lane);
                     decode(&called, from.node, call)
-                        .map(|(served, caller, request)| answer(served, caller, request, bytes))
+                        .map(|(served, caller, request)| answer(served, caller, request, bytes, lane))
                 },
             )
             .map_err(|error| StartError::Transport(error.to_string()))
@@ -212,12 +220,16 @@ async fn answer(
     caller: Caller,
     request: Request,
     bytes: usize,
+    lane: Lane,
 ) -> Result<Body, Status> {
     let served =
         served.ok_or_else(|| Status::new(StatusCode::Unsupported, "this group serves no clients"))?;
-    let is_poll = matches!(request, Request::Poll { .. });
-    let load = Load { calls: usize::from(!is_poll), bytes, subscriptions: usize::from(is_poll) };
-    let _admitted = served.admit(caller.node, load).map_err(|limit| {
+    let class = match request {
+        Request::Poll { .. } => Class::Poll,
+        Request::Propose { .. } if lane == Lane::Control && bytes <= URGENT_BYTES_MAX => Class::Urgent,
+        _ => Class::Ordinary,
+    };
+    let _admitted = served.admit(caller.node, class, bytes).map_err(|limit| {
         Status::new(StatusCode::Overloaded, format!("this client has reached the server's {limit}"))
     })?;
     let oversized =
@@ -240,23 +252,23 @@ async fn answer(
 
 impl Served {
     /// Counts a call, or names the limit that it exceeds.
-    fn admit(&self, client: NodeId, load: Load) -> Result<Admitted<'_>, &'static str> {
+    fn admit(&self, client: NodeId, class: Class, bytes: usize) -> Result<Admitted<'_>, &'static str> {
+        let (limit, name, bytes) = match class {
+            Class::Ordinary => (self.config.calls_max, "calls_max", bytes),
+            Class::Urgent => (self.config.calls_max, "calls_max", 0),
+            Class::Poll => (self.config.subscriptions_max, "subscriptions_max", bytes),
+        };
         let mut loads = self.loads();
-        let used = loads.get(&client).copied().unwrap_or_default();
-        let (calls, bytes) = (used.calls + load.calls, used.bytes + load.bytes);
-        let subscriptions = used.subscriptions + load.subscriptions;
-        if calls > self.config.calls_max {
-            return Err("calls_max");
+        let used = loads.entry(client).or_default();
+        let calls = &mut used.calls[class as usize];
+        if *calls >= limit {
+            return Err(name);
         }
-        if subscriptions > self.config.subscriptions_max {
-            return Err("subscriptions_max");
-        }
-        let is_alone = if load.calls > 0 { used.calls == 0 } else { used.subscriptions == 0 };
-        if !is_alone && bytes > self.config.bytes_max {
+        if *calls > 0 && bytes > 0 && used.bytes + bytes > self.config.bytes_max {
             return Err("bytes_max");
         }
-        loads.insert(client, Load { calls, bytes, subscriptions });
-        Ok(Admitted { served: self, client, load })
+        (*calls, used.bytes) = (*calls + 1, used.bytes + bytes);
+        Ok(Admitted { served: self, client, class, bytes })
     }
 
     fn loads(&self) -> MutexGuard<'_, BTreeMap<NodeId, Load>> {
@@ -267,18 +279,21 @@ impl Served {
 struct Admitted<'a> {
     served: &'a Served,
     client: NodeId,
-    load: Load,
+    class: Class,
+    bytes: usize,
 }
 
 impl Drop for Admitted<'_> {
     fn drop(&mut self) {
         let mut loads = self.served.loads();
         let Some(used) = loads.get_mut(&self.client) else { return };
-        used.calls -= self.load.calls;
-        used.bytes -= self.load.bytes;
-        used.subscriptions -= self.load.subscriptions;
+        used.calls[self.class as usize] -= 1;
+        used.bytes -= self.bytes;
         if *used == Load::default() {
             loads.remove(&self.client);
         }
     }
 }
+
+/// An urgent command does not count against `bytes_max`, so a larger one is ordinary.
+const URGENT_BYTES_MAX: usize = 4 << 10;

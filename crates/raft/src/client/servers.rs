@@ -1,19 +1,20 @@
 //! Which server a client calls.
 
 mod pinned;
+mod search;
 mod successor;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use quorate_core::{InvalidConfig, NodeId};
 use quorate_transport::{AddressError, Transport};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
+use self::search::{Found, Search};
 use self::successor::Successor;
 use super::exchange::ClusterPin;
 use crate::seed::Seed;
@@ -28,9 +29,9 @@ pub struct Servers {
     listed: Vec<(NodeId, String)>,
     state: Mutex<State>,
     pin: ClusterPin,
-    /// The last addresses of the seeds, which serve while the names do not resolve. It is locked during a search.
-    resolved: tokio::sync::Mutex<Vec<String>>,
 }
+
+type Searching = Shared<BoxFuture<'static, Found>>;
 
 #[derive(Default)]
 struct State {
@@ -45,6 +46,19 @@ struct State {
     strangers: Option<pinned::Strangers>,
     /// An answer from a working own cluster clears it.
     successor: Option<Successor>,
+    /// The last addresses of the seeds, which serve while the names do not resolve.
+    resolved: Vec<String>,
+    /// The search in progress, and its number.
+    search: Option<WeakShared<BoxFuture<'static, Found>>>,
+    searches: u64,
+}
+
+impl State {
+    fn choose(&mut self, node: NodeId, address: Option<String>) -> Choice {
+        (self.turn, self.chosen) = (self.turn + 1, Some(Instant::now()));
+        self.address = address.or_else(|| self.members.get(&node).cloned());
+        *self.current.insert(Choice { node, turn: self.turn })
+    }
 }
 
 /// The server to call, from [`Servers::current`].
@@ -74,14 +88,7 @@ impl Servers {
         for seed in &seeds {
             transport.check_peer_address(seed).map_err(|error| undialable("seed", seed, &error))?;
         }
-        Ok(Self {
-            transport,
-            seeds,
-            listed: Vec::new(),
-            pin: ClusterPin::default(),
-            state: Mutex::default(),
-            resolved: Vec::new().into(),
-        })
+        Ok(Self { transport, seeds, listed: Vec::new(), pin: ClusterPin::default(), state: Mutex::default() })
     }
 
     /// Uses the servers with these IDs and addresses, for a transport that cannot dial a seed. An address may be empty
@@ -106,14 +113,7 @@ impl Servers {
                 return Err(undialable("servers", address, &error));
             }
         }
-        Ok(Self {
-            transport,
-            seeds: Vec::new(),
-            listed,
-            pin: ClusterPin::default(),
-            state: Mutex::default(),
-            resolved: Vec::new().into(),
-        })
+        Ok(Self { transport, seeds: Vec::new(), listed, pin: ClusterPin::default(), state: Mutex::default() })
     }
 
     /// The transport on which to call them.
@@ -127,19 +127,28 @@ impl Servers {
     ///
     /// Why none could be reached now.
     pub async fn current(&self) -> Result<Choice, AddressError> {
-        if let Some(current) = self.lock().current {
-            return Ok(current);
+        loop {
+            let (number, search) = {
+                let mut state = self.lock();
+                match state.current {
+                    Some(current) => return Ok(current),
+                    None if self.seeds.is_empty() => break,
+                    None => self.search(&mut state),
+                }
+            };
+            let Found { resolved, server } = search.await;
+            let mut state = self.lock();
+            if state.searches == number && state.search.take().is_some() {
+                state.resolved = resolved;
+                if let (Ok((node, address)), None) = (&server, state.current) {
+                    return Ok(state.choose(*node, Some(address.clone())));
+                }
+            }
+            server.map_err(search::unshare)?;
         }
-        let mut resolved = self.resolved.lock().await;
-        if let Some(current) = self.lock().current {
-            return Ok(current);
-        }
-        let (node, address) = if self.seeds.is_empty() {
-            (self.next_listed(), None)
-        } else {
-            self.search(&mut resolved).await?
-        };
-        Ok(self.choose(node, address))
+        let node = self.next_listed();
+        let mut state = self.lock();
+        Ok(state.current.unwrap_or_else(|| state.choose(node, None)))
     }
 
     /// Moves on from a server. Concurrent calls that fail on one server move only once.
@@ -221,12 +230,8 @@ impl Servers {
         }
     }
 
-    pub(super) fn choose(&self, node: NodeId, address: Option<String>) -> Choice {
-        let mut state = self.lock();
-        (state.turn, state.chosen) = (state.turn + 1, Some(Instant::now()));
-        state.address = address.or_else(|| state.members.get(&node).cloned());
-        let turn = state.turn;
-        *state.current.insert(Choice { node, turn })
+    pub(super) fn choose(&self, node: NodeId) {
+        self.lock().choose(node, None);
     }
 
     /// Takes the listed servers in turn, and then the other members.
@@ -237,7 +242,8 @@ impl Servers {
         servers.extend(others.map(|(id, address)| (*id, address.clone())));
         let failed = state.failed.and_then(|(failed, _)| servers.iter().rposition(|(id, _)| *id == failed));
         drop(state);
-        let (node, address) = &servers[self.start(servers.len(), failed.map(|at| at + 1))];
+        let (node, address) =
+            &servers[search::start(&*self.transport, servers.len(), failed.map(|at| at + 1))];
         // Gossip removes a failed member's address from a transport that cannot suspend it.
         if !self.transport.has_peer_address(*node) && !address.is_empty() {
             let _ = self.transport.set_peer_address(*node, address);
@@ -245,75 +251,27 @@ impl Servers {
         *node
     }
 
-    /// Where to start among `count` servers. Without a `next` one, clients start at different ones.
-    fn start(&self, count: usize, next: Option<usize>) -> usize {
-        (next.map_or(self.transport.local().node.get(), |next| next as u64) % count.max(1) as u64) as usize
-    }
-
-    async fn search(&self, resolved: &mut Vec<String>) -> Result<(NodeId, Option<String>), AddressError> {
-        let (members, previous) = {
-            let state = self.lock();
-            (
-                Vec::from_iter(state.members.values().filter(|it| !it.is_empty()).cloned()),
-                state.address.clone(),
-            )
+    /// Joins the search in progress, or starts one. Each caller drives it, so one that is no longer polled blocks nobody.
+    fn search(&self, state: &mut State) -> (u64, Searching) {
+        if let Some(search) = state.search.as_ref().and_then(WeakShared::upgrade) {
+            return (state.searches, search);
+        }
+        let search = Search {
+            transport: Arc::clone(&self.transport),
+            seeds: self.seeds.clone(),
+            resolved: state.resolved.clone(),
+            members: state.members.values().filter(|it| !it.is_empty()).cloned().collect(),
+            previous: state.address.clone(),
+            avoided: state
+                .successor
+                .iter()
+                .filter(|it| it.is_new())
+                .flat_map(|it| it.addresses.clone())
+                .collect(),
         };
-        let limit = if resolved.is_empty() { Duration::MAX } else { RESOLVE_MAX };
-        let (new, failure) = self.resolve(limit).await;
-        if !new.is_empty() {
-            *resolved = new;
-        }
-        // Name servers rotate their answers, which would defeat the turns.
-        let mut addresses = [resolved.clone(), members].concat();
-        addresses.sort();
-        addresses.dedup();
-        // A successor would win the race against a slow server of this cluster.
-        if let Some(successor) = self.lock().successor.as_ref().filter(|it| it.is_new()) {
-            if addresses.iter().any(|address| !successor.addresses.contains(address)) {
-                addresses.retain(|address| !successor.addresses.contains(address));
-            }
-        }
-        let next = previous.map(|previous| addresses.partition_point(|address| *address <= previous));
-        let start = self.start(addresses.len(), next);
-        addresses.rotate_left(start);
-        self.dial(addresses, failure).await
-    }
-
-    /// The seeds' distinct addresses, in order.
-    async fn resolve(&self, limit: Duration) -> (Vec<String>, Option<AddressError>) {
-        let answers =
-            timeout(limit, join_all(self.seeds.iter().map(|seed| self.transport.resolve_seed(seed)))).await;
-        let (mut addresses, mut failure) = (BTreeSet::new(), None);
-        for answer in answers.unwrap_or_default() {
-            answer.map_or_else(|error| failure = Some(error), |answer| addresses.extend(answer));
-        }
-        (Vec::from_iter(addresses), failure)
-    }
-
-    /// Dials in order. An attempt that is slow continues beside the next.
-    async fn dial(
-        &self,
-        addresses: Vec<String>,
-        mut failure: Option<AddressError>,
-    ) -> Result<(NodeId, Option<String>), AddressError> {
-        let (mut addresses, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
-        loop {
-            attempts.extend(addresses.next().map(|address| async {
-                self.transport.dial(&address).await.map(|node| (node, Some(address)))
-            }));
-            match timeout(STAGGER, attempts.next()).await {
-                Ok(Some(Ok(server))) => return Ok(server),
-                // A refusal, such as a wrong secret, says the most.
-                Ok(Some(Err(_))) if matches!(failure, Some(AddressError::Refused { .. })) => {}
-                Ok(Some(Err(error))) => failure = Some(error),
-                Ok(None) => {
-                    return Err(
-                        failure.unwrap_or_else(|| AddressError::unreachable("", "no seed has an address"))
-                    );
-                }
-                Err(_) => {}
-            }
-        }
+        let search = search.run().boxed().shared();
+        (state.search, state.searches) = (search.downgrade(), state.searches + 1);
+        (state.searches, search)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -334,8 +292,5 @@ fn undialable(field: &'static str, address: &str, error: &AddressError) -> Inval
     InvalidConfig::new(field, address, format_args!("an address that the transport can dial ({error})"))
 }
 
-/// How long the names may take to resolve while there is an earlier answer.
-const RESOLVE_MAX: Duration = Duration::from_millis(500);
-const STAGGER: Duration = Duration::from_millis(250);
 /// How long a client does not return to a leader that has failed it.
 const FAILURE_MEMORY: Duration = Duration::from_secs(3);

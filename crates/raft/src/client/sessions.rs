@@ -46,11 +46,10 @@ impl Sessions {
     pub(super) async fn propose(
         self: &Arc<Self>,
         slot: &mut Option<Borrowed>,
-        version: u32,
-        command: Bytes,
+        (version, command): (u32, Bytes),
+        is_urgent: bool,
+        mut attempts: Attempts,
     ) -> Result<Answer, ClientError> {
-        let mut attempts = self.link.attempts();
-        let _permit = self.link.admit(&attempts).await?;
         let borrowed = slot.get_or_insert_with(|| Borrowed(Arc::clone(self), self.take()));
         let mut is_new = false;
         loop {
@@ -61,7 +60,7 @@ impl Sessions {
             session.sequence += 1;
             let once = Some((session.id, session.sequence));
             let (request, sent) =
-                (Request::Propose { once, version, command: command.clone() }, Instant::now());
+                (Request::Propose { once, version, command: command.clone(), is_urgent }, Instant::now());
             match self.link.send(&request, Effect::Idempotent, &mut attempts).await {
                 Ok(answer) => {
                     session.renewed = sent;

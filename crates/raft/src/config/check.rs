@@ -81,6 +81,7 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
         (config.snapshot_chunk_bytes, "snapshot_chunk_bytes"),
         (config.snapshot_part_bytes, "snapshot_part_bytes"),
         (config.sessions_max, "sessions_max"),
+        (config.session_bytes_max, "session_bytes_max"),
         (config.feed_bytes_max, "feed_bytes_max"),
     ];
     for (limit, field) in limits {

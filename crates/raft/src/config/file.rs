@@ -108,6 +108,7 @@ file! {
     #[serde(with = "duration")]
     session_timeout: Duration,
     sessions_max: usize,
+    session_bytes_max: usize,
     feed_bytes_max: usize,
 }
 

@@ -198,10 +198,11 @@ impl Claim {
                 Access::Member(coordinator) => Ok(coordinator.node().propose(request).await?),
                 Access::Remote(client) => {
                     let mut session = self.unanswered.lock().await;
-                    let reply = if session.is_some() || matches!(request, Request::Acquire { .. }) {
-                        client.propose_in(&mut session, request.into()).await?
+                    let is_acquire = matches!(request, Request::Acquire { .. });
+                    let reply = if session.is_some() || is_acquire {
+                        client.propose_in(&mut session, request.into(), !is_acquire).await?
                     } else {
-                        client.propose_idempotent(request.into()).await?
+                        client.propose_urgent(request).await?
                     };
                     *session = None;
                     Ok(reply)

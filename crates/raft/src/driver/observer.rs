@@ -1,5 +1,6 @@
 //! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_core::NodeId;
@@ -12,6 +13,7 @@ use crate::error::Misconfiguration;
 use crate::membership::Members;
 use crate::read_token::ReadToken;
 use crate::seed::{Doubt, Reason};
+use crate::status::Availability;
 
 pub(super) struct Observer {
     pub(super) node: NodeId,
@@ -23,6 +25,8 @@ pub(super) struct Observer {
     status: Status,
     pub(super) token: Arc<Mutex<ReadToken>>,
     pub(super) published_token: ReadToken,
+    /// Whether the node has been ready since it started.
+    pub(super) was_ready: Arc<AtomicBool>,
     #[cfg(feature = "metrics")]
     pub(super) metrics: super::metrics::Metrics,
 }
@@ -37,6 +41,7 @@ impl Observer {
             status,
             token: Arc::new(Mutex::new(token)),
             published_token: token,
+            was_ready: Arc::default(),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(config),
         }
@@ -45,6 +50,9 @@ impl Observer {
     pub(super) fn status(&mut self, status: Status) {
         if self.status == status {
             return;
+        }
+        if status.availability == Availability::Ready && self.status.availability != Availability::Ready {
+            self.was_ready.store(true, Ordering::Relaxed);
         }
         self.status = status;
         publish(&self.publisher, |published| {

@@ -48,6 +48,7 @@ pub struct Applier<S: StateMachine> {
     checkpoint: Checkpoint,
     codec: Option<ResponseCodec<S::Response>>,
     session_file: SessionFile,
+    pub(crate) session_bytes_max: usize,
     poison: Poison,
     pub(crate) drops: Drops,
     pub(crate) interceptor: AssertUnwindSafe<Option<Box<dyn Interceptor<S>>>>,
@@ -136,6 +137,7 @@ impl<S: StateMachine> Applier<S> {
             checkpoint: stored.unwrap_or_default(),
             codec,
             session_file: SessionFile::default(),
+            session_bytes_max: usize::MAX,
             interceptor: AssertUnwindSafe(None),
             on_disk,
         })
@@ -340,6 +342,7 @@ impl<S: StateMachine> Applier<S> {
             let encoded = self.poison.guard((index, index), || encode?(&responses[position]).ok())?;
             self.checkpoint.ledger.record(session, sequence, encoded);
         }
+        self.checkpoint.ledger.limit_responses(self.session_bytes_max);
         pending.contexts.clear();
         pending.answers.extend(responses.into_iter().map(|response| Ok(Some(response))));
         Ok(())

@@ -1,23 +1,23 @@
 //! A node's recent events. Subscribers keep their own cursors, so the node holds nothing for a slow one.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
-use std::pin::pin;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
-use super::Keys;
+use super::key_set::KeySet;
 use crate::entry::Index;
 
 pub(crate) struct Record {
     pub(crate) index: Index,
     pub(crate) key: Option<Bytes>,
     pub(crate) event: Bytes,
+    pub(crate) is_progress: bool,
 }
 
 impl Record {
@@ -51,8 +51,8 @@ pub fn without_events<R>(work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// The next event to read: its log index, and how many events of that index precede it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// The position of an event: its log index, and how many events of that index precede it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Cursor {
     pub(crate) index: Index,
     pub(crate) skip: u64,
@@ -60,33 +60,50 @@ pub(crate) struct Cursor {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Page {
-    Events {
-        events: Vec<(Index, Bytes)>,
-        next: Cursor,
-    },
+    Events(Events),
     /// The buffer is complete only from this index on.
     Gap(Index),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Events {
+    pub(crate) items: Vec<Item>,
+    pub(crate) next: Cursor,
+    pub(crate) has_more: bool,
+    /// The latest progress event, on a page that ends the feed.
+    pub(crate) progress: Option<(Index, Bytes)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Item {
+    pub(crate) at: Cursor,
+    pub(crate) key: Option<Bytes>,
+    pub(crate) event: Bytes,
 }
 
 pub(crate) struct Buffer {
     state: Mutex<State>,
     /// The last index whose events were published.
     applied: AtomicU64,
-    changed: Notify,
     bytes_max: usize,
 }
 
+#[derive(Default)]
 struct State {
     records: VecDeque<Record>,
     bytes: usize,
     first: Index,
+    progress: Option<(Index, Bytes)>,
     is_closed: bool,
+    /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a gap.
+    waiters: BTreeMap<u64, (KeySet, oneshot::Sender<Index>)>,
+    last_waiter: u64,
 }
 
 impl Buffer {
     pub(crate) fn new(applied: Index, bytes_max: usize) -> Self {
-        let state = State { records: VecDeque::new(), bytes: 0, first: applied + 1, is_closed: false };
-        Self { state: Mutex::new(state), applied: applied.into(), changed: Notify::new(), bytes_max }
+        let state = State { first: applied + 1, ..State::default() };
+        Self { state: Mutex::new(state), applied: applied.into(), bytes_max }
     }
 
     /// Inside a read, this is the index of the state that the read sees.
@@ -94,103 +111,71 @@ impl Buffer {
         self.applied.load(Ordering::Acquire)
     }
 
-    pub(crate) fn publish(&self, records: Vec<Record>, applied: Index) {
+    pub(crate) fn publish(&self, mut records: Vec<Record>, applied: Index) {
         if records.is_empty() {
             return self.applied.store(applied, Ordering::Release);
         }
-        self.change(|state| {
-            state.bytes += records.iter().map(Record::cost).sum::<usize>();
-            state.records.extend(records);
-            while let Some(oldest) = state.records.front() {
-                if state.bytes <= self.bytes_max && oldest.index >= state.first {
-                    break;
-                }
-                (state.first, state.bytes) = (state.first.max(oldest.index + 1), state.bytes - oldest.cost());
-                state.records.pop_front();
+        let state = &mut *self.lock();
+        if let Some(record) = records.iter().rfind(|record| record.is_progress) {
+            state.progress = Some((record.index, record.event.clone()));
+            records.retain(|record| !record.is_progress);
+        }
+        if !state.waiters.is_empty() {
+            let mut keys = Vec::from_iter(records.iter().filter_map(|record| record.key.as_deref()));
+            keys.sort_unstable();
+            state.wake(self.applied() + 1, |set| keys.len() < records.len() || set.contains_any(&keys));
+        }
+        state.bytes += records.iter().map(Record::cost).sum::<usize>();
+        state.records.extend(records);
+        while let Some(oldest) = state.records.front() {
+            if state.bytes <= self.bytes_max && oldest.index >= state.first {
+                break;
             }
-            self.applied.store(applied, Ordering::Release);
-        });
+            (state.first, state.bytes) = (state.first.max(oldest.index + 1), state.bytes - oldest.cost());
+            state.records.pop_front();
+        }
+        self.applied.store(applied, Ordering::Release);
     }
 
     /// A snapshot has replaced the state.
     pub(crate) fn restart(&self, applied: Index) {
-        self.change(|state| {
-            (state.records, state.bytes, state.first) = (VecDeque::new(), 0, applied + 1);
-            self.applied.store(applied, Ordering::Release);
-        });
+        let state = &mut *self.lock();
+        state.wake(self.applied() + 1, |_| true);
+        (state.records, state.bytes, state.first, state.progress) = (VecDeque::new(), 0, applied + 1, None);
+        self.applied.store(applied, Ordering::Release);
     }
 
     pub(crate) fn close(&self) {
-        self.change(|state| state.is_closed = true);
+        let state = &mut *self.lock();
+        state.is_closed = true;
+        state.wake(self.applied() + 1, |_| true);
     }
 
-    /// Waits up to `wait` for events in `keys`, and returns at least one if there is any, and up to `bytes_max`.
+    /// Waits up to `wait` for events in `keys`, and returns at least one if there is any.
     /// Returns `None` if none is left and the node has stopped.
-    pub(crate) async fn poll(
-        &self,
-        mut cursor: Cursor,
-        keys: &Keys,
-        bytes_max: usize,
-        wait: Duration,
-    ) -> Option<Page> {
-        let (end, mut is_woken) = (Instant::now() + wait, false);
+    pub(crate) async fn poll(&self, mut cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
+        let end = Instant::now() + wait;
         loop {
-            let mut changed = pin!(self.changed.notified());
-            changed.as_mut().enable();
-            let (page, has_more, is_closed) = self.read(cursor, keys, bytes_max);
-            match page {
-                // The end of an index completes what the subscriber has received of it.
-                Page::Events { ref events, next }
-                    if events.is_empty() && (cursor.skip == 0 || next == cursor) =>
-                {
-                    cursor = next
+            let waiter = {
+                let mut state = self.lock();
+                let events = match state.read(cursor, keys, self.applied()) {
+                    // The end of an index completes what the subscriber has received of it.
+                    Page::Events(it) if it.items.is_empty() && (cursor.skip == 0 || it.next == cursor) => it,
+                    page => return Some(page),
+                };
+                cursor = events.next;
+                match events.has_more {
+                    true => None,
+                    false if state.is_closed => return None,
+                    false if Instant::now() >= end => return Some(Page::Events(events)),
+                    false => Some(Waiter::new(self, &mut state, keys)),
                 }
-                page => return Some(page),
-            }
-            if has_more {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            if is_closed {
-                return None;
-            }
-            if is_woken {
-                // Other keys are busy. Without a pause, each of their batches would wake this subscriber.
-                sleep(FILTERED_PAUSE).await;
-            }
-            is_woken = Instant::now() < end && timeout_at(end, changed).await.is_ok();
-            if !is_woken {
-                return Some(self.read(cursor, keys, bytes_max).0);
+            };
+            match waiter {
+                Some(waiter) => cursor = cursor.max(Cursor { index: waiter.wait(end).await, skip: 0 }),
+                None => tokio::task::yield_now().await,
             }
         }
-    }
-
-    /// Also returns whether records follow the page, and whether the node has stopped.
-    fn read(&self, cursor: Cursor, keys: &Keys, bytes_max: usize) -> (Page, bool, bool) {
-        let state = self.lock();
-        if cursor.index < state.first {
-            return (Page::Gap(state.first), false, state.is_closed);
-        }
-        let start_of = |index| state.records.partition_point(|record| record.index < index);
-        let start = start_of(cursor.index).saturating_add(cursor.skip.try_into().unwrap_or(usize::MAX));
-        let start = start.min(start_of(cursor.index.saturating_add(1)));
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        for (at, record) in (start..).zip(state.records.range(start..)) {
-            let is_wanted = record.key.as_ref().is_none_or(|key| keys.contains(key));
-            bytes += if is_wanted { record.cost() } else { 0 };
-            if at - start == SCANNED_MAX || (bytes > bytes_max && !events.is_empty()) {
-                let next = Cursor { index: record.index, skip: (at - start_of(record.index)) as u64 };
-                return (Page::Events { events, next }, true, state.is_closed);
-            }
-            events.extend(is_wanted.then(|| (record.index, record.event.clone())));
-        }
-        let next = cursor.max(Cursor { index: self.applied() + 1, skip: 0 });
-        (Page::Events { events, next }, false, state.is_closed)
-    }
-
-    fn change(&self, change: impl FnOnce(&mut State)) {
-        change(&mut self.lock());
-        self.changed.notify_waiters();
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -198,7 +183,74 @@ impl Buffer {
     }
 }
 
-const RECORD_OVERHEAD_BYTES: usize = 128;
+impl State {
+    fn read(&self, cursor: Cursor, keys: &KeySet, applied: Index) -> Page {
+        if cursor.index < self.first {
+            return Page::Gap(self.first);
+        }
+        let start_of = |index| self.records.partition_point(|record| record.index < index);
+        let start = start_of(cursor.index).saturating_add(cursor.skip.try_into().unwrap_or(usize::MAX));
+        let start = start.min(start_of(cursor.index.saturating_add(1)));
+        let (mut items, mut bytes, mut next) = (Vec::new(), 0, cursor);
+        for (scanned, record) in self.records.range(start..).enumerate() {
+            let at = next.max(Cursor { index: record.index, skip: 0 });
+            let is_wanted = record.key.as_ref().is_none_or(|key| keys.contains_any(&[key]));
+            bytes += if is_wanted { record.cost() } else { 0 };
+            if scanned == SCANNED_MAX || (bytes > PAGE_BYTES && !items.is_empty()) {
+                return Page::Events(Events { items, next: at, has_more: true, progress: None });
+            }
+            items.extend(is_wanted.then(|| Item {
+                at,
+                key: record.key.clone(),
+                event: record.event.clone(),
+            }));
+            next = Cursor { skip: at.skip + 1, ..at };
+        }
+        let next = cursor.max(Cursor { index: applied + 1, skip: 0 });
+        Page::Events(Events { items, next, has_more: false, progress: self.progress.clone() })
+    }
+
+    fn wake(&mut self, index: Index, is_concerned: impl Fn(&KeySet) -> bool) {
+        let woken = self.waiters.iter().filter(|(_, (keys, _))| is_concerned(keys)).map(|(id, _)| *id);
+        for (_, waiter) in Vec::from_iter(woken).iter().filter_map(|id| self.waiters.remove(id)) {
+            let _ = waiter.send(index);
+        }
+    }
+}
+
+/// A poll's place among the waiters.
+struct Waiter<'a> {
+    buffer: &'a Buffer,
+    id: u64,
+    woken: oneshot::Receiver<Index>,
+}
+
+impl<'a> Waiter<'a> {
+    fn new(buffer: &'a Buffer, state: &mut State, keys: &KeySet) -> Self {
+        let (sender, woken) = oneshot::channel();
+        state.last_waiter += 1;
+        state.waiters.insert(state.last_waiter, (keys.clone(), sender));
+        Self { buffer, id: state.last_waiter, woken }
+    }
+
+    /// Returns the first index that may have an event for the poll.
+    async fn wait(mut self, end: Instant) -> Index {
+        if let Ok(Ok(index)) = timeout_at(end, &mut self.woken).await {
+            return index;
+        }
+        let _state = self.buffer.lock();
+        self.woken.try_recv().unwrap_or(self.buffer.applied() + 1)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.buffer.lock().waiters.remove(&self.id);
+    }
+}
+
+pub(super) const RECORD_OVERHEAD_BYTES: usize = 128;
+/// Well below the smallest message limit of a transport.
+const PAGE_BYTES: usize = 256 << 10;
 /// Limits how long a subscriber holds the lock that `apply` needs.
 const SCANNED_MAX: usize = 512;
-const FILTERED_PAUSE: Duration = Duration::from_millis(2);

@@ -16,12 +16,20 @@ pub trait Source {
 
     /// Emits an event to all subscribers.
     fn emit(context: &ApplyContext, event: &Self::Event) {
-        emit(context, None, event);
+        emit(context, None, event, false);
     }
 
     /// Emits an event to the subscribers whose [keys](super::Subscription::with_keys) include `key`.
     fn emit_keyed(context: &ApplyContext, key: impl AsRef<[u8]>, event: &Self::Event) {
-        emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event);
+        emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event, false);
+    }
+
+    /// Notes how far the state has come, for [`Subscription::progress`](super::Subscription::progress). It wakes no
+    /// subscriber, and only the latest is kept, so replicas may emit it for different commands.
+    ///
+    /// A client of release 0.1.2 receives it as an ordinary event.
+    fn emit_progress(context: &ApplyContext, event: &Self::Event) {
+        emit(context, None, event, true);
     }
 }
 
@@ -29,7 +37,7 @@ impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
     type Event = T::Event;
 }
 
-fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize) {
+fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize, is_progress: bool) {
     let index = context.index();
     // Empty bytes do not decode, so subscribers learn that they have missed an event.
     let event = typed::encode(event).unwrap_or_else(|error| {
@@ -37,5 +45,5 @@ fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize) {
         Bytes::new()
     });
     // The copy frees the encoder's spare capacity, which the buffer's limit would not count.
-    buffer::push(Record { index, key, event: Bytes::copy_from_slice(&event) });
+    buffer::push(Record { index, key, event: Bytes::copy_from_slice(&event), is_progress });
 }

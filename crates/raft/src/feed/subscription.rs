@@ -1,43 +1,30 @@
-use std::collections::VecDeque;
 use std::fmt;
+use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::{Context, Poll};
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use futures_util::{FutureExt, Stream, stream};
+use futures_util::{Stream, stream};
 use quorate_core::Outcome;
 use serde::de::DeserializeOwned;
 
 use super::Keys;
-use super::buffer::{Buffer, Cursor, Page};
-use crate::client::{ClientError, Link};
+use super::queue::{Queue, State};
+use super::streams::{Kind, Streams};
+use crate::client::ClientError;
 use crate::entry::Index;
 use crate::read_token::ReadToken;
 use crate::typed;
 
 /// Follows the change feed. It yields each command's events once and in log order, or a [`FeedError`].
 ///
-/// It fetches events only while [`next`](Self::next) is awaited, and does not keep a node running.
+/// From the first [`next`](Self::next) on, a task fetches up to about 1 MiB of events ahead. So a subscription that is not
+/// awaited delays no other call, and keeps its place while only other keys change.
 #[must_use = "a subscription does nothing unless it is awaited"]
 pub struct Subscription<E> {
-    origin: Origin,
-    keys: Keys,
-    cursor: Cursor,
-    /// Names the log that `cursor` belongs to.
-    log: ReadToken,
-    /// Received events. Those of the cursor's index are incomplete.
-    received: VecDeque<(Index, Bytes)>,
-    /// Kept here, so that a cancelled `next` loses no progress.
-    fetch: Option<BoxFuture<'static, Result<(Page, ReadToken), FeedError>>>,
+    streams: Arc<Streams>,
+    queue: Arc<Queue>,
     event: PhantomData<fn() -> E>,
-}
-
-#[derive(Clone)]
-pub(crate) enum Origin {
-    Member(Arc<Buffer>),
-    Client(Arc<Link>),
 }
 
 /// The events of one command.
@@ -105,23 +92,33 @@ impl FeedError {
 quorate_core::impl_has_outcome!(FeedError);
 
 impl<E: DeserializeOwned> Subscription<E> {
-    pub(crate) fn new(origin: Origin, from: Index, log: ReadToken) -> Self {
-        let cursor = Cursor { index: from.max(1), skip: 0 };
-        Self {
-            origin,
-            keys: Keys::all(),
-            cursor,
-            log,
-            received: VecDeque::new(),
-            fetch: None,
-            event: PhantomData,
-        }
+    pub(crate) fn new(streams: Arc<Streams>, from: Index, log: ReadToken) -> Self {
+        Self { streams, queue: Queue::new(Keys::all(), State::new(from, log)), event: PhantomData }
     }
 
     /// Limits the [keyed events](super::Source::emit_keyed) to these keys. The server does the filtering. Call it before
     /// the first [`next`](Self::next).
     pub fn with_keys(self, keys: impl Into<Keys>) -> Self {
-        Self { keys: keys.into(), ..self }
+        let mut state = std::mem::take(&mut *self.queue.lock());
+        state.place = None;
+        Self { queue: Queue::new(keys.into(), state), ..self }
+    }
+
+    /// Starts fetching before the first [`next`](Self::next). It must be called inside a Tokio runtime.
+    pub fn start(&mut self) {
+        let state = self.queue.lock();
+        if state.needs_stream() {
+            let kind = if state.is_behind { Kind::Behind } else { Kind::Current };
+            drop(state);
+            self.streams.join(&self.queue, kind);
+        }
+    }
+
+    /// The latest [progress event](super::Source::emit_progress) that has arrived, if all events before it have been yielded.
+    /// It arrives with other events, and on a client at least every 2 s.
+    pub fn progress(&self) -> Option<E> {
+        let event = self.queue.lock().progress()?;
+        typed::decode(&event).ok()
     }
 
     /// Waits for the next command that has emitted events.
@@ -134,28 +131,20 @@ impl<E: DeserializeOwned> Subscription<E> {
     ///
     /// [`FeedError`]. Unless it [is final](FeedError::is_final), call again.
     pub async fn next(&mut self) -> Result<Batch<E>, FeedError> {
-        loop {
-            if let Some(&(index, _)) = self.received.front().filter(|(index, _)| *index < self.cursor.index) {
-                let count = self.received.partition_point(|(at, _)| *at == index);
-                let events = self.received.drain(..count).map(|(_, event)| typed::decode(&event));
-                let events = events.collect::<Result<_, _>>();
-                return Ok(Batch {
-                    index,
-                    events: events.map_err(|error| FeedError::Decode { index, cause: error.0 })?,
-                });
-            }
-            let Self { origin, keys, cursor, log, fetch, .. } = self;
-            let fetched =
-                fetch.get_or_insert_with(|| origin.clone().fetch(*cursor, keys.clone(), *log).boxed()).await;
-            self.fetch = None;
-            match fetched? {
-                (Page::Gap(first), _) => return Err(FeedError::Gap { from: self.cursor.index, first }),
-                (Page::Events { events, next }, log) => {
-                    self.received.extend(events);
-                    (self.cursor, self.log) = (next, log);
-                }
-            }
-        }
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// The polling form of [`next`](Self::next).
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Batch<E>, FeedError>> {
+        let mut state = self.queue.lock();
+        let next = state.pop();
+        state.waker = next.is_none().then(|| cx.waker().clone());
+        drop(state);
+        self.start();
+        let Some((index, events)) = next.transpose()? else { return Poll::Pending };
+        let events = events.iter().map(|event| typed::decode(event)).collect::<Result<_, _>>();
+        let events = events.map_err(|error| FeedError::Decode { index, cause: error.0 })?;
+        Poll::Ready(Ok(Batch { index, events }))
     }
 
     /// Converts to a [`Stream`], which ends after a final error.
@@ -172,28 +161,8 @@ impl<E: DeserializeOwned> Subscription<E> {
     }
 }
 
-impl Origin {
-    async fn fetch(self, cursor: Cursor, keys: Keys, log: ReadToken) -> Result<(Page, ReadToken), FeedError> {
-        match self {
-            Self::Member(buffer) => {
-                // A subscriber that never has to wait must still let other tasks run.
-                tokio::task::consume_budget().await;
-                Ok((buffer.poll(cursor, &keys, PAGE_BYTES, LOCAL_WAIT).await.ok_or(FeedError::Stopped)?, log))
-            }
-            Self::Client(link) => link.poll(cursor, keys, log).await.map_err(|error| match error {
-                ClientError::ForeignToken => FeedError::Restored,
-                error => error.into(),
-            }),
-        }
-    }
-}
-
 impl<E> fmt::Debug for Subscription<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscription").field("keys", &self.keys).finish_non_exhaustive()
+        f.debug_struct("Subscription").field("keys", &self.queue.keys).finish_non_exhaustive()
     }
 }
-
-/// Well below the smallest message limit of a transport.
-pub(crate) const PAGE_BYTES: usize = 256 << 10;
-const LOCAL_WAIT: Duration = Duration::from_secs(3600);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Node;
 use crate::entry::Index;
 use crate::error::ReadError;
-use crate::feed::subscription::Origin;
+use crate::feed::streams::{Origin, Streams};
 use crate::feed::{Source, Subscription};
 use crate::read_token::ReadToken;
 use crate::state_machine::StateMachine;
@@ -14,7 +14,7 @@ impl<S: StateMachine + Source> Node<S> {
     /// Follows this node's [change feed](crate::manual::change_feed) from a log index, inclusive.
     #[doc(alias("watch", "change feed"))]
     pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
-        Subscription::new(Origin::Member(Arc::clone(&self.0.feed)), from, ReadToken::default())
+        Subscription::new(Streams::new(Origin::Member(Arc::clone(&self.0.feed))), from, ReadToken::default())
     }
 
     /// Runs a linearizable [`read`](Node::read), and subscribes to exactly the events that follow the state that it

@@ -16,7 +16,7 @@ pub struct Decision {
     pub error: Option<AdminError>,
 }
 
-/// A change of the members. All but `SetAddress` need the [`Autopilot`](super::Autopilot).
+/// A change of the members. All but `SetAddress` and `AddVoter` need the [`Autopilot`](super::Autopilot).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Action {
@@ -42,6 +42,8 @@ pub enum Action {
     Keep(NodeId),
     /// Makes a voter the leader.
     TransferLeadership(NodeId),
+    /// Adds a node that votes once it has caught up, at this address.
+    AddVoter(NodeId, String),
 }
 
 /// The cause of an [`Action`].
@@ -66,6 +68,8 @@ pub enum Reason {
     Zones,
     /// The other node has a higher `leader_priority`.
     Priority,
+    /// A restore or a forced recovery has left fewer voters than the seed's `size`, and an empty process asked to join.
+    Restored,
 }
 
 impl fmt::Display for Decision {
@@ -79,6 +83,7 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Add(node, address) => write!(f, "add node {node} at {address} as a learner"),
+            Self::AddVoter(node, address) => write!(f, "add node {node} at {address} as a voter"),
             Self::SetAddress(node, address) => write!(f, "move node {node} to {address}"),
             Self::Promote(nodes) => {
                 write!(
@@ -108,6 +113,7 @@ impl fmt::Display for Reason {
             Self::QuorumAtRisk => "too few voters would remain; start another process",
             Self::Zones => "that spreads the voters over more zones",
             Self::Priority => "of a higher `leader_priority`",
+            Self::Restored => "the restored cluster has too few voters",
         })
     }
 }

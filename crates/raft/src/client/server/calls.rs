@@ -15,12 +15,12 @@ use tokio::time::timeout;
 use super::administration::Administration;
 use super::{Caller, Responder};
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
-use crate::client::link::POLL_WAIT;
+use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
 use crate::engine::{Status, panic_text};
 use crate::error::{ProposeError, ReadError};
-use crate::feed::subscription::PAGE_BYTES;
+use crate::feed::streams::Filter;
 use crate::node::Node;
 use crate::read_token::ReadToken;
 use crate::session::SessionId;
@@ -95,7 +95,7 @@ impl<S: StateMachine> Calls<S> {
                 .await?;
                 Ok(Bytes::new())
             }
-            Request::Propose { once, version, command } => {
+            Request::Propose { once, version, command, .. } => {
                 let encode = application()?.encode;
                 let response = self.propose(caller, once, version, command).await?;
                 encode(&response).map_err(|error| Code::ResponseLost.because(error.0))
@@ -105,9 +105,12 @@ impl<S: StateMachine> Calls<S> {
                 let read = move |state: &S| {
                     (catch_unwind(AssertUnwindSafe(|| answer(state, &query))), feed.applied())
                 };
+                if !answers_without_leader(node, consistency) {
+                    ready(node).await?;
+                }
                 let (answer, applied) = match consistency {
-                    Consistency::Linearizable => ready(node).await.map(|_| node.read(read))?.await,
-                    Consistency::Lease => ready(node).await.map(|_| node.lease_read(read))?.await,
+                    Consistency::Linearizable => node.read(read).await,
+                    Consistency::Lease => node.lease_read(read).await,
                     Consistency::Sequential => node.sequential_read(&mut token, read).await,
                     Consistency::Local => node.local(read).await,
                 }?;
@@ -116,7 +119,7 @@ impl<S: StateMachine> Calls<S> {
                     Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic)))
                 })?
             }
-            Request::Poll { cursor, keys, log, wait } => {
+            Request::Poll { cursor, filter, log, wait } => {
                 application()?;
                 // A node that is cut off would leave its subscribers waiting while the others commit. One that has
                 // stopped still delivers what it has applied.
@@ -126,8 +129,9 @@ impl<S: StateMachine> Calls<S> {
                 if !log.is_related(node.read_token()) {
                     return Err(ReadError::ForeignToken.into());
                 }
-                let page = node.feed().poll(cursor, &keys, PAGE_BYTES, wait.min(POLL_WAIT)).await;
-                Ok(protocol::encode_page(&page.ok_or(ReadError::Stopped)?))
+                let has_keys = matches!(filter, Filter::Many(_));
+                let page = node.feed().poll(cursor, &filter.into_set(), wait.min(POLL_WAIT)).await;
+                Ok(protocol::encode_page(page.ok_or(ReadError::Stopped)?, cursor, has_keys))
             }
         }
     }
@@ -196,6 +200,19 @@ impl<S: StateMachine> Responder for Calls<S> {
 
     fn is_stopping(&self) -> bool {
         self.node.is_stopping()
+    }
+}
+
+/// A process that is no member, or has yet to replay its log, would give an empty or an ancient state.
+fn answers_without_leader<S: StateMachine>(node: &Node<S>, consistency: Consistency) -> bool {
+    let is_member = |status: Status| status.last.index > 0 && status.availability != Availability::NotMember;
+    let has_replayed = |status: Status| status.voter && status.applied >= status.last.index;
+    match consistency {
+        Consistency::Linearizable | Consistency::Lease => false,
+        Consistency::Sequential => {
+            is_member(node.status()) && (node.was_ready() || has_replayed(node.status()))
+        }
+        Consistency::Local => is_member(node.status()),
     }
 }
 

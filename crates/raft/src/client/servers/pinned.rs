@@ -13,7 +13,8 @@ use quorate_driver::Handle;
 use quorate_transport::{Body, CallError, Message, Status, StatusCode};
 use tokio::time::Instant;
 
-use super::{RESOLVE_MAX, Servers};
+use super::Servers;
+use super::search::{RESOLVE_MAX, resolve};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
 use crate::driver::Request;
@@ -84,10 +85,8 @@ impl Servers {
         if self.lock().chosen.is_some_and(|at| at.elapsed() < FRESH_FOR) {
             return false;
         }
-        let (addresses, failure) = self.resolve(RESOLVE_MAX).await;
-        failure.is_none()
-            && !addresses.is_empty()
-            && self.resolved.try_lock().is_ok_and(|known| *known != addresses)
+        let (addresses, failure) = resolve(&*self.transport, &self.seeds, RESOLVE_MAX).await;
+        failure.is_none() && !addresses.is_empty() && self.lock().resolved != addresses
     }
 
     fn leave(&self, node: NodeId, owns_address: bool) {
@@ -137,9 +136,9 @@ impl Servers {
     /// That cluster must last a minute, because it may be another deployment behind a stale DNS answer. A cluster name rules that
     /// out, and so does a server that has just formed it. Then most of the servers that the seeds or the list name are enough.
     fn is_replaced_by(&self, instance: Instance, has_formed: bool, node: NodeId) -> Option<bool> {
-        let mut named = self.resolved.try_lock().ok()?.clone();
-        named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
         let mut state = self.lock();
+        let mut named = state.resolved.clone();
+        named.extend(self.listed.iter().map(|(id, _)| id.to_string()));
         let turn = state.current.filter(|choice| choice.node == node)?.turn;
         let server = state.address.clone().unwrap_or_else(|| node.to_string());
         let strangers = state.strangers.as_mut()?;

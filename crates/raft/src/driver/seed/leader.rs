@@ -108,6 +108,12 @@ impl Leader {
         for (node, (_, theirs)) in &mut board.heard {
             theirs.wants_to_join &= previous.as_ref().is_some_and(|members| !members.contains(node));
         }
+        let is_voter = |node: &&NodeId| {
+            report.configuration.voters.contains(**node)
+                || members.get(**node).is_some_and(|it| it.pending.is_some())
+        };
+        let is_short = !report.configuration.predecessors.is_empty()
+            && members.keys().filter(is_voter).count() < seed.size;
         let mut steps = Vec::new();
         for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
             let address = theirs.address.clone();
@@ -118,6 +124,9 @@ impl Leader {
                 }
                 None if theirs.wants_to_join && seed.autopilot.is_some() => {
                     steps.push((Action::Add(node, address), Reason::Joined))
+                }
+                None if theirs.wants_to_join && is_short && theirs.instance.is_none() => {
+                    steps.push((Action::AddVoter(node, address), Reason::Restored))
                 }
                 _ => {}
             }
@@ -185,6 +194,7 @@ pub(super) fn request(action: &Action, version: u64) -> Option<AdminRequest> {
     let change = Change::new().if_version(version).allow_shared_addresses();
     Some(AdminRequest::Change(match action {
         Action::Add(node, address) => change.add_learner(*node, address),
+        Action::AddVoter(node, address) => change.add_voter(*node, address),
         Action::SetAddress(node, address) => change.set_address(*node, address),
         Action::Promote(nodes) => nodes.iter().fold(change, |change, node| change.add_voter(*node, "")),
         Action::Demote(node) => change.add_learner(*node, ""),

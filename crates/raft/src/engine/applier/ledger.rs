@@ -20,6 +20,7 @@ pub(super) struct Ledger {
     stamped: (Term, u64),
     sessions: BTreeMap<SessionId, Session>,
     deadlines: BTreeSet<(u64, SessionId)>,
+    large: LargeResponses,
     /// The application version. `None` before format 2.1.
     pub(super) application: Option<u32>,
     /// The time from each term's last stamp to the next term's first, as far as a leader was known.
@@ -46,6 +47,28 @@ struct Session {
     response: Option<Bytes>,
 }
 
+/// The evictable sessions that hold a large response, by deadline.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct LargeResponses {
+    sizes: BTreeMap<(u64, SessionId), usize>,
+    bytes: usize,
+}
+
+impl LargeResponses {
+    fn add(&mut self, id: SessionId, session: &Session) {
+        let size = session.response.as_ref().map_or(0, Bytes::len);
+        if size > SMALL_RESPONSE_BYTES && id.is_evictable() {
+            self.bytes = self.bytes + size - self.sizes.insert((session.deadline, id), size).unwrap_or(0);
+        }
+    }
+
+    fn remove(&mut self, id: SessionId, session: &Session) {
+        self.bytes -= self.sizes.remove(&(session.deadline, id)).unwrap_or(0);
+    }
+}
+
+/// `sessions_max` bounds the responses up to this size.
+const SMALL_RESPONSE_BYTES: usize = 512;
 const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
 
 impl Ledger {
@@ -115,12 +138,15 @@ impl Ledger {
 
     /// An existing session stays, so that its commands are not applied again.
     fn insert(&mut self, id: SessionId, session: Session) {
-        self.deadlines.insert((self.sessions.entry(id).or_insert(session).deadline, id));
+        let session = self.sessions.entry(id).or_insert(session);
+        self.deadlines.insert((session.deadline, id));
+        self.large.add(id, session);
     }
 
     pub(super) fn close(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.remove(&id) {
             self.deadlines.remove(&(session.deadline, id));
+            self.large.remove(id, &session);
             self.note_change(id);
         }
     }
@@ -129,19 +155,22 @@ impl Ledger {
     pub(super) fn admit(&mut self, id: SessionId, sequence: u64) -> Result<bool, ProposeError> {
         let session = self.sessions.get_mut(&id).ok_or(ProposeError::SessionExpired)?;
         self.deadlines.remove(&(session.deadline, id));
+        self.large.remove(id, session);
         session.deadline = self.elapsed.saturating_add(session.timeout);
         self.deadlines.insert((session.deadline, id));
         if let Some(delta) = &mut self.delta {
             delta.changed.insert(id);
         }
-        match session.sequence {
+        let admitted = match session.sequence {
             Some(latest) if latest > sequence => Err(ProposeError::Superseded { sequence, latest }),
             Some(latest) if latest == sequence => Ok(false),
             _ => {
                 (session.sequence, session.response) = (Some(sequence), None);
                 Ok(true)
             }
-        }
+        };
+        self.large.add(id, session);
+        admitted
     }
 
     pub(super) fn response(&self, id: SessionId) -> Option<Bytes> {
@@ -152,13 +181,27 @@ impl Ledger {
         if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.sequence == Some(sequence))
         {
             session.response = response;
+            self.large.add(id, session);
+        }
+    }
+
+    /// Drops the oldest large responses of clients. Their sessions stay, so no command is applied again, and replicas need
+    /// not agree on the limit.
+    pub(super) fn limit_responses(&mut self, bytes_max: usize) {
+        while self.large.bytes > bytes_max {
+            let Some(((_, id), size)) = self.large.sizes.pop_first() else { break };
+            self.large.bytes -= size;
+            self.sessions.entry(id).and_modify(|session| session.response = None);
+            self.note_change(id);
         }
     }
 
     /// Converts the stored responses to another encoding.
     pub(super) fn convert_responses(&mut self, convert: impl Fn(Bytes) -> Option<Bytes>) {
-        for session in self.sessions.values_mut() {
+        for (id, session) in &mut self.sessions {
+            self.large.remove(*id, session);
             session.response = session.response.take().and_then(&convert);
+            self.large.add(*id, session);
         }
     }
 

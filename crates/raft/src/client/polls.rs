@@ -1,0 +1,141 @@
+//! Fetches pages of the change feed, from a follower if the client can reach one.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use quorate_core::NodeId;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ClientError;
+use super::link::{Answer, Better, Effect, Link, Route};
+use super::protocol::{self, Reply, Request};
+use super::servers::Servers;
+use crate::feed::buffer::{Cursor, Page};
+use crate::feed::streams::Filter;
+use crate::read_token::ReadToken;
+
+pub(super) struct Polls {
+    waiting: Semaphore,
+    /// For the streams that exceed `waiting`.
+    brief: Semaphore,
+    follower: Mutex<Follower>,
+}
+
+#[derive(Default)]
+struct Follower {
+    node: Option<NodeId>,
+    /// Selects the next candidate. Clients start at different ones.
+    turn: u64,
+    sought: Option<Instant>,
+}
+
+impl Polls {
+    pub(super) fn new(waiting_max: usize, client: u64) -> Self {
+        let follower = Mutex::new(Follower { turn: client, ..Follower::default() });
+        Self { waiting: Semaphore::new(waiting_max), brief: Semaphore::new(BRIEF_MAX), follower }
+    }
+
+    fn follower(&self) -> MutexGuard<'_, Follower> {
+        self.follower.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Link {
+    /// Returns a page, and the token that names its log.
+    pub(crate) async fn poll(
+        self: &Arc<Self>,
+        cursor: Cursor,
+        filter: Filter,
+        waits: bool,
+    ) -> Result<(Page, ReadToken), ClientError> {
+        let attempts = self.attempts();
+        let (place, wait) = match self.polls.waiting.try_acquire() {
+            Ok(place) => (place, if waits { POLL_WAIT } else { Duration::ZERO }),
+            Err(_) => (attempts.acquire(&self.polls.brief).await?, Duration::ZERO),
+        };
+        let request =
+            |wait| Request::Poll { cursor, filter: filter.clone(), log: ReadToken::default(), wait };
+        let Answer { bytes, token, .. } = self.send_now(&request(wait), Effect::None, attempts).await?;
+        let page = protocol::decode_page(bytes).map_err(|error| ClientError::Codec(error.to_string()))?;
+        drop(place);
+        match (&page, &self.route) {
+            (Page::Events(events), _) if events.items.is_empty() && waits && wait.is_zero() => {
+                sleep(PAUSE).await
+            }
+            // This server may have restarted or installed a snapshot, while another still has the events.
+            (Page::Gap(_), Route::Remote(servers)) => {
+                if let Some(found) = self.poll_members(servers, &request(Duration::ZERO), cursor).await {
+                    return Ok(found);
+                }
+            }
+            _ => {}
+        }
+        Ok((page, token))
+    }
+
+    /// Returns `None` without a follower that works. The poll then goes to the server of the other calls.
+    pub(super) async fn poll_follower(
+        self: &Arc<Self>,
+        servers: &Servers,
+        request: &Request,
+        limit: Duration,
+    ) -> Option<Answer> {
+        let node = self.polls.follower().node?;
+        let reply = self.call_node(servers.transport(), node, request, limit).await.ok();
+        if !reply.as_ref().is_some_and(|reply| reply.result.is_ok() && reply.leader != Some(node)) {
+            self.polls.follower().node.take_if(|follower| *follower == node);
+        }
+        let Reply { result, token, .. } = reply?;
+        self.follow(node, Better::None);
+        Some(Answer { bytes: result.ok()?, token, server: node })
+    }
+
+    /// Tries the next follower in the background.
+    pub(super) fn find_follower(self: &Arc<Self>, servers: &Servers, leader: NodeId) {
+        let mut candidates = servers.members();
+        candidates.retain(|node| *node != leader);
+        let mut follower = self.polls.follower();
+        if candidates.is_empty() || follower.sought.is_some_and(|at| at.elapsed() < SEARCH_INTERVAL) {
+            return;
+        }
+        (follower.turn, follower.sought) = (follower.turn.wrapping_add(1), Some(Instant::now()));
+        let (link, node) = (Arc::clone(self), candidates[(follower.turn % candidates.len() as u64) as usize]);
+        tokio::spawn(async move {
+            let Route::Remote(servers) = &link.route else { return };
+            let _ = servers.reach(node).await;
+            if link.learn_members(servers, node).await.is_some() {
+                link.polls.follower().node.get_or_insert(node);
+            }
+        });
+    }
+
+    async fn poll_members(
+        &self,
+        servers: &Servers,
+        request: &Request,
+        cursor: Cursor,
+    ) -> Option<(Page, ReadToken)> {
+        if let (true, Ok(choice)) = (servers.members().is_empty(), servers.current().await) {
+            self.learn_members(servers, choice.node()).await;
+        }
+        let limit = self.config.attempt_timeout;
+        let poll = |node| async move {
+            let _ = timeout(limit, servers.reach(node)).await;
+            let reply = self.call_node(servers.transport(), node, request, limit).await.map_err(drop)?;
+            match protocol::decode_page(reply.result.map_err(drop)?) {
+                Ok(Page::Events(events)) if events.next > cursor => Ok((Page::Events(events), reply.token)),
+                _ => Err(()),
+            }
+        };
+        let polls = Vec::from_iter(servers.members().into_iter().map(|node| Box::pin(poll(node))));
+        if polls.is_empty() { None } else { select_ok(polls).await.ok().map(|(found, _)| found) }
+    }
+}
+
+/// How long a server holds a poll. A subscriber notices a frozen server after this and `attempt_timeout`.
+pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(100);
+const BRIEF_MAX: usize = 32;
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3);

@@ -1,0 +1,118 @@
+//! The events that a stream has fetched for one subscription.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+use bytes::Bytes;
+
+use super::buffer::{Cursor, Page, RECORD_OVERHEAD_BYTES};
+use super::streams::Place;
+use super::{FeedError, Keys};
+use crate::entry::Index;
+use crate::read_token::ReadToken;
+
+pub(super) struct Queue {
+    pub(super) keys: Keys,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The next event to receive.
+    pub(super) cursor: Cursor,
+    /// Names the log that `cursor` belongs to.
+    log: ReadToken,
+    /// Those of the cursor's index are incomplete.
+    received: VecDeque<(Index, Bytes)>,
+    bytes: usize,
+    progress: Option<(Index, Bytes)>,
+    /// It follows the received events.
+    error: Option<FeedError>,
+    pub(super) waker: Option<Waker>,
+    /// `None` while no stream fetches for it.
+    pub(super) place: Option<Place>,
+    /// Whether it has left its stream because it was full.
+    pub(super) is_behind: bool,
+}
+
+impl Queue {
+    pub(super) fn new(keys: Keys, state: State) -> Arc<Self> {
+        Arc::new(Self { keys, state: Mutex::new(state) })
+    }
+
+    /// Changes the state, and wakes the subscriber if it has something to do.
+    pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.lock();
+        let result = change(&mut state);
+        let has_work = state.complete_index().is_some() || state.error.is_some() || state.place.is_none();
+        let waker = state.waker.take_if(|_| has_work);
+        drop(state);
+        waker.into_iter().for_each(Waker::wake);
+        result
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    pub(super) fn new(from: Index, log: ReadToken) -> Self {
+        Self { cursor: Cursor { index: from.max(1), skip: 0 }, log, ..Self::default() }
+    }
+
+    /// Takes its own part of a page that starts at or before the cursor.
+    pub(super) fn receive(&mut self, keys: &Keys, page: &Page, log: ReadToken) {
+        let events = match *page {
+            _ if !self.log.is_related(log) => return self.fail(FeedError::Restored),
+            Page::Gap(first) if self.cursor.index < first => {
+                return self.fail(FeedError::Gap { from: self.cursor.index, first });
+            }
+            Page::Gap(_) => return,
+            Page::Events(ref events) => events,
+        };
+        for item in &events.items {
+            if item.at >= self.cursor && item.key.as_ref().is_none_or(|key| keys.contains(key)) {
+                self.bytes += item.event.len() + RECORD_OVERHEAD_BYTES;
+                self.received.push_back((item.at.index, item.event.clone()));
+            }
+        }
+        (self.cursor, self.log, self.error) = (self.cursor.max(events.next), log, None);
+        self.progress = events.progress.clone().or(self.progress.take());
+        self.is_behind = self.bytes >= BYTES_MAX && self.complete_index().is_some();
+        self.place.take_if(|_| self.is_behind);
+    }
+
+    pub(super) fn fail(&mut self, error: FeedError) {
+        self.place.take_if(|_| error.is_final());
+        self.error = Some(error);
+    }
+
+    /// The next command's index and events, or else an error.
+    pub(super) fn pop(&mut self) -> Option<Result<(Index, Vec<Bytes>), FeedError>> {
+        let Some(index) = self.complete_index() else {
+            return self.error.take_if(|error| !error.is_final()).or_else(|| self.error.clone()).map(Err);
+        };
+        let count = self.received.partition_point(|(at, _)| *at == index);
+        let events = Vec::from_iter(self.received.drain(..count).map(|(_, event)| event));
+        self.bytes -= events.iter().map(|event| event.len() + RECORD_OVERHEAD_BYTES).sum::<usize>();
+        Some(Ok((index, events)))
+    }
+
+    pub(super) fn needs_stream(&self) -> bool {
+        self.place.is_none() && self.error.is_none() && self.complete_index().is_none()
+    }
+
+    /// The latest progress event, unless an earlier event is still in the queue.
+    pub(super) fn progress(&self) -> Option<Bytes> {
+        let (index, event) = self.progress.as_ref()?;
+        self.received.front().is_none_or(|(first, _)| first > index).then(|| event.clone())
+    }
+
+    fn complete_index(&self) -> Option<Index> {
+        self.received.front().map(|(index, _)| *index).filter(|index| *index < self.cursor.index)
+    }
+}
+
+const BYTES_MAX: usize = 1 << 20;

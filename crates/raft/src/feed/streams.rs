@@ -1,0 +1,209 @@
+//! Fetches events for subscriptions, in the background. A stream is a task with one poll in flight for many of them.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep_until};
+
+use super::buffer::{Buffer, Cursor, Page};
+use super::key_set::KeySet;
+use super::queue::Queue;
+use super::{FeedError, Keys};
+use crate::client::{ClientError, Link};
+use crate::read_token::ReadToken;
+
+/// The streams of one client, or of one subscription on a member.
+pub(crate) struct Streams {
+    origin: Origin,
+    shared: Mutex<Vec<(Kind, WeakUnboundedSender<Weak<Queue>>)>>,
+}
+
+pub(crate) enum Origin {
+    Member(Arc<Buffer>),
+    Client(Arc<Link>),
+}
+
+/// What a poll asks for.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Filter {
+    /// The form of release 0.1.2, whose pages lack the events' keys.
+    One(Keys),
+    Many(KeySet),
+}
+
+impl Filter {
+    pub(crate) fn into_set(self) -> KeySet {
+        match self {
+            Self::One(keys) => KeySet::new(vec![keys]),
+            Self::Many(set) => set,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// At the end of the feed.
+    Current,
+    /// Reads older events, so that those do not delay the current ones.
+    Behind,
+    /// For one subscription, on a server of release 0.1.2.
+    Single,
+}
+
+/// A queue's place in a stream. The stream ends when all places are dropped, and their number bounds the channel.
+pub(super) type Place = UnboundedSender<Weak<Queue>>;
+
+impl Streams {
+    pub(crate) fn new(origin: Origin) -> Arc<Self> {
+        Arc::new(Self { origin, shared: Mutex::default() })
+    }
+
+    pub(super) fn join(self: &Arc<Self>, queue: &Arc<Queue>, kind: Kind) {
+        let place = self.find_place(kind);
+        queue.change(|state| state.place = place.send(Arc::downgrade(queue)).ok().map(|()| place));
+    }
+
+    fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.retain(|(_, stream)| stream.strong_count() > 0);
+        let open =
+            shared.iter().filter(|(other, stream)| *other == kind && stream.strong_count() < QUEUES_MAX);
+        if let Some(place) = open.filter_map(|(_, stream)| stream.upgrade()).find(|place| !place.is_closed())
+        {
+            return place;
+        }
+        let (place, joins) = unbounded_channel();
+        shared.extend((kind != Kind::Single).then(|| (kind, place.downgrade())));
+        drop(shared);
+        let stream =
+            Stream { streams: Arc::clone(self), kind, joins, queues: Vec::new(), joined: Vec::new() };
+        tokio::spawn(stream.run());
+        place
+    }
+
+    async fn poll(
+        &self,
+        cursor: Cursor,
+        filter: Filter,
+        waits: bool,
+    ) -> Result<(Page, ReadToken), FeedError> {
+        // A stream that never has to wait must still let other tasks run.
+        tokio::task::consume_budget().await;
+        match &self.origin {
+            Origin::Member(buffer) => {
+                let (keys, wait) = (filter.into_set(), if waits { MEMBER_WAIT } else { Duration::ZERO });
+                Ok((buffer.poll(cursor, &keys, wait).await.ok_or(FeedError::Stopped)?, ReadToken::default()))
+            }
+            Origin::Client(link) => Ok(link.poll(cursor, filter, waits).await?),
+        }
+    }
+}
+
+struct Stream {
+    streams: Arc<Streams>,
+    kind: Kind,
+    joins: UnboundedReceiver<Weak<Queue>>,
+    /// Those that the poll in flight is for, and those that have joined since it began.
+    queues: Vec<Weak<Queue>>,
+    joined: Vec<Weak<Queue>>,
+}
+
+impl Stream {
+    /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no queue.
+    async fn run(mut self) -> Option<()> {
+        let (created, mut waits) = (Instant::now(), false);
+        loop {
+            self.queues.append(&mut self.joined);
+            self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
+            let Some((first, last, filter)) = self.request() else {
+                self.joined.push(self.joins.recv().await?);
+                continue;
+            };
+            let result = {
+                let (start, Self { streams, joins, joined, .. }) = (Instant::now(), &mut self);
+                let interruption = async {
+                    while joined.is_empty() || !waits {
+                        joined.retain(|queue| queue.strong_count() > 0);
+                        joined.push(joins.recv().await?);
+                    }
+                    sleep_until(start + POLL_TIME_MIN).await;
+                    Some(())
+                };
+                match select(pin!(streams.poll(first, filter, waits)), pin!(interruption)).await {
+                    Either::Left((result, _)) => Some(result),
+                    Either::Right((is_open, _)) => is_open.map(|()| None)?,
+                }
+            };
+            waits = result.is_some() && self.kind != Kind::Behind;
+            if let Some(result) = result {
+                self.deliver(&result, last, created.elapsed());
+            }
+        }
+    }
+
+    /// The lowest and the highest cursor, and the keys of all queues.
+    fn request(&mut self) -> Option<(Cursor, Cursor, Filter)> {
+        self.queues.retain(|queue| queue.strong_count() > 0);
+        let queues = self.queues.iter().filter_map(Weak::upgrade);
+        let (cursors, mut keys): (Vec<_>, Vec<_>) =
+            queues.map(|queue| (queue.lock().cursor, queue.keys.clone())).unzip();
+        let filter = match self.kind {
+            Kind::Single => Filter::One(keys.pop()?),
+            _ => Filter::Many(KeySet::covering(keys)),
+        };
+        Some((*cursors.iter().min()?, *cursors.iter().max()?, filter))
+    }
+
+    /// Hands each queue its part of a result, and moves it to the kind of stream that it needs next.
+    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, last: Cursor, age: Duration) {
+        let is_old_server = matches!(result, Err(FeedError::Client(ClientError::VersionRequired(_))));
+        let next_kind = |cursor: Cursor| match (self.kind, result) {
+            _ if is_old_server => Kind::Single,
+            (Kind::Current, Ok((Page::Events(page), _)))
+                if page.has_more && cursor == page.next && cursor < last =>
+            {
+                Kind::Behind
+            }
+            (Kind::Behind, Ok((Page::Events(page), _))) if !page.has_more => Kind::Current,
+            // The servers may have been upgraded.
+            (Kind::Single, Ok(_)) if age >= SINGLE_FOR => Kind::Current,
+            (kind, _) => kind,
+        };
+        self.queues.retain(|queue| {
+            let Some(queue) = queue.upgrade() else { return false };
+            let kind = queue.change(|state| {
+                match result {
+                    Ok((page, log)) => state.receive(&queue.keys, page, *log),
+                    Err(_) if is_old_server => {}
+                    Err(error) => state.fail(error.clone()),
+                }
+                state.place.as_ref().map(|_| next_kind(state.cursor))
+            });
+            if let Some(other) = kind.filter(|kind| *kind != self.kind) {
+                self.streams.join(&queue, other);
+            }
+            kind == Some(self.kind)
+        });
+    }
+}
+
+/// If the runtime shuts down, a subscription that is used on another one joins a new stream there.
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.joins.close();
+        let queues = self.queues.drain(..).chain(self.joined.drain(..));
+        for queue in queues.chain(std::iter::from_fn(|| self.joins.try_recv().ok())) {
+            queue.upgrade().inspect(|queue| queue.change(|state| state.place = None));
+        }
+    }
+}
+
+/// Bounds the size of a request, and the work of matching an event.
+const QUEUES_MAX: usize = 256;
+/// Spaces the interruptions, because a server may not learn that a poll was cancelled.
+const POLL_TIME_MIN: Duration = Duration::from_millis(10);
+const SINGLE_FOR: Duration = Duration::from_secs(60);
+const MEMBER_WAIT: Duration = Duration::from_secs(3600);
