@@ -15,7 +15,7 @@ use quorate_core::config::duration;
 use quorate_core::{Checkable, InvalidConfig, NodeId, Outcome, Rng};
 use quorate_partition::router::{self, CallError, Route, Router};
 use quorate_partition::{Partition, Redirect};
-use quorate_raft::client::Servers;
+use quorate_raft::client::{Servers, in_task};
 use quorate_raft::config::Draws;
 use quorate_transport::Transport;
 use serde::Serialize;
@@ -160,8 +160,10 @@ impl<S: Shard> Client<S> {
     #[doc(alias("write", "execute"))]
     pub async fn propose(&self, key: impl AsRef<[u8]>, command: S::Command) -> Result<S::Response, Error> {
         let (key, body) = self.0.prepare(key.as_ref(), command)?;
-        let attempts = Mutex::default();
-        let response = self.0.within_timeout(&attempts, self.0.propose(key, body, &attempts)).await?;
+        let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
+        let call =
+            async move { shared.within_timeout(&attempts, shared.propose(key, body, &attempts)).await };
+        let response = detached(call).await?;
         response.and_then(|bytes| decode(&bytes)).map_err(Error::ResponseLost)
     }
 
@@ -173,8 +175,10 @@ impl<S: Shard> Client<S> {
     #[doc(alias = "read")]
     pub async fn query(&self, key: impl AsRef<[u8]>, query: S::Query) -> Result<S::Answer, Error> {
         let (key, body) = self.0.prepare(key.as_ref(), query)?;
-        let attempts = Mutex::default();
-        match self.0.within_timeout(&attempts, self.0.send(&key, None, &body, &attempts)).await {
+        let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
+        let call =
+            async move { shared.within_timeout(&attempts, shared.send(&key, None, &body, &attempts)).await };
+        match detached(call).await {
             Ok(Served::Done { result, .. }) => {
                 result.and_then(|bytes| decode(&bytes)).map_err(Error::Rejected)
             }
@@ -400,6 +404,13 @@ impl Shared {
     fn pause(&self) -> Duration {
         (self.nodes.peers.timeout / 10).min(Duration::from_millis(300))
     }
+}
+
+/// A call may hold a turn or fetch the first map, so it must go on while its caller does not poll it.
+async fn detached<T: Send + 'static>(
+    call: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
+    in_task(call).await.unwrap_or_else(|| Err(Error::Indeterminate("the runtime has shut down".into())))
 }
 
 impl Attempts {
