@@ -11,6 +11,7 @@ use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 
 use super::contract::{check, check_closed_transport, check_stop};
+use super::recorder::{check_gauges_cleared, with_metrics};
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -27,6 +28,17 @@ async fn member() {
     let change = Change::new().set_address(1, "memory:moved");
     check(&member, async || drop(member.admin().change_members(change).await.unwrap())).await;
     check_closed_transport(&start(&network).await, async || network.crash(1.into())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn metrics() {
+    let with_key = async || {
+        let member = start(&MemoryNetwork::new(1.into())).await;
+        member.put("key", "").await.unwrap();
+        member
+    };
+    with_metrics("kv", async { drop(with_key().await) }).await;
+    check_gauges_cleared("quorate_kv_keys", with_key()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,6 +60,9 @@ pub(crate) struct TlsArguments {
 pub(crate) enum Action {
     #[command(flatten)]
     Online(Command),
+    #[cfg(feature = "kv")]
+    #[command(flatten)]
+    Kv(crate::kv::Command),
     #[command(flatten)]
     Offline(OfflineCommand),
 }

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::client::{Admin, ClientConfig, Servers};
+use quorate_raft::client::{ClientConfig, Servers};
 
 use crate::Failure;
 use crate::arguments::Arguments;
 
-pub(crate) fn connect(arguments: &Arguments) -> Result<Admin, Failure> {
+pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
     let seed = arguments
         .seed
         .as_ref()
         .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
     let config = ClientConfig::default().with_group(arguments.group).with_timeout(arguments.timeout);
     let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
-    Ok(Admin::connect(Servers::from_seed(Arc::new(endpoint(cluster, arguments)?), seed)?, config)?)
+    Ok((Servers::from_seed(Arc::new(endpoint(cluster, arguments)?), seed)?, config))
 }
 
 #[cfg(not(feature = "tls"))]

@@ -4,6 +4,8 @@
 mod arguments;
 mod commands;
 mod connect;
+#[cfg(feature = "kv")]
+mod kv;
 #[cfg(feature = "offline")]
 mod offline;
 mod output;
@@ -12,10 +14,10 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Parser;
-use quorate_raft::client::ClientError;
+use quorate_raft::client::{Admin, ClientError};
 use quorate_raft::error::Outcome;
 
-use self::arguments::{Action, Arguments, Command};
+use self::arguments::{Action, Arguments};
 use self::output::Report;
 
 type Failure = Box<dyn std::error::Error>;
@@ -35,8 +37,16 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
             return Report::error(&error, 2).print(words.iter().any(|word| word == "--json"), 2);
         }
     };
-    let command = match &arguments.action {
-        Action::Online(command) => command,
+    let (has_effect, result) = match &arguments.action {
+        Action::Online(command) => {
+            let work = async {
+                let (servers, config) = connect::connect(&arguments)?;
+                commands::run(&Admin::connect(servers, config)?, command).await
+            };
+            (command.has_effect(), execute(command.has_effect(), work))
+        }
+        #[cfg(feature = "kv")]
+        Action::Kv(command) => (command.has_effect(), kv::run(&arguments, command)),
         #[cfg(feature = "offline")]
         Action::Offline(command) => return offline::run(command, arguments.group, arguments.json),
         #[cfg(not(feature = "offline"))]
@@ -46,8 +56,7 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
             return Report::error(&error, 2).print(arguments.json, 2);
         }
     };
-    let has_effect = command.has_effect();
-    let report = execute(&arguments, command).unwrap_or_else(|error| {
+    let report = result.unwrap_or_else(|error| {
         let is_unknown = |error: &ClientError| has_effect && error.outcome() == Outcome::Unknown;
         eprintln!("error: {}", output::printable(&error.to_string()));
         Report::error(&error, if error.downcast_ref().is_some_and(is_unknown) { 3 } else { 1 })
@@ -55,19 +64,18 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
     report.print(arguments.json, if has_effect { 3 } else { 1 })
 }
 
-fn execute(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
+fn execute(has_effect: bool, work: impl Future<Output = Result<Report, Failure>>) -> Result<Report, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let admin = connect::connect(arguments)?;
         tokio::select! {
             biased;
             // Dropping the command removes a partial backup.
-            Ok(()) = interrupted() => Err(if command.has_effect() {
+            Ok(()) = interrupted() => Err(if has_effect {
                 ClientError::Indeterminate("interrupted".to_owned()).into()
             } else {
                 "not done: interrupted".into()
             }),
-            report = commands::run(&admin, command) => report,
+            report = work => report,
         }
     })
 }

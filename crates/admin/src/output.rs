@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-/// A command's result in both forms.
+/// A command's result in both forms. Both are empty if the command has printed it.
 pub(crate) struct Report {
     pub(crate) text: String,
     pub(crate) json: Value,
@@ -23,7 +23,7 @@ impl Report {
 
     /// `unprinted` is the exit status if the output cannot be written.
     pub(crate) fn print(&self, as_json: bool, unprinted: u8) -> ExitCode {
-        let text = if as_json { json_line(&self.json) } else { self.text.clone() };
+        let text = if as_json && !self.json.is_null() { json_line(&self.json) } else { self.text.clone() };
         match io::stdout().write_all(text.as_bytes()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
                 eprintln!("error: cannot print the result: {error}");
@@ -59,7 +59,7 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// JSON allows the control characters from U+007F on, but a terminal obeys them.
-fn json_line(json: &Value) -> String {
+pub(crate) fn json_line(json: &Value) -> String {
     let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
     String::from_iter(json.to_string().chars().map(escape)) + "\n"
 }

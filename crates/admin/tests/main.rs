@@ -3,6 +3,7 @@
 #![cfg(feature = "tls")]
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
+mod kv;
 mod offline;
 #[path = "../../../tests/stored-data/src/releases.rs"]
 mod releases;

@@ -13,6 +13,7 @@ pub type Revision = u64;
 
 /// A key with its value. Its bytes may keep a larger buffer alive, so copy those that you keep for long.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[non_exhaustive]
 pub struct Entry {
     /// The key.
@@ -69,6 +70,7 @@ impl Entry {
 
 /// A put or a deletion, from a [`Watch`](crate::Watch).
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[non_exhaustive]
 pub struct Change {
     /// The key.
@@ -77,6 +79,8 @@ pub struct Change {
     pub revision: Revision,
     /// The new entry, or `None` if the key was deleted or its lease ended.
     pub entry: Option<Entry>,
+    /// The entry that it replaced, if the key had one and the watch [asks for it](crate::Watch::with_previous).
+    pub previous: Option<Entry>,
 }
 
 /// Encodes a typed value, for a [transaction](crate::Txn) or a lease. It keeps the names of fields and variants, so the

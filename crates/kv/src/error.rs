@@ -17,7 +17,7 @@ use crate::{LeaseId, Revision};
 #[non_exhaustive]
 pub enum Error {
     /// Something exceeds its [limit](Size::max).
-    #[error("not done: {what} is at least {size}, over the limit of {}; split it", what.max())]
+    #[error("not done: {what} is at least {size}, over the limit of {}; {}", what.max(), what.remedy())]
     #[non_exhaustive]
     TooLarge {
         /// What is too large.
@@ -153,6 +153,10 @@ impl Size {
             Self::Deletions | Self::Lease => 16 << 20,
             Self::Leases => 1 << 18,
         }
+    }
+
+    fn remedy(self) -> &'static str {
+        if self == Self::Deletions { "use `Kv::delete_in_parts`" } else { "split it" }
     }
 
     pub(crate) fn check(self, size: u64) -> Result<(), Refusal> {

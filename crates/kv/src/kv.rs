@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_raft::client::{Admin, Client, Consistency};
+use quorate_raft::client::{Admin, Client, ClientError, Consistency};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
 use quorate_raft::state_machine::Schema;
@@ -12,10 +12,10 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Size;
 use crate::member::Services;
-use crate::message::{Command, Query, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
+use crate::message::{Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 use crate::txn::{Compare, TxnResult};
 use crate::{
-    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch, scan,
 };
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
@@ -70,6 +70,13 @@ impl Kv {
             Reply::Entry(entry) => Ok(entry),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next revision misses no change.
+    pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
+        Size::Key.check(key.as_ref().len() as u64)?;
+        let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
+        Ok((page.entries.pop(), page.current))
     }
 
     /// Reads a typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
@@ -133,8 +140,40 @@ impl Kv {
     }
 
     /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
+    ///
+    /// For more than [16 MiB](Size::Deletions), use [`delete_in_parts`](Self::delete_in_parts).
     pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
+    }
+
+    /// Deletes a prefix or a range of any size, in key order, with one revision for each part of up to about 4 MiB. Returns the
+    /// number of deleted keys.
+    ///
+    /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it again to delete the rest.
+    pub async fn delete_in_parts(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        let (mut rest, mut deleted) = (Some(keys.into()), 0);
+        while let Some(keys) = rest.clone() {
+            match self.delete_part(keys).await {
+                Ok((count, next)) => (deleted, rest) = (deleted + count, next),
+                // The part has grown since it was read.
+                Err(Error::TooLarge { what: Size::Deletions, .. }) => {}
+                Err(error) if deleted == 0 => return Err(error),
+                Err(error) => {
+                    let cause =
+                        format!("{deleted} keys were deleted, and a further call deletes the rest ({error})");
+                    return Err(ClientError::Indeterminate(cause).into());
+                }
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Also returns the keys that are left.
+    async fn delete_part(&self, keys: Keys) -> Result<(u64, Option<Keys>), Error> {
+        let page = self.scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false).await?;
+        let part = page.next.as_ref().map_or(keys.clone(), |next| Keys::range(keys.start(), next));
+        let count = if page.entries.is_empty() { 0 } else { self.delete(part).await? };
+        Ok((count, page.next.map(|next| scan::from_key(&keys, &next))))
     }
 
     /// Runs a transaction. If any operation fails, none takes effect.
@@ -152,6 +191,11 @@ impl Kv {
         Scan::new(self.clone(), keys.into())
     }
 
+    /// Counts the keys of a prefix or a range, at one revision. It reads their keys, so its cost grows with their number.
+    pub async fn count(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        self.scan(keys).count().await
+    }
+
     /// Watches a key, a prefix or a range. The watch has each change that is committed after this call returns.
     pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch, Error> {
         Watch::from_now(self.clone(), keys.into()).await
@@ -164,7 +208,12 @@ impl Kv {
 
     /// Grants a lease, and renews it in the background until it is dropped.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        Lease::grant(self.clone(), ttl).await
+        Lease::start(self.clone(), self.lease_call(Command::Grant(ttl))).await
+    }
+
+    /// Renews an existing lease, now and then in the background. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Lease, Error> {
+        Lease::start(self.clone(), self.lease_call(Command::Renew(lease))).await
     }
 
     /// Grants a lease that ends after `ttl`, from 100 ms to 365 days, unless it is [renewed](Self::renew).
@@ -172,8 +221,8 @@ impl Kv {
         Ok(self.lease_call(Command::Grant(ttl)).await?.0)
     }
 
-    /// Starts a lease's time to live again. It fails with [`Error::LeaseNotFound`] if the lease has ended.
-    #[doc(alias = "keep_alive")]
+    /// Starts a lease's time to live again, ahead of this client's other calls. It fails with [`Error::LeaseNotFound`] if the
+    /// lease has ended.
     pub async fn renew(&self, lease: LeaseId) -> Result<(), Error> {
         self.lease_call(Command::Renew(lease)).await.map(drop)
     }
@@ -196,7 +245,8 @@ impl Kv {
         }
     }
 
-    /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes.
+    /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes, or at
+    /// [`Member::reclaim_space`](crate::Member::reclaim_space).
     #[doc(alias("quota", "compact"))]
     pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
         self.propose(Command::SetLimits(limits)).await.map(drop)
@@ -219,6 +269,31 @@ impl Kv {
         .await
     }
 
+    pub(crate) async fn scan_page(
+        &self,
+        consistency: Consistency,
+        keys: Keys,
+        revision: Option<Revision>,
+        limit: u64,
+        has_values: bool,
+    ) -> Result<ScanPage, Error> {
+        let reply = match self
+            .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values })
+            .await
+        {
+            // The server runs release 0.1.2.
+            Err(Error::Client(ClientError::Codec(_))) => {
+                self.query(consistency, Query::Range { keys, revision, limit }).await
+            }
+            reply => reply,
+        };
+        match reply? {
+            Reply::Scan(page) => Ok(page),
+            Reply::Range { revision, entries, next } => Ok(ScanPage { current: revision, entries, next }),
+            other => Err(unexpected(&other)),
+        }
+    }
+
     pub(crate) async fn query_and_subscribe(
         &self,
         query: Query,
@@ -231,7 +306,10 @@ impl Kv {
     }
 
     async fn propose(&self, command: Command) -> Result<Reply, Error> {
-        accepted(self.client.propose(StoreCommand(command)).await?)
+        accepted(match command {
+            Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
+            _ => self.client.propose(StoreCommand(command)).await?,
+        })
     }
 
     async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {
@@ -269,5 +347,5 @@ pub(crate) fn accepted(StoreReply(reply): StoreReply) -> Result<Reply, Error> {
 /// The outcome is unknown, because the server is not the store that the client takes it for.
 pub(crate) fn unexpected(reply: &Reply) -> Error {
     let cause = format!("the server's reply is of another kind ({:?})", std::mem::discriminant(reply));
-    quorate_raft::client::ClientError::Indeterminate(cause).into()
+    ClientError::Indeterminate(cause).into()
 }

@@ -14,6 +14,7 @@ use crate::{Error, Kv};
 
 /// Identifies a lease. It converts to and from `u64`, so that another process can renew or revoke the lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct LeaseId(u64);
 
 impl From<u64> for LeaseId {
@@ -52,9 +53,16 @@ impl Wire for LeaseId {
 ///
 /// async fn announce(kv: &Kv) -> Result<(), Error> {
 ///     loop {
-///         let lease = kv.lease(Duration::from_secs(10)).await?;
+///         let mut lease = kv.lease(Duration::from_secs(10)).await?;
 ///         kv.put_with_lease("workers/7", "10.0.0.7:8080", lease.id()).await?;
-///         lease.lost().await;
+///         loop {
+///             lease.lost().await;
+///             match lease.resume().await {
+///                 Err(Error::LeaseNotFound(_)) => break,
+///                 Err(error) if !error.is_transient() => return Err(error),
+///                 _ => {}
+///             }
+///         }
 ///     }
 /// }
 /// ```
@@ -69,11 +77,15 @@ pub struct Lease {
 }
 
 impl Lease {
-    pub(crate) async fn grant(kv: Kv, ttl: Duration) -> Result<Self, Error> {
+    /// `call` grants or renews the lease.
+    pub(crate) async fn start(
+        kv: Kv,
+        call: impl Future<Output = Result<(LeaseId, Duration), Error>>,
+    ) -> Result<Self, Error> {
         let mut sent = Instant::now();
-        let id = kv.grant(ttl).await?;
+        let (id, ttl) = call.await?;
         if sent.elapsed() > ttl / 3 {
-            // The grant has waited for an election, so its start says little about the lease's end.
+            // The call has waited for an election, so its start says little about the lease's end.
             sent = Instant::now();
             kv.renew(id).await?;
         }
@@ -96,6 +108,8 @@ impl Lease {
 
     /// Returns when the lease may end because renewals have failed, a tenth of its time to live before the store could
     /// expire it. A revocation by another client is noticed at the next renewal. It is cancel safe.
+    ///
+    /// The renewals have then stopped, until [`resume`](Self::resume).
     pub async fn lost(&self) {
         let mut status = self.observer.receiver().clone();
         loop {
@@ -104,6 +118,17 @@ impl Lease {
                 return;
             }
         }
+    }
+
+    /// Starts the renewals again after the lease was [lost](Self::lost). An outage of the whole cluster does not use up a lease, so
+    /// it and its keys may still exist. Earlier watches of its status and its events end.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseNotFound`] if it has ended. After a [transient](Error::is_transient) error, call again.
+    pub async fn resume(&mut self) -> Result<(), Error> {
+        *self = self.kv.keep_alive(self.id).await?;
+        Ok(())
     }
 
     /// Ends the lease now, and deletes its keys.

@@ -9,6 +9,7 @@
 
 pub mod error;
 pub mod handle;
+pub mod lock;
 pub mod manual;
 #[cfg(feature = "sharded")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]

@@ -1,3 +1,6 @@
+mod maintenance;
+
+use std::io;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +16,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use self::maintenance::Maintenance;
 use crate::message::{Command, StoreCommand};
 use crate::{Error, Keys, Kv, Store, Watch};
 
@@ -24,13 +28,14 @@ use crate::{Error, Keys, Kv, Store, Watch};
 pub struct Member {
     kv: Kv,
     node: Node<Store>,
+    maintenance: Arc<Maintenance>,
 }
 
 /// What a member runs beside its node.
 #[derive(Debug)]
 pub(crate) struct Services {
     _server: Server,
-    _clock: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 impl Member {
@@ -71,24 +76,51 @@ impl Member {
         config.snapshot_bytes_max = u64::MAX;
         config.quarantine = true;
         config.divergence_check_interval.get_or_insert(DIVERGENCE_CHECK_INTERVAL);
-        let until_expiry = store.until_expiry();
+        let may_commit_version = !std::mem::replace(&mut config.manual_version_commit, true);
+        #[cfg(feature = "metrics")]
+        let store = store.with_metrics(&config);
+        let (until_expiry, options) = (store.until_expiry(), store.1);
         let node = Node::start(config, log, store, transport).await?;
-        let server = match Server::start(&node, server) {
+        let advanced =
+            if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
+        let server = match advanced.and_then(|()| Server::start(&node, server)) {
             Ok(server) => server,
             Err(error) => {
                 node.shutdown().await;
                 return Err(error);
             }
         };
-        let mut clock = JoinSet::new();
-        clock.spawn(run_clock(node.clone(), until_expiry));
-        let services = Arc::new(Services { _server: server, _clock: clock });
-        Ok(Self { kv: Kv::new(Client::local(&node), Some(services)), node })
+        let (mut tasks, maintenance) =
+            (JoinSet::new(), Arc::new(Maintenance::new(node.clone(), may_commit_version)));
+        tasks.spawn(run_clock(node.clone(), until_expiry));
+        if let Some(age) = options.history_age {
+            let maintenance = Arc::clone(&maintenance);
+            tasks.spawn(async move { maintenance.expire_history(age).await });
+        }
+        let services = Arc::new(Services { _server: server, _tasks: tasks });
+        Ok(Self { kv: Kv::new(Client::local(&node), Some(services)), node, maintenance })
     }
 
     /// The Raft node, for membership changes and backups.
     pub fn node(&self) -> &Node<Store> {
         &self.node
+    }
+
+    /// Returns this member's unused [disk space](crate::manual::operations#disk-space) to the file system. It cuts the history to
+    /// its limit, compacts the log, and copies the store to a new file.
+    ///
+    /// The member answers no call during the copy, so call it on one member at a time, and move the leadership away first.
+    ///
+    /// # Cancel safety
+    ///
+    /// A copy that has started runs to its end.
+    ///
+    /// # Errors
+    ///
+    /// Without a majority, or without space for the copy. The member then keeps its file.
+    #[doc(alias("defragment", "defrag", "vacuum", "shrink"))]
+    pub async fn reclaim_space(&self) -> io::Result<()> {
+        self.maintenance.reclaim_space().await
     }
 
     /// The same as [`Kv::watch`]. To follow the member's status, write `Handle::watch(&member)`.

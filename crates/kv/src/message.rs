@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::error::Refusal;
 use crate::txn::TxnResult;
-use crate::wire::{self, Reader, Wire, wire_enum};
+use crate::wire::{self, Reader, Wire, wire_enum, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 #[derive(Clone, PartialEq, Debug)]
@@ -21,11 +21,17 @@ pub(crate) enum Command {
     SetLimits(Limits),
     /// Advances the clock.
     Tick,
+    /// Drops a part of the history that is before this revision or over its limit. It needs application version 1.
+    Compact(Revision),
+    /// Moves the revision past all earlier ones, once for each restore or recovery.
+    Advance {
+        recovery: u64,
+    },
 }
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
-    6 => Tick,
+    6 => Tick, 7 => Compact(before), 8 => Advance { recovery },
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -42,9 +48,68 @@ pub(crate) enum Query {
         from: (Revision, Bytes),
     },
     Usage,
+    /// `Range`, with the store's revision. Release 0.1.2 knows neither this nor the next.
+    Scan {
+        keys: Keys,
+        revision: Option<Revision>,
+        limit: u64,
+        has_values: bool,
+    },
+    /// `History`, with the previous entries.
+    Replacements {
+        keys: Keys,
+        from: (Revision, Bytes),
+    },
 }
 
-wire_enum!(Query { 0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage, });
+wire_enum!(Query {
+    0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
+    4 => Scan { keys, revision, limit, has_values }, 5 => Replacements { keys, from },
+});
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct ScanPage {
+    /// The store's revision.
+    pub(crate) current: Revision,
+    pub(crate) entries: Vec<Entry>,
+    /// Where to continue.
+    pub(crate) next: Option<Bytes>,
+}
+
+wire_struct!(ScanPage { current, entries, next });
+
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct HistoryPage {
+    /// The store's revision.
+    pub(crate) current: Revision,
+    pub(crate) changes: Vec<Change>,
+    pub(crate) next: Option<(Revision, Bytes)>,
+}
+
+impl HistoryPage {
+    /// The first revision that is not whole yet, and the first key that it lacks.
+    pub(crate) fn end(&self) -> (Revision, Bytes) {
+        self.next.clone().unwrap_or((self.current.saturating_add(1), Bytes::new()))
+    }
+}
+
+/// Unlike a list of changes alone, it has their previous entries.
+impl Wire for HistoryPage {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.current.write(out);
+        self.changes.write(out);
+        self.changes.iter().for_each(|change| change.previous.write(out));
+        self.next.write(out);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, quorate_core::wire::Error> {
+        let (current, mut changes): (_, Vec<Change>) = Wire::read(reader)?;
+        for change in &mut changes {
+            change.previous = Wire::read(reader)?;
+        }
+        Ok(Self { current, changes, next: Wire::read(reader)? })
+    }
+}
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Reply {
@@ -68,6 +133,8 @@ pub(crate) enum Reply {
         next: Option<(Revision, Bytes)>,
     },
     Usage(Usage),
+    Scan(ScanPage),
+    Replacements(HistoryPage),
 }
 
 wire_enum!(Reply {
@@ -79,9 +146,12 @@ wire_enum!(Reply {
     5 => Range { revision, entries, next },
     6 => History { revision, changes, next },
     7 => Usage(usage),
+    8 => Scan(page),
+    9 => Replacements(page),
 });
 
 #[derive(Clone, PartialEq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all events are changes")]
 pub(crate) enum Event {
     Change(Change),
     /// Tells the watches of quiet keys that they are current, so that they do not need old history after a gap.
@@ -105,7 +175,7 @@ impl Wire for Change {
             Some(entry) => (entry.key.clone(), entry.mod_revision),
             None => Wire::read(reader)?,
         };
-        Ok(Self { key, revision, entry })
+        Ok(Self { key, revision, entry, previous: None })
     }
 }
 
@@ -168,13 +238,13 @@ mod tests {
             let encoded = wire::encode(&command);
             prop_assert!(wire::decode::<Command>(encoded.slice(..encoded.len().saturating_sub(cut))).is_err());
             prop_assert_eq!(wire::decode(encoded), Ok(command));
-            let changes = vec![Change { key: key.clone(), revision: number, entry: None }];
+            let changes = vec![Change { key: key.clone(), revision: number, entry: None, previous: None }];
             let reply = Reply::History { revision: number, changes, next: Some((number, key)) };
             prop_assert_eq!(wire::decode(wire::encode(&reply)), Ok(reply));
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..9u8, any::<u8>()], 0..40)) {
+        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..11u8, any::<u8>()], 0..40)) {
             let bytes = Bytes::from([&[1][..], &rest].concat());
             let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
             let _ = (wire::decode::<Reply>(bytes.clone()), wire::decode::<Event>(bytes));
@@ -198,12 +268,24 @@ mod tests {
 
         let (value, lease) = ("v".into(), Some(5.into()));
         let entry = Entry { key: key(), value, create_revision: 3, mod_revision: 4, version: 2, lease };
-        let change = |entry| Change { key: key(), revision: 4, entry };
+        let change = |entry| Change { key: key(), revision: 4, entry, previous: None };
         frozen(Event::Change(change(Some(entry.clone()))), b"\x01\0\x01\x01k\x01v\x03\x04\x02\x01\x05");
         frozen(Event::Change(change(None)), b"\x01\0\0\x01k\x04");
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
         frozen(Reply::Entry(None), b"\x01\x04\0");
+        frozen(
+            Query::Scan { keys: keys(), revision: None, limit: 9, has_values: true },
+            b"\x01\x04\x01p\x01\x01q\0\x09\x01",
+        );
+        frozen(Query::Replacements { keys: keys(), from: (7, key()) }, b"\x01\x05\x01p\x01\x01q\x07\x01k");
+        frozen(
+            Reply::Scan(ScanPage { current: 7, entries: Vec::new(), next: Some(key()) }),
+            b"\x01\x08\x07\0\x01\x01k",
+        );
+        let changes = vec![Change { previous: Some(entry.clone()), ..change(None) }];
+        let page = Reply::Replacements(HistoryPage { current: 7, changes, next: None });
+        frozen(page, b"\x01\x09\x07\x01\0\x01k\x04\x01\x01k\x01v\x03\x04\x02\x01\x05\0");
         let range = Reply::Range { revision: 7, entries: vec![entry], next: Some(key()) };
         frozen(range, b"\x01\x05\x07\x01\x01k\x01v\x03\x04\x02\x01\x05\x01\x01k");
         let history = Reply::History { revision: 7, changes: vec![change(None)], next: Some((5, key())) };
@@ -225,9 +307,14 @@ mod tests {
             [Command::Grant(ttl), Command::Renew(lease), Command::Inspect(lease), Command::Revoke(lease)];
         let encoded = others
             .iter()
-            .chain(&[Command::SetLimits(limits), Command::Tick])
+            .chain(&[
+                Command::SetLimits(limits),
+                Command::Tick,
+                Command::Compact(7),
+                Command::Advance { recovery: 7 },
+            ])
             .flat_map(wire::encode)
             .collect::<Vec<_>>();
-        assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6]);
+        assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6, 1, 7, 7, 1, 8, 7]);
     }
 }

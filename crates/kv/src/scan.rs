@@ -1,11 +1,15 @@
+mod overlay;
+
 use quorate_raft::client::{ClientError, Consistency};
 use quorate_raft::session::ReadToken;
 
-use crate::kv::unexpected;
-use crate::message::{Query, Reply};
+use self::overlay::Overlay;
 use crate::{Entry, Error, Keys, Kv, Revision, Watch};
 
 /// Reads keys in order, in pages, as they were at one revision. It holds nothing on the server.
+///
+/// It may outlast the history of that revision, as when it rewrites each key. The history must only cover the writes during
+/// two pages, and the keys that change ahead of the scan must have at most 16 MiB.
 ///
 /// ```
 /// use quorate_kv::{Error, Keys, Kv};
@@ -32,22 +36,45 @@ pub struct Scan {
     page_size: u64,
     /// Names the cluster whose revision that is, from the first page on.
     log: Option<ReadToken>,
+    has_values: bool,
+    store_revision: Option<Revision>,
+    overlay: Option<Overlay>,
 }
 
 impl Scan {
     pub(crate) fn new(kv: Kv, keys: Keys) -> Self {
-        Self { kv, rest: Some(keys.clone()), keys, revision: None, page_size: u64::MAX, log: None }
+        Self {
+            kv,
+            rest: Some(keys.clone()),
+            keys,
+            revision: None,
+            page_size: u64::MAX,
+            log: None,
+            has_values: true,
+            store_revision: None,
+            overlay: None,
+        }
     }
 
     /// Reads an earlier revision. The default is the current one at the first page.
     pub fn at(self, revision: Revision) -> Self {
-        Self { revision: Some(revision), ..self }
+        Self { revision: Some(revision), overlay: None, ..self }
     }
 
     /// Limits a page to this many entries, at least 1. A page also ends at about 256 KiB, so it may have fewer.
     #[doc(alias = "limit")]
     pub fn page_size(self, entries: usize) -> Self {
         Self { page_size: entries as u64, ..self }
+    }
+
+    /// Leaves out the values: each entry has an empty one.
+    pub fn keys_only(self) -> Self {
+        Self { has_values: false, ..self }
+    }
+
+    /// The store's revision at the latest page. A server of release 0.1.2 reports the one that was read.
+    pub fn store_revision(&self) -> Option<Revision> {
+        self.store_revision
     }
 
     /// The revision that is read, once it is known.
@@ -73,21 +100,24 @@ impl Scan {
                 Consistency::Local if self.log.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
-            let query = Query::Range { keys: keys.clone(), revision: self.revision, limit: self.page_size };
-            let (reply, log) = (self.kv.query(consistency, query).await, self.kv.client.read_token());
-            let (revision, entries, next) = match reply {
-                _ if self.log.is_some_and(|first| first.partial_cmp(&log).is_none()) => {
-                    return Err(Error::Restored);
+            let revision = self.overlay.as_ref().map(Overlay::base).or(self.revision);
+            let page =
+                self.kv.scan_page(consistency, keys.clone(), revision, self.page_size, self.has_values).await;
+            let mut page = self.unless_restored(page)?;
+            if let Some(overlay) = &mut self.overlay {
+                if page.next.is_some() {
+                    let followed = overlay.follow(&self.kv, consistency, &keys, page.current).await;
+                    self.unless_restored(followed)?;
                 }
-                Ok(Reply::Range { revision, entries, next }) => (revision, entries, next),
-                Ok(other) => return Err(unexpected(&other)),
-                Err(Error::Client(ClientError::ForeignToken)) => return Err(Error::Restored),
-                Err(error) => return Err(error),
-            };
-            (self.revision, self.log) = (Some(revision), Some(log));
-            self.rest = next.map(|next| {
-                keys.end().map_or_else(|| Keys::starting_at(&next), |end| Keys::range(&next, end))
-            });
+            }
+            let revision = *self.revision.get_or_insert(page.current);
+            self.overlay.get_or_insert_with(|| Overlay::new(revision)).apply(&mut page, self.page_size);
+            (self.store_revision, self.log) = (Some(page.current), Some(self.kv.client.read_token()));
+            self.rest = page.next.map(|next| from_key(&keys, &next));
+            let mut entries = page.entries;
+            if !self.has_values {
+                entries.iter_mut().for_each(|entry| entry.value.clear());
+            }
             if !entries.is_empty() {
                 return Ok(Some(entries));
             }
@@ -112,11 +142,47 @@ impl Scan {
         Ok(entries)
     }
 
+    /// Counts the remaining keys, without their values.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`all`](Self::all).
+    ///
+    /// # Errors
+    ///
+    /// As for [`next_page`](Self::next_page).
+    pub async fn count(&mut self) -> Result<u64, Error> {
+        let mut count = 0;
+        self.has_values = false;
+        while let Some(page) = self.next_page().await? {
+            count += page.len() as u64;
+        }
+        Ok(count)
+    }
+
     /// Watches the same keys from the next revision, so that no change is missed or seen twice. Before the first page, it
     /// watches from revision 1.
     #[doc(alias = "list and watch")]
     pub fn watch(&self) -> Watch {
-        let next = self.revision.map_or(1, |revision| revision.saturating_add(1));
-        Watch::from_revision(self.kv.clone(), self.keys.clone(), next, self.log.unwrap_or_default())
+        self.watch_keys(self.keys.clone())
     }
+
+    pub(crate) fn watch_keys(&self, keys: Keys) -> Watch {
+        let next = self.revision.map_or(1, |revision| revision.saturating_add(1));
+        Watch::from_revision(self.kv.clone(), keys, next, self.log.unwrap_or_default())
+    }
+
+    fn unless_restored<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        let is_other_log =
+            self.log.is_some_and(|first| first.partial_cmp(&self.kv.client.read_token()).is_none());
+        if is_other_log || matches!(result, Err(Error::Client(ClientError::ForeignToken))) {
+            return Err(Error::Restored);
+        }
+        result
+    }
+}
+
+/// The rest of `keys`, from `start` on.
+pub(crate) fn from_key(keys: &Keys, start: &[u8]) -> Keys {
+    keys.end().map_or_else(|| Keys::starting_at(start), |end| Keys::range(start, end))
 }

@@ -98,9 +98,7 @@ impl ShardedKv {
             let reply = accepted(self.0.query(keys.start(), StoreQuery(query)).await?)?;
             let Reply::Range { entries, next, .. } = reply else { return Err(unexpected(&reply)) };
             found.extend(entries);
-            rest = next.map(|next| {
-                keys.end().map_or_else(|| Keys::starting_at(&next), |end| Keys::range(&next, end))
-            });
+            rest = next.map(|next| crate::scan::from_key(&keys, &next));
         }
         Ok(found)
     }

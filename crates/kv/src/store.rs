@@ -5,6 +5,8 @@ mod damage;
 pub(crate) mod disk;
 mod history;
 mod leases;
+#[cfg(feature = "metrics")]
+mod metrics;
 #[cfg(feature = "sharded")]
 pub(crate) mod range;
 mod reads;
@@ -13,6 +15,8 @@ mod snapshot;
 mod state;
 mod tables;
 
+use std::ops::RangeInclusive;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -23,18 +27,29 @@ use quorate_raft::state_machine::{
     Checkpoint, Command as _, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,
 };
 use quorate_raft::{ApplyContext, StateMachine};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use self::damage::Damage;
 use self::state::State;
 use self::tables::{Tables, View};
+use crate::Usage;
 use crate::error::Refusal;
 use crate::message::{Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 
 /// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
 ///
 /// The Raft log makes writes durable in both cases. Members of one cluster may differ, and a backup restores to either.
-pub struct Store(Machine);
+pub struct Store(Machine, pub(crate) Options);
+
+/// What a member does for its store.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Options {
+    pub(crate) history_age: Option<Duration>,
+    pub(crate) has_monotonic_revisions: bool,
+}
+
+/// The result of a rewrite of the file, which has started.
+pub(crate) type Rewrite = oneshot::Receiver<io::Result<()>>;
 
 struct Machine {
     state: State,
@@ -42,6 +57,10 @@ struct Machine {
     is_at_known_path: bool,
     /// The time from the last command to the next expiry of a lease.
     until_expiry: watch::Sender<Option<Duration>>,
+    /// Asks the next commit to rewrite the file.
+    rewrite: Mutex<Option<oneshot::Sender<Rewrite>>>,
+    #[cfg(feature = "metrics")]
+    metrics: Option<metrics::Metrics>,
 }
 
 impl Store {
@@ -98,12 +117,59 @@ impl Store {
     }
 
     fn on(tables: Tables) -> Self {
-        Self(Machine {
-            state: State::new(tables),
-            is_restoring: false,
-            is_at_known_path: false,
-            until_expiry: watch::Sender::new(None),
-        })
+        Self(
+            Machine {
+                state: State::new(tables),
+                is_restoring: false,
+                is_at_known_path: false,
+                until_expiry: watch::Sender::new(None),
+                rewrite: Mutex::default(),
+                #[cfg(feature = "metrics")]
+                metrics: None,
+            },
+            Options::default(),
+        )
+    }
+
+    /// Makes revisions, and so fencing tokens, keep growing after a [restore](crate::manual::operations#back-up-and-restore) or a
+    /// forced recovery. Without it, the revisions of the lost writes are used again.
+    ///
+    /// The first member of such a cluster moves the revision to the wall clock in microseconds before it serves. Earlier
+    /// revisions then count as compacted.
+    #[must_use]
+    #[doc(alias("bump revision", "mark compacted"))]
+    pub fn with_monotonic_revisions(self) -> Self {
+        Self(self.0, Options { has_monotonic_revisions: true, ..self.1 })
+    }
+
+    /// Keeps the history for `age`, and drops it soon after. [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still
+    /// bounds it, so raise that to hold the writes of this time.
+    ///
+    /// The leader's value counts, so set it on all members. A restart can keep revisions longer. It takes effect once no member
+    /// runs release 0.1.2, and none can go back afterwards.
+    #[must_use]
+    #[doc(alias("retention", "auto compaction", "periodic"))]
+    pub fn with_history_age(self, age: Duration) -> Self {
+        Self(self.0, Options { history_age: Some(age), ..self.1 })
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(crate) fn with_metrics(mut self, config: &quorate_raft::Config) -> Self {
+        self.0.metrics = Some(metrics::Metrics::new(config));
+        self.0.publish();
+        self
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        self.0.state.visible_usage()
+    }
+
+    /// Returns `None` in memory. The receiver gets its value before the next command is answered.
+    pub(crate) fn request_rewrite(&self) -> Option<oneshot::Receiver<Rewrite>> {
+        self.0.state.tables.database.as_ref()?;
+        let (request, started) = oneshot::channel();
+        *self.0.rewrite.lock().unwrap_or_else(PoisonError::into_inner) = Some(request);
+        Some(started)
     }
 
     pub(crate) fn until_expiry(&self) -> watch::Receiver<Option<Duration>> {
@@ -126,15 +192,25 @@ impl Machine {
                 Ok(Reply::Done)
             }
             Command::Tick => Ok(Reply::Done),
+            Command::Compact(before) => {
+                state.compact_before(before)?;
+                Ok(Reply::Done)
+            }
+            Command::Advance { recovery } => {
+                state.advance_revision(recovery, leases::unix_micros(context))?;
+                Ok(Reply::Done)
+            }
         }
     }
 
     fn load(&mut self) -> io::Result<()> {
-        self.state.load().map(|()| self.publish_expiry())
+        self.state.load().map(|()| self.publish())
     }
 
-    /// Wakes the member's task only if the expiry has come closer than that knows.
-    fn publish_expiry(&self) {
+    /// Wakes the member's task only if the next expiry has come closer than that knows.
+    fn publish(&self) {
+        #[cfg(feature = "metrics")]
+        self.metrics.iter().for_each(|metrics| metrics.set(&self.state.visible_usage()));
         let until = self.state.until_expiry();
         self.until_expiry.send_if_modified(|known| {
             let known = std::mem::replace(known, until);
@@ -156,9 +232,8 @@ impl DiskStateMachine for Machine {
 
     fn apply(&mut self, batch: Vec<StoreCommand>, context: &[ApplyContext]) -> io::Result<Vec<StoreReply>> {
         self.check_damage()?;
-        let mut replies = Vec::with_capacity(batch.len());
+        let (mut replies, before) = (Vec::with_capacity(batch.len()), self.state.usage.revision);
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
-            let before = self.state.usage.revision;
             replies.push(StoreReply(match self.execute(command, context) {
                 Err(Refusal::Storage(cause)) => return self.check_damage().and(Err(io::Error::other(cause))),
                 reply => reply.unwrap_or_else(Reply::Refused),
@@ -166,13 +241,13 @@ impl DiskStateMachine for Machine {
             for change in std::mem::take(&mut self.state.changes) {
                 Store::emit_keyed(context, change.key.clone(), &StoreEvent(Event::Change(change)));
             }
-            let revision = self.state.usage.revision;
-            if revision / PROGRESS_REVISIONS > before / PROGRESS_REVISIONS {
-                Store::emit(context, &StoreEvent(Event::Progress(revision)));
-            }
+        }
+        let revision = self.state.usage.revision;
+        if let Some(context) = context.last().filter(|_| revision > before) {
+            Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
         }
         self.state.save()?;
-        self.publish_expiry();
+        self.publish();
         Ok(replies)
     }
 
@@ -181,7 +256,15 @@ impl DiskStateMachine for Machine {
         if !is_restoring {
             self.check_damage()?;
         }
-        self.state.tables.commit(checkpoint, sync || is_restoring)?;
+        let request = self.rewrite.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        let report = request.and_then(|request| {
+            let (report, result) = oneshot::channel();
+            request.send(result).ok().map(|()| report)
+        });
+        self.state.tables.commit(checkpoint, sync || is_restoring || report.is_some())?;
+        if let Some((report, database)) = report.zip(self.state.tables.database.as_mut()) {
+            let _ = report.send(database.rewrite()?);
+        }
         if is_restoring { self.load() } else { Ok(()) }
     }
 
@@ -224,7 +307,20 @@ impl StateMachine for Store {
     type Response = StoreReply;
 
     fn is_administrative(StoreCommand(command): &StoreCommand) -> bool {
-        matches!(command, Command::SetLimits(_))
+        matches!(command, Command::SetLimits(_) | Command::Compact(_) | Command::Advance { .. })
+    }
+
+    fn application_version(&self) -> u32 {
+        APPLICATION_VERSION
+    }
+
+    /// Only the sole voter of a new cluster proposes `Advance`, so that needs no version.
+    fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
+        matches!(command, Command::Compact(_)).into()
+    }
+
+    fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
+        Some(Ok(()))
     }
 
     fn apply(&mut self, batch: Vec<StoreCommand>) -> Vec<StoreReply> {
@@ -292,7 +388,8 @@ impl fmt::Debug for Store {
     }
 }
 
-const PROGRESS_REVISIONS: u64 = 256;
+/// Adds `Command::Compact`.
+pub(crate) const APPLICATION_VERSION: u32 = 1;
 
 #[cfg(test)]
 mod tests {

@@ -253,6 +253,7 @@ impl Op {
 
 /// What a [`Txn`] did.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[non_exhaustive]
 pub struct TxnResult {
     /// Whether all conditions held.
@@ -267,6 +268,7 @@ wire_struct!(TxnResult { succeeded, revision, results });
 
 /// What an [`Op`] did.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[non_exhaustive]
 pub struct OpResult {
     /// What a read found, in key order. Empty for a write.

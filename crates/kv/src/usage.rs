@@ -3,6 +3,11 @@ use crate::wire::wire_struct;
 
 /// The store's capacity. It is replicated: change it with [`Kv::set_limits`](crate::Kv::set_limits).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
 #[non_exhaustive]
 pub struct Limits {
     /// The most bytes of current keys and values, plus 128 for each key and lease. At the limit, only writes that do not
@@ -10,6 +15,7 @@ pub struct Limits {
     pub bytes_max: u64,
     /// The most bytes of history, for watches and scans of earlier revisions. A change counts its key, its old and its
     /// new value, and about 128 more. The oldest revisions are dropped first. Default 64 MiB.
+    /// [`Store::with_history_age`](crate::Store::with_history_age) also drops them by age.
     pub history_bytes_max: u64,
 }
 
@@ -38,6 +44,7 @@ impl Default for Limits {
 
 /// The store's revision and size, from [`Kv::usage`](crate::Kv::usage).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
 #[non_exhaustive]
 pub struct Usage {
     /// The current revision.

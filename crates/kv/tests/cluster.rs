@@ -20,6 +20,7 @@ pub(crate) struct Cluster {
     pub(crate) transports: BTreeMap<u64, Arc<Faulty>>,
     pub(crate) disks: BTreeMap<u64, Memory>,
     pub(crate) feed_bytes_max: usize,
+    pub(crate) store: fn() -> Store,
     /// The first report of a divergence, which a repair would hide from the answers.
     pub(crate) divergence: Arc<OnceLock<Event>>,
     serial: u64,
@@ -34,8 +35,16 @@ impl Cluster {
         let (network, (members, transports, disks, divergence)) =
             (MemoryNetwork::new(1.into()), Default::default());
         network.set_seed(SEED, ["memory:1", "memory:2", "memory:3"]);
-        let mut cluster =
-            Self { network, members, transports, disks, feed_bytes_max, divergence, serial: seed << 16 };
+        let mut cluster = Self {
+            network,
+            members,
+            transports,
+            disks,
+            feed_bytes_max,
+            store: Store::in_memory,
+            divergence,
+            serial: seed << 16,
+        };
         for id in 1..=3 {
             cluster.start(id).await;
         }
@@ -49,13 +58,8 @@ impl Cluster {
         (config.snapshot_on_thread, config.feed_bytes_max) = (false, self.feed_bytes_max);
         let transport = self.join(id);
         let disk = self.disks.entry(id).or_insert(Memory::new(u128::from(self.serial))).clone();
-        let member = Member::start_with(
-            config,
-            disk,
-            transport,
-            Store::in_memory(),
-            ServerConfig::default().with_admin(),
-        );
+        let member =
+            Member::start_with(config, disk, transport, (self.store)(), ServerConfig::default().with_admin());
         self.members.insert(id, member.await.unwrap());
         let (mut events, divergence) = (self.members[&id].events(), self.divergence.clone());
         tokio::spawn(async move {
@@ -89,6 +93,21 @@ impl Cluster {
         let mut faults = Faults::default();
         faults.cut = Cut::Both;
         self.transports[&id].set(faults);
+    }
+
+    pub(crate) fn delay(&self, id: u64, delay: Duration) {
+        let mut faults = Faults::default();
+        faults.delay = delay;
+        self.transports[&id].set(faults);
+    }
+
+    /// All members are down for this long.
+    pub(crate) async fn outage(&mut self, time: Duration) {
+        (1..=3).for_each(|id| self.crash(id));
+        sleep(time).await;
+        for id in 1..=3 {
+            self.start(id).await;
+        }
     }
 
     pub(crate) fn heal(&self) {

@@ -112,3 +112,19 @@ async fn a_lease_takes_no_more_than_it_can_delete() {
     lease.revoke().await.unwrap();
     assert_eq!(kv.usage().await.unwrap().bytes, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_that_has_survived_an_outage_resumes() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    let mut lease = kv.lease(10 * SECOND).await.unwrap();
+    kv.put_with_lease("a", "", lease.id()).await.unwrap();
+    tokio::join!(cluster.outage(12 * SECOND), async {
+        lease.lost().await;
+        lease.resume().await.unwrap();
+    });
+    assert!(timeout(60 * SECOND, lease.lost()).await.is_err());
+    assert!(kv.get("a").await.unwrap().is_some());
+    kv.revoke(lease.id()).await.unwrap();
+    assert_eq!(lease.resume().await, Err(Error::LeaseNotFound(lease.id())));
+}

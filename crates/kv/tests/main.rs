@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
 mod api;
+mod clients;
 mod cluster;
 mod credentials;
 #[cfg(unix)]
@@ -11,10 +12,16 @@ mod disk;
 #[cfg(unix)]
 mod harm;
 mod healing;
+mod history;
 mod leases;
+mod locks;
 mod model;
 #[cfg(unix)]
 mod processes;
+mod restores;
+mod scans;
+#[cfg(unix)]
+mod servers;
 mod sharded;
 mod simulation;
 mod watches;

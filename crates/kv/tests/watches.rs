@@ -51,10 +51,13 @@ async fn a_slow_watch_ends_at_a_compaction_and_a_quiet_one_does_not() {
     let (slow, mut quiet) = (kv.watch("busy").await.unwrap(), kv.watch("quiet").await.unwrap());
     let quiet = tokio::spawn(async move { quiet.next().await });
     for _ in 0..1000 {
-        kv.put("busy", "").await.unwrap();
+        kv.put("busy", [0; 2000]).await.unwrap();
         sleep(SECOND / 200).await;
     }
-    assert!(matches!(slow.collect::<Vec<_>>().await[..], [Err(Error::Compacted { requested: 2, .. })]));
+    let mut seen = slow.collect::<Vec<_>>().await;
+    let next = seen.len() as u64 + 1;
+    assert!(matches!(seen.pop(), Some(Err(Error::Compacted { requested, .. })) if requested == next));
+    assert!(seen.into_iter().map(|changes| changes.unwrap()[0].revision).eq(2..next));
     // No member keeps its feed, so the quiet watch needs the history.
     sleep(3 * SECOND).await;
     cluster.freeze(100);
@@ -131,4 +134,66 @@ async fn a_member_that_is_cut_off_tells_its_watches() {
     let mut watch = cluster.members[&1].watch("a").await.unwrap();
     cluster.freeze(1);
     assert!(watch.next().await.unwrap_err().to_string().contains("no leader"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_watch_that_is_not_awaited_outlasts_the_history() {
+    on_both(async |kv| {
+        kv.set_limits(Limits::default().with_history_bytes_max(1 << 20)).await.unwrap();
+        let mut quiet = kv.watch("quiet").await.unwrap();
+        for _ in 0..2 {
+            for _ in 0..20 {
+                kv.put("busy", vec![0; 400_000]).await.unwrap();
+                sleep(SECOND / 4).await;
+            }
+            let revision = kv.put("quiet", "").await.unwrap();
+            assert_eq!(quiet.next().await.unwrap()[0].revision, revision);
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reports_its_progress_and_catches_up_on_request() {
+    on_both(async |kv| {
+        let mut watch = kv.watch("a").await.unwrap();
+        for key in ["b", "a", "b"] {
+            kv.put(key, "").await.unwrap();
+        }
+        sleep(3 * SECOND).await;
+        assert!(watch.progress() < 3, "it does not pass a change that has not been yielded");
+        watch.next().await.unwrap();
+        assert_eq!(watch.progress(), 4);
+        for key in ["a", "b"] {
+            kv.put(key, "").await.unwrap();
+        }
+        let caught_up = async { (watch.next_until(6).await, watch.next_until(6).await) };
+        let (changes, end) = timeout(SECOND / 10, caught_up).await.unwrap();
+        assert_eq!((changes.unwrap().unwrap()[0].revision, end), (5, Ok(None)));
+        assert!(matches!(
+            watch.next_until(7).await,
+            Err(Error::FutureRevision { requested: 7, current: 6, .. })
+        ));
+        kv.put("a", "").await.unwrap();
+        assert_eq!(watch.next().await.unwrap()[0].revision, 7);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_has_previous_entries_on_request() {
+    on_both(async |kv| {
+        kv.put("a", "1").await.unwrap();
+        let (mut plain, live) = (kv.watch("a").await.unwrap(), kv.watch("a").await.unwrap().with_previous());
+        kv.put("a", "2").await.unwrap();
+        kv.delete("a").await.unwrap();
+        kv.put("a", "3").await.unwrap();
+        assert_eq!(plain.next().await.unwrap()[0].previous, None);
+        for watch in [live, kv.watch_from("a", 3).with_previous()] {
+            let previous =
+                watch.take(3).map(|changes| changes.unwrap().remove(0).previous.map(|it| it.value));
+            assert_eq!(previous.collect::<Vec<_>>().await, [Some("1".into()), Some("2".into()), None]);
+        }
+    })
+    .await;
 }

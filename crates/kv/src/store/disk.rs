@@ -23,7 +23,8 @@ use self::format_1::Format1;
 use self::layout::Redb;
 use self::overlay::Overlay;
 use super::damage::Damage;
-use super::tables::{BUFFER_BYTES, Buffer, Database, Layer, Rows, View};
+use super::rows::END;
+use super::tables::{BUFFER_BYTES, Buffer, Database, Layer, Rows, View, WRONG_DIGEST};
 
 /// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
 ///
@@ -171,6 +172,18 @@ impl Database for Disk {
         let digest = new.fill(rows)?;
         self.restored = Some(new);
         Ok(digest)
+    }
+
+    fn rewrite(&mut self) -> io::Result<io::Result<()>> {
+        let (digest, checkpoint) = self.current()?.head()?;
+        let copy = self.create().and_then(|new| match new.fill(self.view.range(&[], END)?)? {
+            copied if copied == digest => Ok(new),
+            _ => Err(self.damage.report(WRONG_DIGEST)),
+        });
+        match copy {
+            Ok(new) => self.install(new, digest, checkpoint.as_deref()).map(Ok),
+            Err(error) => Ok(self.files.remove_partial().and(Err(error))),
+        }
     }
 
     fn diverged_backup_path(&self, index: u64) -> io::Result<PathBuf> {

@@ -20,9 +20,7 @@ impl State {
         }
         Size::Leases.check(self.usage.leases + 1)?;
         // A restore from a backup takes the counter back. The wall clock carries it past the forgotten leases.
-        let micros =
-            context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
-        let (id, deadline) = (micros.max(self.last_lease + 1), self.now + ttl);
+        let (id, deadline) = (unix_micros(context).max(self.last_lease + 1), self.now + ttl);
         self.atomically(|state| {
             state.set_lease(id.into(), Some(&LeaseRecord { ttl, deadline, bytes: 0 }))?;
             (state.usage.leases, state.usage.bytes) =
@@ -116,6 +114,10 @@ impl State {
     fn set_lease(&mut self, id: LeaseId, lease: Option<&LeaseRecord>) -> std::io::Result<()> {
         self.tables.set(numbered_row(LEASES, id, &[]), lease.map(wire::encode))
     }
+}
+
+pub(super) fn unix_micros(context: &ApplyContext) -> u64 {
+    context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64
 }
 
 const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(365 * 24 * 3600);

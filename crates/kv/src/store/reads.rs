@@ -7,32 +7,52 @@ use super::rows::{self, HISTORY, Record, numbered_row};
 use super::state::State;
 use super::tables::View;
 use crate::error::Refusal;
-use crate::message::{Query, Reply};
-use crate::{Keys, Revision};
+use crate::message::{HistoryPage, Query, Reply, ScanPage};
+use crate::{Change, Keys, Revision, Usage};
 
 impl State {
     pub(super) fn answer(&self, query: Query) -> Result<Reply, Refusal> {
         match query {
             Query::Get(key) => Ok(Reply::Entry(self.entry(&key)?)),
             Query::Range { keys, revision, limit } => {
-                self.range(&keys, revision.unwrap_or(self.usage.revision), limit)
+                let ScanPage { current, entries, next } = self.scan(&keys, revision, limit, true)?;
+                Ok(Reply::Range { revision: revision.unwrap_or(current), entries, next })
             }
-            Query::History { keys, from } => self.history(&keys, from),
-            Query::Usage => Ok(Reply::Usage(self.usage)),
+            Query::Scan { keys, revision, limit, has_values } => {
+                self.scan(&keys, revision, limit, has_values).map(Reply::Scan)
+            }
+            Query::History { keys, from } => {
+                let HistoryPage { current, changes, next } = self.history(&keys, from, false)?;
+                Ok(Reply::History { revision: current, changes, next })
+            }
+            Query::Replacements { keys, from } => self.history(&keys, from, true).map(Reply::Replacements),
+            Query::Usage => Ok(Reply::Usage(self.visible_usage())),
         }
     }
 
-    fn range(&self, keys: &Keys, revision: Revision, limit: u64) -> Result<Reply, Refusal> {
+    pub(super) fn visible_usage(&self) -> Usage {
+        Usage { oldest_revision: self.usage.oldest_revision.max(self.advanced.1), ..self.usage }
+    }
+
+    fn scan(
+        &self,
+        keys: &Keys,
+        revision: Option<Revision>,
+        limit: u64,
+        has_values: bool,
+    ) -> Result<ScanPage, Refusal> {
+        let current = self.usage.revision;
+        let revision = revision.unwrap_or(current);
         self.check_retained(revision)?;
-        if revision > self.usage.revision {
-            return Err(Refusal::FutureRevision { requested: revision, current: self.usage.revision });
+        if revision > current {
+            return Err(Refusal::FutureRevision { requested: revision, current });
         }
         let ((start, end), mut page, mut entries) = (rows::bounds(keys), Page::default(), Vec::new());
         for row in self.tables.range(&start, &end)? {
             let (row, value) = row?;
             let key = row.slice(1..);
             if page.is_full() || entries.len() as u64 >= limit.max(1) {
-                return Ok(Reply::Range { revision, entries, next: Some(key) });
+                return Ok(ScanPage { current, entries, next: Some(key) });
             }
             let mut record = rows::decode::<Record>(value)?;
             // Each change holds the record that it replaced.
@@ -40,29 +60,41 @@ impl State {
                 record = history::replaced(&self.tables, record.mod_revision, &key)?;
                 page.count(0);
             }
+            if !has_values {
+                page.rows += std::mem::take(&mut record.value).len() / 1024;
+            }
             page.count(record.cost(&key));
             entries.extend(record.entry(key));
         }
-        Ok(Reply::Range { revision, entries, next: None })
+        Ok(ScanPage { current, entries, next: None })
     }
 
-    fn history(&self, keys: &Keys, (from, key): (Revision, Bytes)) -> Result<Reply, Refusal> {
+    fn history(
+        &self,
+        keys: &Keys,
+        (from, key): (Revision, Bytes),
+        has_previous: bool,
+    ) -> Result<HistoryPage, Refusal> {
         self.check_retained(from)?;
         let (mut next, mut page, mut found) = (None, Page::default(), Vec::new());
         for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
             let (row, value) = row?;
             let mut change = HistoryRow::decode(&row, value)?;
-            if page.is_full() {
+            // With both of its values, one change may need a page of its own.
+            let is_large = has_previous && change.record.full_bytes > BYTES_MAX && keys.contains(&change.key);
+            if page.is_full() || (is_large && !found.is_empty()) {
                 next = Some((change.revision, change.key));
                 break;
             }
             if keys.contains(&change.key) {
-                page.count(rows::cost(&change.key, &[]) + change.record.put_bytes.unwrap_or(0));
+                let bytes =
+                    if has_previous { Some(change.record.full_bytes) } else { change.record.put_bytes };
+                page.count(rows::cost(&change.key, &[]) + bytes.unwrap_or(0));
                 // A record from before this page is not needed, and may be large. The key shares its buffer.
                 change
                     .record
                     .previous
-                    .take_if(|previous| (previous.mod_revision, &change.key) < (from, &key));
+                    .take_if(|previous| !has_previous && (previous.mod_revision, &change.key) < (from, &key));
                 change.key = Bytes::copy_from_slice(&change.key);
                 found.push(change);
             } else {
@@ -71,12 +103,15 @@ impl State {
             }
         }
         let records = history::written(&self.tables, &found)?;
-        let changes = records.into_iter().zip(found).map(|(record, row)| record.change(row.key)).collect();
-        Ok(Reply::History { revision: self.usage.revision, changes, next })
+        let changes = records.into_iter().zip(found).map(|(record, row)| Change {
+            previous: row.record.previous.filter(|_| has_previous).and_then(|it| it.entry(row.key.clone())),
+            ..record.change(row.key)
+        });
+        Ok(HistoryPage { current: self.usage.revision, changes: changes.collect(), next })
     }
 
     fn check_retained(&self, requested: Revision) -> Result<(), Refusal> {
-        let oldest = self.usage.oldest_revision;
+        let oldest = self.visible_usage().oldest_revision;
         if requested < oldest { Err(Refusal::Compacted { requested, oldest }) } else { Ok(()) }
     }
 }
@@ -95,6 +130,8 @@ impl Page {
 
     /// With one more entry of any size, it fits the smallest message limit of a transport.
     fn is_full(&self) -> bool {
-        self.rows >= 4096 || self.bytes >= 256 << 10
+        self.rows >= 4096 || self.bytes >= BYTES_MAX
     }
 }
+
+const BYTES_MAX: u64 = 256 << 10;

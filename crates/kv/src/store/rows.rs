@@ -20,6 +20,8 @@ pub(super) const KEYS: u8 = b'k';
 pub(super) const LEASES: u8 = b'l';
 /// The store's counters and limits.
 pub(super) const META: &[u8] = b"m";
+/// The last restore or recovery after which the revision was moved forward, and that revision.
+pub(super) const ADVANCED: &[u8] = b"r";
 /// Above the key of any row.
 pub(super) const END: &[u8] = &[u8::MAX];
 
@@ -49,7 +51,7 @@ impl Record {
     }
 
     pub(super) fn change(self, key: Bytes) -> Change {
-        Change { key: key.clone(), revision: self.mod_revision, entry: self.entry(key) }
+        Change { key: key.clone(), revision: self.mod_revision, entry: self.entry(key), previous: None }
     }
 
     /// What it counts against the limits.

@@ -7,17 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::history::HistoryRecord;
-use super::rows::{self, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row};
+use super::rows::{self, ADVANCED, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row};
 use super::tables::{Tables, View};
 use crate::error::{Refusal, Size};
 use crate::txn::{Kind, OpResult, TxnResult};
 use crate::wire::{self, Wire};
-use crate::{Change, Entry, Keys, LeaseId, Limits, Txn, Usage};
+use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 pub(super) struct State {
     pub(super) tables: Tables,
     pub(super) usage: Usage,
     pub(super) last_lease: u64,
+    /// The row [`ADVANCED`]. The history before that revision is hidden, because it lacks the writes that were lost.
+    pub(super) advanced: (u64, Revision),
     /// The replicated monotonic clock at the last command.
     pub(super) now: Duration,
     /// An index of the leases, which is rebuilt at a start.
@@ -35,6 +37,7 @@ impl State {
             tables,
             usage,
             last_lease: 0,
+            advanced: (0, 0),
             now: Duration::ZERO,
             deadlines: BTreeSet::new(),
             changes: Vec::new(),
@@ -47,6 +50,7 @@ impl State {
         if let Some(meta) = self.get(META)? {
             (self.usage, (self.last_lease, self.now)) = meta;
         }
+        self.advanced = self.get(ADVANCED)?.unwrap_or_default();
         for row in self.tables.range(&[LEASES], &[LEASES + 1])? {
             let (key, value) = row?;
             self.deadlines
@@ -164,14 +168,43 @@ impl State {
     /// Drops the oldest revisions once the history exceeds its limit. It drops a little more, so that most writes drop
     /// none, but not much more than `added`, so that lowering the limit stalls nothing.
     fn compact(&mut self, added: u64) -> io::Result<()> {
-        let Usage { revision, oldest_revision, history_bytes, limits, .. } = self.usage;
+        let Usage { revision, history_bytes, limits, .. } = self.usage;
         let max = limits.history_bytes_max;
         if history_bytes <= max {
             return Ok(());
         }
-        let wanted = (history_bytes - max + max / 64).min(added + COMPACTED_BYTES);
-        let (start, end) =
-            (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, revision, &[]));
+        self.drop_history(revision, (history_bytes - max + max / 64).min(added + COMPACTED_BYTES)).map(drop)
+    }
+
+    /// Takes one step towards a history that is within its limit and starts at `before`.
+    pub(super) fn compact_before(&mut self, before: Revision) -> io::Result<()> {
+        let before = before.min(self.usage.revision);
+        self.compact(STEP_BYTES)?;
+        if self.drop_history(before, STEP_BYTES)? < STEP_BYTES {
+            self.usage.oldest_revision = self.usage.oldest_revision.max(before);
+        }
+        self.tables.keep();
+        Ok(())
+    }
+
+    /// Sets the revision to the wall clock in microseconds, which grows faster than a store can write. So it also passes the
+    /// revisions that followed an earlier restore of the same backup.
+    pub(super) fn advance_revision(&mut self, recovery: u64, micros: u64) -> io::Result<()> {
+        if self.advanced.0 == recovery {
+            return Ok(());
+        }
+        let revision = &mut self.usage.revision;
+        *revision = if micros > *revision { micros } else { *revision + JUMP_WITHOUT_CLOCK };
+        self.advanced = (recovery, *revision);
+        self.tables
+            .set(Bytes::from_static(ADVANCED), Some(wire::encode(&self.advanced)))
+            .map(|()| self.tables.keep())
+    }
+
+    /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it has freed.
+    fn drop_history(&mut self, before: Revision, wanted: u64) -> io::Result<u64> {
+        let Usage { oldest_revision, history_bytes, .. } = self.usage;
+        let (start, end) = (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, before, &[]));
         let (mut dropped, mut freed, mut oldest) = (Vec::new(), 0, oldest_revision);
         for row in self.tables.range(&start, &end)? {
             let (row, value) = row?;
@@ -190,8 +223,10 @@ impl State {
         }
         dropped.into_iter().for_each(|(row, old)| self.tables.replace(row, Some(&old), None));
         (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);
-        Ok(())
+        Ok(freed)
     }
 }
 
 const COMPACTED_BYTES: u64 = 128 << 10;
+const STEP_BYTES: u64 = 1 << 20;
+const JUMP_WITHOUT_CLOCK: u64 = 1_000_000_000;

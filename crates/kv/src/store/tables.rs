@@ -27,6 +27,8 @@ pub(super) trait Database: Send + Sync {
     fn poll(&mut self) -> io::Result<()>;
     /// Replaces all rows, together with the next write, which must sync. Returns their digest.
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
+    /// Copies the rows of the last write, which must have synced, to a new file. After the inner error the old file stays in use.
+    fn rewrite(&mut self) -> io::Result<io::Result<()>>;
     fn diverged_backup_path(&self, index: u64) -> io::Result<std::path::PathBuf>;
     /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;

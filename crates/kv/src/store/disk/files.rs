@@ -34,7 +34,7 @@ impl Files {
 
     /// Removes what a failed open has created.
     pub(super) fn abandon(&self) {
-        let _ = remove(&beside(&self.path, PARTIAL));
+        let _ = self.remove_partial();
         if !self.was_marked {
             let _ = remove(&beside(&self.path, MARKER));
         }
@@ -51,8 +51,11 @@ impl Files {
     }
 
     pub(super) fn create_partial(&self) -> io::Result<Locked> {
-        let partial = beside(&self.path, PARTIAL);
-        remove(&partial).and_then(|()| Locked::exclusive(&partial))
+        self.remove_partial().and_then(|()| Locked::exclusive(&beside(&self.path, PARTIAL)))
+    }
+
+    pub(super) fn remove_partial(&self) -> io::Result<()> {
+        remove(&beside(&self.path, PARTIAL))
     }
 
     pub(super) fn install_partial(&self, is_damaged: bool) -> io::Result<()> {

@@ -1,0 +1,251 @@
+//! The commands for `quorate-kv`.
+
+mod format;
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal, Read, Write};
+use std::time::Duration;
+
+use clap::Subcommand;
+use quorate_kv::error::Size;
+use quorate_kv::{Error, Keys, Kv, Revision, Scan, Store, Watch};
+use quorate_raft::client::Client;
+use serde_json::{Value, json};
+
+use crate::arguments::Arguments;
+use crate::output::{Report, json_line, printable, table};
+use crate::{Failure, connect, execute};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Print a key's value. Unless the output is a terminal, it is exactly the stored bytes
+    Get {
+        #[arg(id = "KEY")]
+        key: OsString,
+    },
+    /// Put a value
+    Put {
+        #[arg(id = "KEY")]
+        key: OsString,
+        /// The value; by default, standard input
+        #[arg(allow_negative_numbers = true)]
+        value: Option<OsString>,
+        /// Delete the key after this time
+        #[arg(long, value_parser = humantime::parse_duration)]
+        ttl: Option<Duration>,
+    },
+    /// Delete a key, or a prefix of any size
+    Delete {
+        #[arg(id = "KEY")]
+        key: OsString,
+        /// Delete all keys that start with KEY, in parts
+        #[arg(long)]
+        prefix: bool,
+        /// Allow an empty prefix, which deletes all keys
+        #[arg(long, requires = "prefix")]
+        all: bool,
+    },
+    /// List the keys and values of a prefix, at one revision
+    Scan {
+        /// By default, all keys
+        prefix: Option<OsString>,
+        /// Leave out the values
+        #[arg(long)]
+        keys_only: bool,
+        /// Print only the number of keys
+        #[arg(long, conflicts_with_all = ["keys_only", "limit"])]
+        count: bool,
+        /// The most keys to list
+        #[arg(long, value_name = "KEYS")]
+        limit: Option<usize>,
+        /// Read an earlier revision
+        #[arg(long)]
+        revision: Option<Revision>,
+    },
+    /// Print the changes of a key or a prefix, until it is interrupted
+    Watch {
+        #[arg(id = "KEY")]
+        key: OsString,
+        /// Watch all keys that start with KEY
+        #[arg(long)]
+        prefix: bool,
+        /// Start at this revision instead of now
+        #[arg(long)]
+        revision: Option<Revision>,
+        /// Also print the value that each change replaced
+        #[arg(long)]
+        previous: bool,
+    },
+    /// Show the store's revision and size
+    Usage,
+    /// Show the store's limits, or change them
+    Limits {
+        /// The most bytes of keys and values
+        #[arg(long, value_name = "BYTES")]
+        bytes_max: Option<u64>,
+        /// The most bytes of history
+        #[arg(long, value_name = "BYTES")]
+        history_bytes_max: Option<u64>,
+    },
+}
+
+impl Command {
+    pub(crate) fn has_effect(&self) -> bool {
+        match self {
+            Self::Limits { bytes_max, history_bytes_max } => bytes_max.or(*history_bytes_max).is_some(),
+            command => matches!(command, Self::Put { .. } | Self::Delete { .. }),
+        }
+    }
+}
+
+pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
+    let mut input = Vec::new();
+    if let Command::Put { value: None, .. } = command {
+        io::stdin().take(Size::Value.max() + 1).read_to_end(&mut input)?;
+    }
+    let work = async {
+        let (servers, config) = connect::connect(arguments)?;
+        let kv = Kv::from(Client::<Store>::with_config(servers, config)?);
+        let report = call(&kv, command, &input, arguments.json).await?;
+        // If this fails, the session expires.
+        let _ = tokio::time::timeout(CLOSE_WAIT, kv.close()).await;
+        Ok(report)
+    };
+    execute(command.has_effect(), work).or_else(|error| {
+        if error.downcast_ref().is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe) {
+            return Ok(printed());
+        }
+        // The exit status follows the outcome of a client's error.
+        Err(if let Some(Error::Client(error)) = error.downcast_ref() { error.clone().into() } else { error })
+    })
+}
+
+async fn call(kv: &Kv, command: &Command, input: &[u8], as_json: bool) -> Result<Report, Failure> {
+    match command {
+        Command::Get { key } => get(kv, key.as_encoded_bytes(), as_json).await,
+        Command::Put { key, value, ttl } => {
+            let (key, value) =
+                (key.as_encoded_bytes(), value.as_ref().map_or(input, |it| it.as_encoded_bytes()));
+            let revision = match ttl {
+                Some(ttl) => kv.put_with_lease(key, value, kv.grant(*ttl).await?).await?,
+                None => kv.put(key, value).await?,
+            };
+            Ok(done(format!("revision {revision}\n"), json!({ "revision": revision })))
+        }
+        Command::Delete { key, prefix, all } => {
+            let deleted = match prefix {
+                true if key.is_empty() && !all => {
+                    return Err("not done: the prefix is empty; add --all to delete all keys".into());
+                }
+                true => kv.delete_in_parts(Keys::prefix(key.as_encoded_bytes())).await?,
+                false => kv.delete(key.as_encoded_bytes()).await?,
+            };
+            Ok(done(format!("deleted {deleted}\n"), json!({ "deleted": deleted })))
+        }
+        Command::Scan { prefix, keys_only, count, limit, revision } => {
+            let scan = kv.scan(Keys::prefix(prefix.clone().unwrap_or_default().as_encoded_bytes()));
+            let mut scan = revision.iter().fold(scan, |scan, revision| scan.at(*revision));
+            if *count {
+                let count = scan.count().await?;
+                return Ok(done(
+                    format!("{count}\n"),
+                    json!({ "count": count, "revision": scan.revision() }),
+                ));
+            }
+            list(scan, !keys_only, limit.unwrap_or(usize::MAX), as_json).await
+        }
+        Command::Watch { key, prefix, revision, previous } => {
+            let keys = if *prefix {
+                Keys::prefix(key.as_encoded_bytes())
+            } else {
+                Keys::one(key.as_encoded_bytes())
+            };
+            let watch = match revision {
+                Some(revision) => kv.watch_from(keys, *revision),
+                None => kv.watch(keys).await?,
+            };
+            follow(if *previous { watch.with_previous() } else { watch }, as_json).await
+        }
+        Command::Usage => {
+            let usage = kv.usage().await?;
+            Ok(numbers([
+                ("revision", usage.revision),
+                ("oldest_revision", usage.oldest_revision),
+                ("keys", usage.keys),
+                ("leases", usage.leases),
+                ("bytes", usage.bytes),
+                ("bytes_max", usage.limits.bytes_max),
+                ("history_bytes", usage.history_bytes),
+                ("history_bytes_max", usage.limits.history_bytes_max),
+            ]))
+        }
+        Command::Limits { bytes_max, history_bytes_max } => {
+            let mut limits = kv.usage().await?.limits;
+            limits.bytes_max = bytes_max.unwrap_or(limits.bytes_max);
+            limits.history_bytes_max = history_bytes_max.unwrap_or(limits.history_bytes_max);
+            if command.has_effect() {
+                kv.set_limits(limits).await?;
+            }
+            Ok(numbers([("bytes_max", limits.bytes_max), ("history_bytes_max", limits.history_bytes_max)]))
+        }
+    }
+}
+
+async fn get(kv: &Kv, key: &[u8], as_json: bool) -> Result<Report, Failure> {
+    let (entry, revision) = kv.get_with_revision(key).await?;
+    let json =
+        json!({ "revision": revision, "entry": entry.as_ref().map(|entry| format::entry(entry, true)) });
+    match entry {
+        _ if as_json => Ok(Report { status: entry.is_none().into(), ..done(String::new(), json) }),
+        None => Err(format!("the key {} does not exist", format::escaped(key)).into()),
+        Some(entry) if io::stdout().is_terminal() => Ok(done(format::escaped(&entry.value) + "\n", json)),
+        Some(entry) => Ok(print(&entry.value).map(|()| printed())?),
+    }
+}
+
+async fn list(scan: Scan, has_values: bool, mut limit: usize, as_json: bool) -> Result<Report, Failure> {
+    let mut scan = if has_values { scan } else { scan.keys_only() }.page_size(limit);
+    while limit > 0 {
+        let Some(mut page) = scan.next_page().await? else { break };
+        page.truncate(limit);
+        limit -= page.len();
+        let lines = page.iter().map(|entry| match as_json {
+            true => json_line(&format::entry(entry, has_values)),
+            false => format::line([&entry.key].into_iter().chain(has_values.then_some(&entry.value))),
+        });
+        print(String::from_iter(lines).as_bytes())?;
+    }
+    Ok(printed())
+}
+
+async fn follow(mut watch: Watch, as_json: bool) -> Result<Report, Failure> {
+    loop {
+        match watch.next().await {
+            Ok(changes) => {
+                print(String::from_iter(changes.iter().map(|it| format::change(it, as_json))).as_bytes())?
+            }
+            Err(error) if error.is_transient() => eprintln!("warning: {}", printable(&error.to_string())),
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+fn numbers<const N: usize>(rows: [(&str, u64); N]) -> Report {
+    let text = table(["NAME", "VALUE"], rows.map(|(name, number)| [name.to_owned(), number.to_string()]));
+    done(text, rows.into_iter().collect())
+}
+
+fn print(bytes: &[u8]) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush())
+}
+
+fn done(text: String, json: Value) -> Report {
+    Report { text, json, status: 0 }
+}
+
+fn printed() -> Report {
+    done(String::new(), Value::Null)
+}
+
+const CLOSE_WAIT: Duration = Duration::from_secs(1);

@@ -1,0 +1,101 @@
+//! Drops old history, reclaims disk space, and moves the revision forward after a restore.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use quorate_raft::Node;
+use quorate_raft::error::{ProposeError, StartError};
+use quorate_raft::status::RoleKind;
+use tokio::time::{Instant, sleep};
+
+use crate::message::{Command, StoreCommand};
+use crate::store::APPLICATION_VERSION;
+use crate::{Revision, Store};
+
+#[derive(Debug)]
+pub(super) struct Maintenance {
+    node: Node<Store>,
+    /// Whether the operator has left it to the members to commit the store's version.
+    may_commit_version: bool,
+}
+
+impl Maintenance {
+    pub(super) fn new(node: Node<Store>, may_commit_version: bool) -> Self {
+        Self { node, may_commit_version }
+    }
+
+    /// Each member notes its revision regularly, so that a new leader knows their ages too.
+    pub(super) async fn expire_history(&self, age: Duration) {
+        let mut marks = VecDeque::new();
+        loop {
+            sleep((age / MARKS).clamp(MARK_INTERVAL_MIN, MARK_INTERVAL_MAX)).await;
+            let Ok(usage) = self.node.local(Store::usage).await else { continue };
+            marks.push_back((Instant::now(), usage.revision));
+            let expired = marks.partition_point(|(at, _)| at.elapsed() >= age);
+            let before = marks.drain(..expired).next_back().map_or(0, |(_, revision)| revision);
+            if before > usage.oldest_revision && self.node.status().role == RoleKind::Leader {
+                if let Err(error) = self.compact(before).await {
+                    tracing::warn!(node = %self.node.id(), %error, "the history is not dropped by age yet");
+                }
+            }
+        }
+    }
+
+    pub(super) async fn reclaim_space(&self) -> io::Result<()> {
+        let usage = self.node.read(Store::usage).await.map_err(io::Error::other)?;
+        if usage.history_bytes > usage.limits.history_bytes_max {
+            self.compact(0).await?;
+        }
+        // The log goes first, which frees space for the copy.
+        self.node.snapshot().await.map_err(io::Error::other)?;
+        let Some(mut started) = self.node.local(Store::request_rewrite).await.map_err(io::Error::other)?
+        else {
+            return Ok(());
+        };
+        // A long rewrite outlasts this proposal.
+        let proposed = self.node.propose(StoreCommand(Command::Tick)).await;
+        match started.try_recv() {
+            Ok(result) => result.await.map_err(|_| io::Error::other("the member's store has failed"))?,
+            Err(_) => Err(proposed
+                .map_or_else(io::Error::other, |_| io::Error::other("another call is reclaiming space"))),
+        }
+    }
+
+    /// Drops the history that precedes `before` or is over its limit, in steps that let other writes pass.
+    async fn compact(&self, before: Revision) -> io::Result<()> {
+        // Only now, so that a cluster that never compacts can still go back to release 0.1.2.
+        if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
+            self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
+        }
+        loop {
+            self.node.propose(StoreCommand(Command::Compact(before))).await.map_err(io::Error::other)?;
+            let usage = self.node.local(Store::usage).await.map_err(io::Error::other)?;
+            let fits = usage.history_bytes <= usage.limits.history_bytes_max
+                || usage.oldest_revision >= usage.revision;
+            if fits && usage.oldest_revision >= before {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// It precedes the first call at each start of a restored member that is still alone, so a crash cannot skip it.
+pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartError> {
+    let Some(recovery) = node.recovery_id().await else { return Ok(()) };
+    let mut progress = (node.status().applied, Instant::now());
+    while let Err(error) = node.propose(StoreCommand(Command::Advance { recovery })).await {
+        if node.status().applied > progress.0 {
+            progress = (node.status().applied, Instant::now());
+        } else if progress.1.elapsed() >= STALL_MAX || error == ProposeError::NotRunning {
+            return Err(StartError::Restore(format!("the revision cannot be moved forward: {error}")));
+        }
+        sleep(MARK_INTERVAL_MIN).await;
+    }
+    Ok(())
+}
+
+const MARKS: u32 = 16;
+const MARK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const MARK_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+const STALL_MAX: Duration = Duration::from_secs(30);

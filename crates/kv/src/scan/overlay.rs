@@ -1,0 +1,86 @@
+//! Lets a scan read a later revision than its own, and puts back the entries that have changed in between.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_raft::client::{ClientError, Consistency};
+
+use crate::kv::unexpected;
+use crate::message::{Query, Reply, ScanPage};
+use crate::{Entry, Error, Keys, Kv, Revision};
+
+#[derive(Clone, Debug)]
+pub(super) struct Overlay {
+    /// The first change that it has not seen.
+    from: (Revision, Bytes),
+    /// What the unread keys that have changed had at the scan's revision.
+    entries: BTreeMap<Bytes, Option<Entry>>,
+    bytes: usize,
+}
+
+impl Overlay {
+    pub(super) fn new(revision: Revision) -> Self {
+        Self { from: (revision + 1, Bytes::new()), entries: BTreeMap::new(), bytes: 0 }
+    }
+
+    /// The revision to read.
+    pub(super) fn base(&self) -> Revision {
+        self.from.0 - 1
+    }
+
+    /// Moves the base up to `target`, while there is room for the changes of the unread `keys`. It is cancel safe.
+    pub(super) async fn follow(
+        &mut self,
+        kv: &Kv,
+        consistency: Consistency,
+        keys: &Keys,
+        target: Revision,
+    ) -> Result<(), Error> {
+        while self.base() < target && self.bytes < BYTES_MAX {
+            let query = Query::Replacements { keys: keys.clone(), from: self.from.clone() };
+            let page = match kv.query(consistency, query).await {
+                Ok(Reply::Replacements(page)) => page,
+                Ok(other) => return Err(unexpected(&other)),
+                // The server runs release 0.1.2, or the transport cannot carry both values of a change.
+                Err(Error::Client(ClientError::Codec(_) | ClientError::TooLarge(_))) => break,
+                Err(error) => return Err(error),
+            };
+            self.from = page.end();
+            for change in page.changes {
+                // Copies, so that the page's buffer is freed.
+                self.entries.entry(Bytes::copy_from_slice(&change.key)).or_insert_with_key(|key| {
+                    self.bytes += cost(key, change.previous.as_ref());
+                    change.previous.map(|it| Entry {
+                        key: key.clone(),
+                        value: Bytes::copy_from_slice(&it.value),
+                        ..it
+                    })
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Turns a page of the base into one of the scan's revision, with at most `limit` entries.
+    pub(super) fn apply(&mut self, page: &mut ScanPage, limit: u64) {
+        let in_page = |key: &Bytes| page.next.as_ref().is_none_or(|next| key < next);
+        let changed = Vec::from_iter(self.entries.iter().take_while(|(key, _)| in_page(key)));
+        if changed.is_empty() {
+            return;
+        }
+        page.entries.retain(|entry| !self.entries.contains_key(&entry.key));
+        page.entries.extend(changed.into_iter().filter_map(|(_, entry)| entry.clone()));
+        page.entries.sort_by(|a, b| a.key.cmp(&b.key));
+        let limit = page.entries.len().min(limit.max(1).try_into().unwrap_or(usize::MAX));
+        page.next = page.entries.drain(limit..).next().map(|entry| entry.key).or(page.next.take());
+        let unread = page.next.as_ref().map(|next| self.entries.split_off(next)).unwrap_or_default();
+        let read = std::mem::replace(&mut self.entries, unread);
+        self.bytes -= read.iter().map(|(key, entry)| cost(key, entry.as_ref())).sum::<usize>();
+    }
+}
+
+fn cost(key: &[u8], entry: Option<&Entry>) -> usize {
+    key.len() + entry.map_or(0, |entry| entry.value.len()) + 128
+}
+
+const BYTES_MAX: usize = 16 << 20;

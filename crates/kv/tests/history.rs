@@ -1,0 +1,48 @@
+//! History by age, and reclaiming disk space.
+
+use quorate_kv::{Error, Handle, Keys, Limits, Store};
+use tokio::time::sleep;
+
+use crate::cluster::{Cluster, SECOND};
+use crate::disk::start;
+
+#[tokio::test(start_paused = true)]
+async fn the_history_is_kept_for_its_age_and_no_longer() {
+    let mut cluster = Cluster::formed().await;
+    cluster.store = || Store::in_memory().with_history_age(60 * SECOND);
+    cluster.outage(SECOND).await;
+    let kv = cluster.client(100);
+    for _ in 0..10 {
+        kv.put("a", vec![0; 300_000]).await.unwrap();
+    }
+    sleep(40 * SECOND).await;
+    kv.put("a", "").await.unwrap();
+    cluster.crash(cluster.leader().unwrap());
+    sleep(15 * SECOND).await;
+    assert_eq!(kv.usage().await.unwrap().oldest_revision, 1);
+    sleep(15 * SECOND).await;
+    assert_eq!(kv.scan(Keys::all()).at(11).count().await, Ok(1), "it was current 30 s ago");
+    assert!(matches!(kv.scan(Keys::all()).at(10).count().await, Err(Error::Compacted { oldest: 11, .. })));
+    sleep(40 * SECOND).await;
+    assert_eq!(kv.usage().await.unwrap().oldest_revision, 12);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reclaiming_space_shrinks_the_file_and_keeps_the_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let length = || directory.path().join("store.redb").metadata().unwrap().len();
+    let member = start(directory.path(), true).await.unwrap();
+    for round in 0..60u8 {
+        member.put([round % 2], vec![round; 400_000]).await.unwrap();
+    }
+    member.node().snapshot().await.unwrap();
+    let (before, expected) = (length(), member.scan(Keys::all()).all().await.unwrap());
+    member.set_limits(Limits::default().with_history_bytes_max(1 << 20)).await.unwrap();
+    member.reclaim_space().await.unwrap();
+    assert!(before > 20 << 20 && length() < 6 << 20, "{before}, then {}", length());
+    member.put([2], "").await.unwrap();
+    member.shutdown().await;
+    let member = start(directory.path(), true).await.unwrap();
+    assert_eq!(member.scan(Keys::range([0], [2])).all().await, Ok(expected));
+    assert_eq!(member.count(Keys::all()).await, Ok(3));
+}

@@ -1,0 +1,44 @@
+//! Revisions and members after a restore.
+
+use std::sync::Arc;
+
+use quorate_kv::raft::storage::Memory;
+use quorate_kv::{Config, Error, Handle, Member, Seed, ServerConfig, Store};
+use quorate_transport::MemoryNetwork;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::{Cluster, SECOND};
+
+async fn start(network: &MemoryNetwork, id: u64, disk: Memory) -> Member {
+    let config = Config::new(id).seed(Seed::new("memory:1, memory:2, memory:3", 3));
+    let (transport, store) =
+        (Arc::new(network.join(id.into())), Store::in_memory().with_monotonic_revisions());
+    Member::start_with(config, disk, transport, store, ServerConfig::default()).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_moves_its_revision_forward_once_and_regains_its_voters() {
+    let old = Cluster::formed().await;
+    old.members[&1].put("a", "").await.unwrap();
+    let backup = old.members[&1].node().backup().await.unwrap();
+    let lost = old.members[&1].lock("lock", 60 * SECOND).await.unwrap();
+
+    let (network, disk) = (MemoryNetwork::new(1.into()), Memory::new(10));
+    backup.restore(disk.clone(), 1).unwrap();
+    let first = start(&network, 1, disk.clone()).await;
+    let token = first.lock("lock", 60 * SECOND).await.unwrap().token();
+    assert!(token > lost.token() + 1_000_000 && first.get("a").await.unwrap().is_some());
+    assert!(matches!(first.watch_from("a", lost.token()).next().await, Err(Error::Compacted { .. })));
+    sleep(SECOND).await;
+    first.shutdown().await;
+    network.crash(1.into());
+
+    let mut members = vec![start(&network, 1, disk).await];
+    for id in 2..=3 {
+        members.push(start(&network, id, Memory::new(u128::from(10 + id))).await);
+    }
+    for member in &members {
+        timeout(20 * SECOND, member.node().wait(|status| status.voter)).await.unwrap().unwrap();
+    }
+    assert_eq!(members[2].put("b", "").await, Ok(token + 2));
+}
