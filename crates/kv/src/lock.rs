@@ -59,13 +59,14 @@ impl Kv {
         ttl: Duration,
     ) -> Result<Lock, Error> {
         let queue = Queue::new(self, name);
-        for _ in 1..CLAIMS_MAX {
+        let mut claims = 1;
+        loop {
             match queue.acquire(value.as_ref(), ttl).await {
-                Err(Error::LeaseNotFound(_)) => {}
+                Err(Error::LeaseNotFound(_)) if claims < CLAIMS_MAX => claims += 1,
+                Err(error) if error.is_transient() => {}
                 result => return result,
             }
         }
-        queue.acquire(value.as_ref(), ttl).await
     }
 
     /// The holder of a lock, or the leader of an election.
@@ -104,7 +105,7 @@ impl Lock {
 
     /// The condition that guards a write to the store.
     pub fn is_held(&self) -> Condition {
-        Condition::create_revision(&self.claim.key, Compare::Equal, self.token)
+        Condition::lease(&self.claim.key, Compare::Equal, Some(self.claim.lease))
     }
 
     /// The lock's lease, for its health and events, or for keys that end with the lock.
@@ -113,7 +114,7 @@ impl Lock {
     }
 
     /// Returns when the lock may pass to another holder, as [`Lease::lost`] does. To take a lock away, revoke its
-    /// [lease](Holder::lease): only [`is_held`](Self::is_held) notices that its key was deleted.
+    /// [lease](Holder::lease): only [`is_held`](Self::is_held) notices that its key was deleted or overwritten.
     pub async fn lost(&self) {
         self.lease.lost().await;
     }

@@ -21,7 +21,7 @@ pub(crate) enum Command {
     SetLimits(Limits),
     /// Advances the clock.
     Tick,
-    /// Drops a part of the history that is before this revision or over its limit. It needs application version 1.
+    /// Drops a part of the history that is before this revision or over its limit.
     Compact(Revision),
     /// Moves the revision past all earlier ones, once for each restore or recovery.
     Advance {
@@ -48,7 +48,7 @@ pub(crate) enum Query {
         from: (Revision, Bytes),
     },
     Usage,
-    /// `Range`, with the store's revision. Release 0.1.2 knows neither this nor the next.
+    /// `Range`, with the store's revision. Release 0.1.2 knows neither this nor the following ones.
     Scan {
         keys: Keys,
         revision: Option<Revision>,
@@ -60,11 +60,19 @@ pub(crate) enum Query {
         keys: Keys,
         from: (Revision, Bytes),
     },
+    /// `Replacements`, with only the changes that replaced what a key had at `revision`, and without their new entries.
+    Originals {
+        keys: Keys,
+        from: (Revision, Bytes),
+        revision: Revision,
+        has_values: bool,
+    },
 }
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
     4 => Scan { keys, revision, limit, has_values }, 5 => Replacements { keys, from },
+    6 => Originals { keys, from, revision, has_values },
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -265,6 +273,10 @@ mod tests {
         );
         frozen(Query::History { keys: keys(), from: (7, key()) }, b"\x01\x02\x01p\x01\x01q\x07\x01k");
         frozen(Query::Usage, b"\x01\x03");
+        frozen(
+            Query::Originals { keys: keys(), from: (7, key()), revision: 6, has_values: false },
+            b"\x01\x06\x01p\x01\x01q\x07\x01k\x06\0",
+        );
 
         let (value, lease) = ("v".into(), Some(5.into()));
         let entry = Entry { key: key(), value, create_revision: 3, mod_revision: 4, version: 2, lease };

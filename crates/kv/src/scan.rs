@@ -1,5 +1,6 @@
 mod overlay;
 
+use futures_util::future::try_join;
 use quorate_raft::client::{ClientError, Consistency};
 use quorate_raft::session::ReadToken;
 
@@ -100,16 +101,17 @@ impl Scan {
                 Consistency::Local if self.log.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
-            let revision = self.overlay.as_ref().map(Overlay::base).or(self.revision);
-            let page =
-                self.kv.scan_page(consistency, keys.clone(), revision, self.page_size, self.has_values).await;
-            let mut page = self.unless_restored(page)?;
-            if let Some(overlay) = &mut self.overlay {
-                if page.next.is_some() {
-                    let followed = overlay.follow(&self.kv, consistency, &keys, page.current).await;
-                    self.unless_restored(followed)?;
-                }
-            }
+            let (revision, has_values) =
+                (self.overlay.as_ref().map(Overlay::base).or(self.revision), self.has_values);
+            let read = self.kv.scan_page(consistency, keys.clone(), revision, self.page_size, has_values);
+            let follow = async {
+                let Some((overlay, target)) = self.overlay.as_mut().zip(self.store_revision) else {
+                    return Ok(());
+                };
+                overlay.follow(&self.kv, consistency, &keys, target, has_values).await
+            };
+            let page = try_join(read, follow).await;
+            let (mut page, ()) = self.unless_restored(page)?;
             let revision = *self.revision.get_or_insert(page.current);
             self.overlay.get_or_insert_with(|| Overlay::new(revision)).apply(&mut page, self.page_size);
             (self.store_revision, self.log) = (Some(page.current), Some(self.kv.client.read_token()));

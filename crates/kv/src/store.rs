@@ -135,7 +135,7 @@ impl Store {
     /// forced recovery. Without it, the revisions of the lost writes are used again.
     ///
     /// The first member of such a cluster moves the revision to the wall clock in microseconds before it serves. Earlier
-    /// revisions then count as compacted.
+    /// revisions then count as compacted. Earlier leases cannot be renewed, and their holders' guards fail.
     #[must_use]
     #[doc(alias("bump revision", "mark compacted"))]
     pub fn with_monotonic_revisions(self) -> Self {
@@ -314,9 +314,8 @@ impl StateMachine for Store {
         APPLICATION_VERSION
     }
 
-    /// Only the sole voter of a new cluster proposes `Advance`, so that needs no version.
     fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
-        matches!(command, Command::Compact(_)).into()
+        matches!(command, Command::Compact(_) | Command::Advance { .. }).into()
     }
 
     fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
@@ -388,7 +387,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Adds `Command::Compact`.
+/// Adds `Command::Compact` and `Command::Advance`.
 pub(crate) const APPLICATION_VERSION: u32 = 1;
 
 #[cfg(test)]

@@ -185,6 +185,11 @@ impl Condition {
         Self { key: copy(key), compare, target: Target::Lease(lease) }
     }
 
+    /// Whether it is the kind by which the holder of a leased key proves that it still is.
+    pub(crate) fn is_holders_guard(&self) -> bool {
+        self.compare == Compare::Equal && matches!(self.target, Target::CreateRevision(_) | Target::Lease(_))
+    }
+
     pub(crate) fn holds(&self, entry: Option<&Entry>) -> bool {
         let number = |field: fn(&Entry) -> u64| entry.map_or(0, field);
         let order = match (&self.target, entry) {

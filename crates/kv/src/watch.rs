@@ -3,12 +3,15 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use futures_util::future::BoxFuture;
+use quorate_raft::client::{ClientError, Consistency};
 use quorate_raft::feed::{FeedError, Subscription};
 use quorate_raft::session::ReadToken;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use crate::kv::unexpected;
 use crate::message::{Event, HistoryPage, Query, Reply, StoreEvent};
@@ -29,35 +32,62 @@ pub struct Watch {
     received: VecDeque<Change>,
     feed: Option<Subscription<StoreEvent>>,
     /// While it is set, the history is read in place of the feed.
-    reading: Option<HistoryRead>,
+    reading: Option<JoinSet<Result<Fetched, Error>>>,
+    /// Whether that read only hurries the watch, because the feed has the same changes.
+    is_probing: bool,
     /// Names the cluster whose revisions these are.
     log: ReadToken,
     ended: Option<Error>,
 }
 
-type HistoryRead = BoxFuture<'static, Result<(Reply, Subscription<StoreEvent>), Error>>;
+struct Fetched {
+    page: HistoryPage,
+    log: ReadToken,
+    feed: Option<Subscription<StoreEvent>>,
+}
 
 impl Watch {
     pub(crate) async fn from_now(kv: Kv, keys: Keys) -> Result<Self, Error> {
         let (reply, feed) = kv.query_and_subscribe(Query::Usage).await?;
         let Reply::Usage(usage) = reply else { return Err(unexpected(&reply)) };
-        let log = kv.client.read_token();
-        let mut watch = Self::from_revision(kv, keys, usage.revision + 1, log);
-        watch.follow(feed);
-        Ok(watch)
+        let (log, feed) = (kv.client.read_token(), Some(started(feed, keys.clone())));
+        Ok(Self { feed, ..Self::new(kv, keys, usage.revision + 1, log) })
     }
 
     pub(crate) fn from_revision(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
+        let mut watch = Self::new(kv, keys, revision, log);
+        if tokio::runtime::Handle::try_current().is_ok() {
+            watch.read_history();
+        }
+        watch
+    }
+
+    fn new(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
         let (from, received) = ((revision.max(1), Bytes::new()), VecDeque::new());
-        Self { kv, keys, has_previous: false, from, received, feed: None, reading: None, log, ended: None }
+        Self {
+            kv,
+            keys,
+            has_previous: false,
+            from,
+            received,
+            feed: None,
+            reading: None,
+            is_probing: false,
+            log,
+            ended: None,
+        }
     }
 
     /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
     ///
-    /// The changes then come from the history, which costs a read for each batch of them. Servers of release 0.1.2 refuse it.
+    /// The changes then come from the history, which must still have them. That costs a read for each batch. Servers of release 0.1.2 refuse it.
     #[doc(alias = "prev_kv")]
-    pub fn with_previous(self) -> Self {
-        Self { has_previous: true, ..self }
+    pub fn with_previous(mut self) -> Self {
+        self.has_previous = true;
+        if self.reading.is_some() {
+            self.read_history();
+        }
+        self
     }
 
     /// The revision up to which all changes have been yielded. To continue in another process, watch from the next one.
@@ -99,22 +129,38 @@ impl Watch {
     /// As for [`next`](Self::next), or [`Error::FutureRevision`], which does not end the watch.
     #[doc(alias("request progress", "catch up"))]
     pub async fn next_until(&mut self, revision: Revision) -> Result<Option<Vec<Change>>, Error> {
-        let mut has_asked = false;
+        let mut probes = 0;
         while self.progress() < revision {
             if let Some(next) = self.pop() {
                 return next.map(Some);
             }
-            if self.reading.is_none() {
-                if has_asked {
-                    return Err(Error::FutureRevision { requested: revision, current: self.progress() });
+            // The feed may have what the history has lost, so it goes first.
+            let is_idle = self.reading.is_none() && self.feed.is_some();
+            let step = poll_fn(|cx| self.poll_step(cx));
+            match if is_idle { timeout(PROBE_PAUSE * probes.min(1), step).await } else { Ok(step.await) } {
+                Ok(step) => step?,
+                Err(_) if self.progress() >= revision => break,
+                Err(_) => {
+                    if probes > 0 {
+                        self.check_reachable(revision, probes).await?;
+                    }
+                    self.skip_quiet_revisions();
+                    self.read_history();
+                    (self.is_probing, probes) = (true, probes + 1);
                 }
-                has_asked = true;
-                self.skip_quiet_revisions();
-                self.read_history();
             }
-            poll_fn(|cx| self.poll_step(cx)).await?;
         }
         Ok(None)
+    }
+
+    /// Tells why probes of the history have not reached `revision`.
+    async fn check_reachable(&mut self, revision: Revision, probes: u32) -> Result<(), Error> {
+        let usage = self.kv.with_consistency(Consistency::Linearizable).usage().await?;
+        if revision > usage.revision {
+            return Err(Error::FutureRevision { requested: revision, current: usage.revision });
+        }
+        let stalled = || ClientError::Unavailable("the watch's server reports no progress".to_owned()).into();
+        if probes < PROBES_MAX { Ok(()) } else { Err(stalled()) }
     }
 
     fn poll_changes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Change>, Error>> {
@@ -138,21 +184,24 @@ impl Watch {
 
     /// Receives a page of the history, or a command's events.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let result = match (&mut self.reading, &mut self.feed) {
-            (Some(reading), _) => {
-                let page = ready!(reading.as_mut().poll(cx));
-                page.and_then(|(reply, feed)| self.receive_page(reply, feed))
-                    .inspect_err(|_| self.read_history())
-            }
-            (None, Some(feed)) => {
-                let batch = ready!(feed.poll_next(cx));
-                self.receive_events(batch.map(|batch| batch.events))
-            }
-            (None, None) => {
-                self.read_history();
-                Ok(())
-            }
-        };
+        let result =
+            match (&mut self.reading, &mut self.feed) {
+                (Some(reading), _) => {
+                    // The task fails only if its runtime has shut down.
+                    let fetched = ready!(reading.poll_join_next(cx)).and_then(Result::ok);
+                    self.receive_page(fetched.unwrap_or_else(|| {
+                        Err(ClientError::Unavailable("the read was cancelled".into()).into())
+                    }))
+                }
+                (None, Some(feed)) => {
+                    let batch = ready!(feed.poll_next(cx));
+                    self.receive_events(batch.map(|batch| batch.events))
+                }
+                (None, None) => {
+                    self.read_history();
+                    Ok(())
+                }
+            };
         if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
             (self.ended, self.feed, self.reading) = (Some(error.clone()), None, None);
         }
@@ -193,24 +242,23 @@ impl Watch {
         Ok(())
     }
 
-    /// After the last page, the feed continues exactly where that ends.
-    fn receive_page(&mut self, reply: Reply, feed: Subscription<StoreEvent>) -> Result<(), Error> {
-        let log = self.kv.client.read_token();
+    fn receive_page(&mut self, fetched: Result<Fetched, Error>) -> Result<(), Error> {
+        let Fetched { page, log, feed } = match fetched {
+            Err(Error::Compacted { .. }) if self.is_probing => {
+                self.received.retain(|change| change.revision < self.from.0);
+                (self.from.1, self.reading, self.is_probing) = (Bytes::new(), None, false);
+                return Ok(());
+            }
+            fetched => fetched.inspect_err(|_| self.read_history())?,
+        };
         if std::mem::replace(&mut self.log, log).partial_cmp(&log).is_none() {
             return Err(Error::Restored);
         }
-        let page = match reply {
-            Reply::History { revision, changes, next } => HistoryPage { current: revision, changes, next },
-            Reply::Replacements(page) => page,
-            other => return Err(unexpected(&other)),
-        };
         self.from = page.end().max(self.from.clone());
         self.received.extend(page.changes);
-        self.reading = None;
         match page.next {
             Some(_) => self.read_history(),
-            None if self.feed.is_none() => self.follow(feed),
-            None => {}
+            None => (self.reading, self.is_probing, self.feed) = (None, false, feed.or(self.feed.take())),
         }
         Ok(())
     }
@@ -220,19 +268,35 @@ impl Watch {
         self.from.0 = self.from.0.max(self.progress() + 1);
     }
 
+    /// The read runs on a task, so that a watch that is not awaited still reaches the feed.
     fn read_history(&mut self) {
         let (kv, keys, from) = (self.kv.clone(), self.keys.clone(), self.from.clone());
+        let followed = self.feed.is_none().then(|| keys.clone());
         let query = if self.has_previous {
             Query::Replacements { keys, from }
         } else {
             Query::History { keys, from }
         };
-        self.reading = Some(Box::pin(async move { kv.query_and_subscribe(query).await }));
+        self.reading.insert(JoinSet::new()).spawn(async move {
+            let (reply, feed) = kv.query_and_subscribe(query).await?;
+            let page = match reply {
+                Reply::History { revision, changes, next } => {
+                    HistoryPage { current: revision, changes, next }
+                }
+                Reply::Replacements(page) => page,
+                other => return Err(unexpected(&other)),
+            };
+            // After the last page, the feed continues exactly where that ends.
+            let feed = followed.filter(|_| page.next.is_none()).map(|keys| started(feed, keys));
+            Ok(Fetched { page, log: kv.client.read_token(), feed })
+        });
     }
+}
 
-    fn follow(&mut self, feed: Subscription<StoreEvent>) {
-        self.feed.insert(feed.with_keys(self.keys.clone())).start();
-    }
+fn started(feed: Subscription<StoreEvent>, keys: Keys) -> Subscription<StoreEvent> {
+    let mut feed = feed.with_keys(keys);
+    feed.start();
+    feed
 }
 
 impl Stream for Watch {
@@ -248,3 +312,6 @@ impl fmt::Debug for Watch {
         f.debug_struct("Watch").field("ended", &self.ended).finish_non_exhaustive()
     }
 }
+
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+const PROBES_MAX: u32 = 100;

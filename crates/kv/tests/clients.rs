@@ -105,11 +105,27 @@ async fn many_watches_are_served_at_once_by_followers() {
 async fn the_replies_to_clients_that_have_exited_are_bounded() {
     let mut cluster = Cluster::formed().await;
     cluster.members[&1].put("a", vec![0; 500_000]).await.unwrap();
-    for id in 100..140 {
+    for id in 100..150 {
         let kv = cluster.client(id);
         kv.txn(Txn::new().then(Op::get(Keys::all()))).await.unwrap();
         cluster.network.crash(id.into());
     }
     let bytes = cluster.members[&1].node().backup().await.unwrap().to_bytes().len();
-    assert!((8 << 20..10 << 20).contains(&bytes), "{bytes}");
+    assert!((16 << 20..18 << 20).contains(&bytes), "{bytes}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_watch_does_not_delay_a_quiet_one() {
+    let mut cluster = Cluster::with(0, 16 << 20).await;
+    let kv = cluster.client(100);
+    let (busy, mut quiet) = (kv.watch("busy").await.unwrap(), kv.watch("quiet").await.unwrap());
+    let busy = tokio::spawn(busy.take(40).count());
+    cluster.delay(100, SECOND / 10);
+    for _ in 0..40 {
+        cluster.members[&1].put("busy", vec![0; 200_000]).await.unwrap();
+    }
+    cluster.members[&1].put("quiet", "").await.unwrap();
+    timeout(SECOND, quiet.next()).await.unwrap().unwrap();
+    assert!(!busy.is_finished());
+    assert_eq!(busy.await.unwrap(), 40);
 }

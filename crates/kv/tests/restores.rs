@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Handle, Member, Seed, ServerConfig, Store};
+use quorate_kv::txn::Compare;
+use quorate_kv::{Condition, Config, Error, Handle, Keys, Limits, Member, Seed, ServerConfig, Store, Txn};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
@@ -41,4 +42,23 @@ async fn a_restored_cluster_moves_its_revision_forward_once_and_regains_its_vote
         timeout(20 * SECOND, member.node().wait(|status| status.voter)).await.unwrap().unwrap();
     }
     assert_eq!(members[2].put("b", "").await, Ok(token + 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_in_the_backup_fails_its_guard_and_its_renewal() {
+    let old = Cluster::formed().await;
+    let lock = old.members[&1].lock("lock", 60 * SECOND).await.unwrap();
+    let (backup, disk) = (old.members[&1].node().backup().await.unwrap(), Memory::new(10));
+    backup.restore(disk.clone(), 1).unwrap();
+    let kv = start(&MemoryNetwork::new(1.into()), 1, disk).await;
+    let key = kv.scan(Keys::all()).all().await.unwrap().remove(0).key;
+    for guard in [lock.is_held(), Condition::create_revision(key, Compare::Equal, lock.token())] {
+        assert!(!kv.txn(Txn::new().when(guard)).await.unwrap().succeeded);
+    }
+    assert_eq!(kv.renew(lock.lease().id()).await, Err(Error::LeaseNotFound(lock.lease().id())));
+    assert!(kv.try_lock("lock", SECOND).await.unwrap().is_none(), "the lock is not freed early");
+    assert!(timeout(61 * SECOND, kv.lock("lock", SECOND)).await.unwrap().unwrap().token() > lock.token());
+
+    kv.set_limits(Limits::default().with_history_bytes_max(0)).await.unwrap();
+    kv.reclaim_space().await.unwrap();
 }

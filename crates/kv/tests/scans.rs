@@ -26,6 +26,10 @@ async fn a_scan_shows_its_revision_after_the_history_has_lost_it() {
             }
             kv.put([rng.index(120) as u8], "new").await.unwrap();
             kv.delete([rng.index(120) as u8]).await.unwrap();
+            // In the last round, the store soon has none of the unread keys.
+            if seed == 2 {
+                kv.delete(Keys::starting_at([120 - found.len().min(60) as u8 * 2])).await.unwrap();
+            }
             found.extend(page);
         }
         assert_eq!(found, expected);

@@ -197,3 +197,18 @@ async fn a_watch_has_previous_entries_on_request() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_catches_up_from_the_feed_if_the_history_is_gone() {
+    on_both(async |kv| {
+        kv.set_limits(Limits::default().with_history_bytes_max(1000)).await.unwrap();
+        let mut watch = kv.watch_from("a", 2);
+        sleep(SECOND).await;
+        for key in ["a"].into_iter().chain(["b"; 20]) {
+            kv.put(key, "").await.unwrap();
+        }
+        assert_eq!(watch.next_until(22).await.unwrap().unwrap()[0].revision, 2);
+        assert_eq!(watch.next_until(22).await, Ok(None));
+    })
+    .await;
+}

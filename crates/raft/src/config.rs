@@ -229,7 +229,7 @@ pub struct Config {
     /// `client::Client`. Each keeps its last response on all nodes. Default 16,384.
     pub sessions_max: usize,
     /// How many bytes of responses above 512 bytes the sessions of `client::Client`s keep. The oldest are dropped first,
-    /// and a retry of such a command fails with `ResponseLost`. Default 8 MiB.
+    /// and a retry of such a command fails with `ResponseLost`. Default 16 MiB.
     pub session_bytes_max: usize,
     /// How many bytes of the change feed's latest events this node keeps for subscribers. Each event counts 128 bytes
     /// more than its size. Default 16 MiB.
@@ -293,7 +293,7 @@ impl Config {
             sleep_after: None,
             session_timeout: Duration::from_secs(300),
             sessions_max: 16_384,
-            session_bytes_max: 8 << 20,
+            session_bytes_max: 16 << 20,
             feed_bytes_max: 16 << 20,
         }
     }

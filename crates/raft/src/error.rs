@@ -90,9 +90,11 @@ pub enum ProposeError {
         /// The number of the session's latest command.
         latest: u64,
     },
-    /// Done: the command was applied earlier, but its response failed to encode or decode.
+    /// Done: the command was applied earlier, but its response failed to encode or decode, or was dropped for
+    /// [`session_bytes_max`](crate::Config::session_bytes_max).
     #[error(
-        "the command took effect, but its response was not kept; check the state machine's response codec"
+        "the command took effect, but its response was not kept; check the state machine's response codec, and \
+         session_bytes_max"
     )]
     ResponseLost,
     /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.

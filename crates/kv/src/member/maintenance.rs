@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use quorate_raft::Node;
-use quorate_raft::error::{ProposeError, StartError};
+use quorate_raft::error::StartError;
 use quorate_raft::status::RoleKind;
+use quorate_raft::{Handle, Node};
 use tokio::time::{Instant, sleep};
 
 use crate::message::{Command, StoreCommand};
@@ -68,14 +68,17 @@ impl Maintenance {
         if self.may_commit_version && self.node.status().application_version < APPLICATION_VERSION {
             self.node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
         }
+        let mut bytes = u64::MAX;
         loop {
             self.node.propose(StoreCommand(Command::Compact(before))).await.map_err(io::Error::other)?;
             let usage = self.node.local(Store::usage).await.map_err(io::Error::other)?;
-            let fits = usage.history_bytes <= usage.limits.history_bytes_max
-                || usage.oldest_revision >= usage.revision;
-            if fits && usage.oldest_revision >= before {
+            // The current revision stays, even if it exceeds the limit.
+            let may_shrink =
+                (usage.limits.history_bytes_max.saturating_add(1)..bytes).contains(&usage.history_bytes);
+            if !may_shrink && usage.oldest_revision >= before {
                 return Ok(());
             }
+            bytes = usage.history_bytes;
         }
     }
 }
@@ -84,15 +87,20 @@ impl Maintenance {
 pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartError> {
     let Some(recovery) = node.recovery_id().await else { return Ok(()) };
     let mut progress = (node.status().applied, Instant::now());
-    while let Err(error) = node.propose(StoreCommand(Command::Advance { recovery })).await {
+    while let Err(error) = try_advance(node, recovery).await {
         if node.status().applied > progress.0 {
             progress = (node.status().applied, Instant::now());
-        } else if progress.1.elapsed() >= STALL_MAX || error == ProposeError::NotRunning {
+        } else if progress.1.elapsed() >= STALL_MAX || node.health().is_err_and(|why| why.is_stopped()) {
             return Err(StartError::Restore(format!("the revision cannot be moved forward: {error}")));
         }
         sleep(MARK_INTERVAL_MIN).await;
     }
     Ok(())
+}
+
+async fn try_advance(node: &Node<Store>, recovery: u64) -> io::Result<()> {
+    node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
+    node.propose(StoreCommand(Command::Advance { recovery })).await.map(drop).map_err(io::Error::other)
 }
 
 const MARKS: u32 = 16;

@@ -11,6 +11,7 @@ use crate::{Entry, Error, Keys, Kv, Revision};
 
 #[derive(Clone, Debug)]
 pub(super) struct Overlay {
+    revision: Revision,
     /// The first change that it has not seen.
     from: (Revision, Bytes),
     /// What the unread keys that have changed had at the scan's revision.
@@ -20,7 +21,7 @@ pub(super) struct Overlay {
 
 impl Overlay {
     pub(super) fn new(revision: Revision) -> Self {
-        Self { from: (revision + 1, Bytes::new()), entries: BTreeMap::new(), bytes: 0 }
+        Self { revision, from: (revision + 1, Bytes::new()), entries: BTreeMap::new(), bytes: 0 }
     }
 
     /// The revision to read.
@@ -35,14 +36,20 @@ impl Overlay {
         consistency: Consistency,
         keys: &Keys,
         target: Revision,
+        has_values: bool,
     ) -> Result<(), Error> {
         while self.base() < target && self.bytes < BYTES_MAX {
-            let query = Query::Replacements { keys: keys.clone(), from: self.from.clone() };
+            let query = Query::Originals {
+                keys: keys.clone(),
+                from: self.from.clone(),
+                revision: self.revision,
+                has_values,
+            };
             let page = match kv.query(consistency, query).await {
                 Ok(Reply::Replacements(page)) => page,
                 Ok(other) => return Err(unexpected(&other)),
-                // The server runs release 0.1.2, or the transport cannot carry both values of a change.
-                Err(Error::Client(ClientError::Codec(_) | ClientError::TooLarge(_))) => break,
+                // The server runs release 0.1.2.
+                Err(Error::Client(ClientError::Codec(_))) => break,
                 Err(error) => return Err(error),
             };
             self.from = page.end();
@@ -63,13 +70,23 @@ impl Overlay {
 
     /// Turns a page of the base into one of the scan's revision, with at most `limit` entries.
     pub(super) fn apply(&mut self, page: &mut ScanPage, limit: u64) {
-        let in_page = |key: &Bytes| page.next.as_ref().is_none_or(|next| key < next);
-        let changed = Vec::from_iter(self.entries.iter().take_while(|(key, _)| in_page(key)));
-        if changed.is_empty() {
+        if self.entries.is_empty() {
             return;
         }
         page.entries.retain(|entry| !self.entries.contains_key(&entry.key));
-        page.entries.extend(changed.into_iter().filter_map(|(_, entry)| entry.clone()));
+        let (mut added, mut bytes) = (0, 0);
+        for (key, entry) in &self.entries {
+            if page.next.as_ref().is_some_and(|next| key >= next) {
+                break;
+            }
+            if added >= limit.max(1) || bytes >= PAGE_BYTES {
+                page.entries.retain(|entry| entry.key < key);
+                page.next = Some(key.clone());
+                break;
+            }
+            (added, bytes) = (added + u64::from(entry.is_some()), bytes + cost(key, entry.as_ref()));
+            page.entries.extend(entry.clone());
+        }
         page.entries.sort_by(|a, b| a.key.cmp(&b.key));
         let limit = page.entries.len().min(limit.max(1).try_into().unwrap_or(usize::MAX));
         page.next = page.entries.drain(limit..).next().map(|entry| entry.key).or(page.next.take());
@@ -84,3 +101,4 @@ fn cost(key: &[u8], entry: Option<&Entry>) -> usize {
 }
 
 const BYTES_MAX: usize = 16 << 20;
+const PAGE_BYTES: usize = 256 << 10;

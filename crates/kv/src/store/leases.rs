@@ -33,6 +33,9 @@ impl State {
     }
 
     pub(super) fn renew(&mut self, id: LeaseId) -> Result<Reply, Refusal> {
+        if self.advanced.follows(id) {
+            return Err(Refusal::LeaseNotFound(id));
+        }
         let mut lease = self.live_lease(id)?;
         self.deadlines.remove(&(lease.deadline, id));
         lease.deadline = self.now + lease.ttl;

@@ -26,12 +26,15 @@ impl State {
                 Ok(Reply::History { revision: current, changes, next })
             }
             Query::Replacements { keys, from } => self.history(&keys, from, true).map(Reply::Replacements),
+            Query::Originals { keys, from, revision, has_values } => {
+                self.originals(&keys, from, revision, has_values).map(Reply::Replacements)
+            }
             Query::Usage => Ok(Reply::Usage(self.visible_usage())),
         }
     }
 
     pub(super) fn visible_usage(&self) -> Usage {
-        Usage { oldest_revision: self.usage.oldest_revision.max(self.advanced.1), ..self.usage }
+        Usage { oldest_revision: self.usage.oldest_revision.max(self.advanced.revision), ..self.usage }
     }
 
     fn scan(
@@ -110,6 +113,37 @@ impl State {
         Ok(HistoryPage { current: self.usage.revision, changes: changes.collect(), next })
     }
 
+    fn originals(
+        &self,
+        keys: &Keys,
+        (from, key): (Revision, Bytes),
+        revision: Revision,
+        has_values: bool,
+    ) -> Result<HistoryPage, Refusal> {
+        self.check_retained(from)?;
+        let (current, mut changes, mut bytes, mut skipped) = (self.usage.revision, Vec::new(), 0, 0);
+        for row in self.tables.range(&numbered_row(HISTORY, from, &key), &[HISTORY + 1])? {
+            let (row, value) = row?;
+            skipped += 1 + value.len() / 1024;
+            let HistoryRow { revision: changed, key, record } = HistoryRow::decode(&row, value)?;
+            if bytes >= BYTES_MAX || skipped > SKIPPED_MAX {
+                return Ok(HistoryPage { current, changes, next: Some((changed, key)) });
+            }
+            let mut previous = record.previous.unwrap_or_default();
+            if previous.mod_revision <= revision && keys.contains(&key) {
+                previous.value.truncate(if has_values { usize::MAX } else { 0 });
+                bytes += rows::cost(&key, &previous.value) + key.len() as u64;
+                changes.push(Change {
+                    previous: previous.entry(key.clone()),
+                    key,
+                    revision: changed,
+                    entry: None,
+                });
+            }
+        }
+        Ok(HistoryPage { current, changes, next: None })
+    }
+
     fn check_retained(&self, requested: Revision) -> Result<(), Refusal> {
         let oldest = self.visible_usage().oldest_revision;
         if requested < oldest { Err(Refusal::Compacted { requested, oldest }) } else { Ok(()) }
@@ -135,3 +169,5 @@ impl Page {
 }
 
 const BYTES_MAX: u64 = 256 << 10;
+/// A scan follows all writes to the store with `originals`, so one query must pass many rows.
+const SKIPPED_MAX: usize = 16 << 10;

@@ -20,7 +20,7 @@ pub(super) const KEYS: u8 = b'k';
 pub(super) const LEASES: u8 = b'l';
 /// The store's counters and limits.
 pub(super) const META: &[u8] = b"m";
-/// The last restore or recovery after which the revision was moved forward, and that revision.
+/// The last [`Advance`].
 pub(super) const ADVANCED: &[u8] = b"r";
 /// Above the key of any row.
 pub(super) const END: &[u8] = &[u8::MAX];
@@ -69,6 +69,24 @@ pub(super) struct LeaseRecord {
 }
 
 wire_struct!(LeaseRecord { ttl, deadline, bytes });
+
+/// A move of the revision, after a restore or a forced recovery.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Advance {
+    pub(super) recovery: u64,
+    /// The history before it is hidden, because it lacks the writes that were lost.
+    pub(super) revision: Revision,
+    /// The leases up to this one may have ended in those writes, so they only run out.
+    pub(super) last_lease: u64,
+}
+
+wire_struct!(Advance { recovery, revision, last_lease });
+
+impl Advance {
+    pub(super) fn follows(&self, lease: LeaseId) -> bool {
+        u64::from(lease) <= self.last_lease
+    }
+}
 
 pub(super) fn cost(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len()) as u64 + OVERHEAD_BYTES

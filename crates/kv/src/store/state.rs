@@ -7,19 +7,20 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::history::HistoryRecord;
-use super::rows::{self, ADVANCED, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row};
+use super::rows::{
+    self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row,
+};
 use super::tables::{Tables, View};
 use crate::error::{Refusal, Size};
 use crate::txn::{Kind, OpResult, TxnResult};
 use crate::wire::{self, Wire};
-use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
+use crate::{Change, Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 pub(super) struct State {
     pub(super) tables: Tables,
     pub(super) usage: Usage,
     pub(super) last_lease: u64,
-    /// The row [`ADVANCED`]. The history before that revision is hidden, because it lacks the writes that were lost.
-    pub(super) advanced: (u64, Revision),
+    pub(super) advanced: Advance,
     /// The replicated monotonic clock at the last command.
     pub(super) now: Duration,
     /// An index of the leases, which is rebuilt at a start.
@@ -37,7 +38,7 @@ impl State {
             tables,
             usage,
             last_lease: 0,
-            advanced: (0, 0),
+            advanced: Advance::default(),
             now: Duration::ZERO,
             deadlines: BTreeSet::new(),
             changes: Vec::new(),
@@ -99,7 +100,7 @@ impl State {
         txn.check()?;
         let mut succeeded = true;
         for condition in &txn.conditions {
-            succeeded = succeeded && condition.holds(self.entry(&condition.key)?.as_ref());
+            succeeded = succeeded && self.holds(condition)?;
         }
         let results = self.atomically(|state| {
             let (mut read, mut deleted) = (0, 0);
@@ -121,6 +122,13 @@ impl State {
             if succeeded { txn.then } else { txn.otherwise }.into_iter().map(run).collect()
         })?;
         Ok(TxnResult { succeeded, revision: self.usage.revision, results })
+    }
+
+    fn holds(&self, condition: &Condition) -> io::Result<bool> {
+        let entry = self.entry(&condition.key)?;
+        let is_restored =
+            entry.as_ref().and_then(|entry| entry.lease).is_some_and(|lease| self.advanced.follows(lease));
+        Ok(condition.holds(entry.as_ref()) && !(is_restored && condition.is_holders_guard()))
     }
 
     /// All current entries of `keys`. Their cost is added to `total`, which must stay within `limit`.
@@ -190,12 +198,12 @@ impl State {
     /// Sets the revision to the wall clock in microseconds, which grows faster than a store can write. So it also passes the
     /// revisions that followed an earlier restore of the same backup.
     pub(super) fn advance_revision(&mut self, recovery: u64, micros: u64) -> io::Result<()> {
-        if self.advanced.0 == recovery {
+        if self.advanced.recovery == recovery {
             return Ok(());
         }
         let revision = &mut self.usage.revision;
         *revision = if micros > *revision { micros } else { *revision + JUMP_WITHOUT_CLOCK };
-        self.advanced = (recovery, *revision);
+        self.advanced = Advance { recovery, revision: *revision, last_lease: self.last_lease };
         self.tables
             .set(Bytes::from_static(ADVANCED), Some(wire::encode(&self.advanced)))
             .map(|()| self.tables.keep())

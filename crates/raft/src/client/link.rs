@@ -49,7 +49,7 @@ struct Seen {
 
 /// Which server a client would prefer to the one that has answered.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Better {
+enum Better {
     None,
     Leader(NodeId),
     /// The answer may be stale, because its server knows no leader.
@@ -340,7 +340,7 @@ impl Link {
     }
 
     /// Learns the members from time to time, and moves to a better server once that has answered. Both run in the background.
-    pub(super) fn follow(self: &Arc<Self>, server: NodeId, better: Better) {
+    fn follow(self: &Arc<Self>, server: NodeId, better: Better) {
         let interval = if better == Better::None { MEMBERS_INTERVAL } else { LEADER_INTERVAL };
         let mut seen = self.seen();
         if seen.refreshed.is_some_and(|at| at.elapsed() < interval) {
@@ -361,7 +361,7 @@ impl Link {
             let try_node = |node| async move {
                 let _ = servers.reach(node).await;
                 let leader = link.learn_members(servers, node).await;
-                if leader.is_some_and(|leader| leader == node || better == Better::AnyWithLeader) {
+                if leader.is_some_and(|(leader, _)| leader == node || better == Better::AnyWithLeader) {
                     servers.choose(node);
                 }
             };
@@ -370,13 +370,13 @@ impl Link {
         });
     }
 
-    /// Returns the leader that the node knows.
-    pub(super) async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<NodeId> {
+    /// Returns the leader that the node knows, and the node's position.
+    pub(super) async fn learn_members(&self, servers: &Servers, node: NodeId) -> Option<(NodeId, ReadToken)> {
         let reply =
             self.call_node(servers.transport(), node, &Request::Route, self.config.timeout).await.ok()?;
         let list: MemberList = messages::decode(&reply.result.ok()?).ok()?;
         servers.learn(list.addresses());
-        reply.leader
+        Some((reply.leader?, reply.token))
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {

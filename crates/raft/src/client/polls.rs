@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ClientError;
-use super::link::{Answer, Better, Effect, Link, Route};
+use super::link::{Answer, Effect, Link, Route};
 use super::protocol::{self, Reply, Request};
 use super::servers::Servers;
 use crate::feed::buffer::{Cursor, Page};
@@ -29,6 +29,7 @@ struct Follower {
     /// Selects the next candidate. Clients start at different ones.
     turn: u64,
     sought: Option<Instant>,
+    checked: Option<Instant>,
 }
 
 impl Polls {
@@ -87,9 +88,29 @@ impl Link {
         if !reply.as_ref().is_some_and(|reply| reply.result.is_ok() && reply.leader != Some(node)) {
             self.polls.follower().node.take_if(|follower| *follower == node);
         }
-        let Reply { result, token, .. } = reply?;
-        self.follow(node, Better::None);
+        let Reply { result, token, leader } = reply?;
+        leader.filter(|_| result.is_ok()).inspect(|leader| self.check_follower(node, *leader));
         Some(Answer { bytes: result.ok()?, token, server: node })
+    }
+
+    /// From time to time, learns the members, and leaves a follower that lags behind the leader. It runs in the background.
+    fn check_follower(self: &Arc<Self>, node: NodeId, leader: NodeId) {
+        let mut follower = self.polls.follower();
+        if follower.checked.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) {
+            return;
+        }
+        follower.checked = Some(Instant::now());
+        let link = Arc::clone(self);
+        tokio::spawn(async move {
+            let Route::Remote(servers) = &link.route else { return };
+            let _ = servers.reach(leader).await;
+            let target = link.learn_members(servers, leader).await;
+            sleep(LAG_MAX).await;
+            let reached = link.learn_members(servers, node).await;
+            if reached.zip(target).is_some_and(|((_, reached), (_, target))| reached < target) {
+                link.polls.follower().node.take_if(|follower| *follower == node);
+            }
+        });
     }
 
     /// Tries the next follower in the background.
@@ -139,3 +160,5 @@ pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
 const BRIEF_MAX: usize = 32;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const LAG_MAX: Duration = Duration::from_millis(500);

@@ -153,26 +153,32 @@ impl Buffer {
 
     /// Waits up to `wait` for events in `keys`, and returns at least one if there is any.
     /// Returns `None` if none is left and the node has stopped.
-    pub(crate) async fn poll(&self, mut cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
-        let end = Instant::now() + wait;
+    pub(crate) async fn poll(&self, cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
+        let (end, mut page, mut bytes) =
+            (Instant::now() + wait, Events { next: cursor, ..Events::default() }, 0);
         loop {
             let waiter = {
                 let mut state = self.lock();
-                let events = match state.read(cursor, keys, self.applied()) {
-                    // The end of an index completes what the subscriber has received of it.
-                    Page::Events(it) if it.items.is_empty() && (cursor.skip == 0 || it.next == cursor) => it,
-                    page => return Some(page),
-                };
-                cursor = events.next;
-                match events.has_more {
-                    true => None,
-                    false if state.is_closed => return None,
-                    false if Instant::now() >= end => return Some(Page::Events(events)),
-                    false => Some(Waiter::new(self, &mut state, keys)),
+                if page.next.index < state.first {
+                    return Some(if page.items.is_empty() {
+                        Page::Gap(state.first)
+                    } else {
+                        Page::Events(page)
+                    });
+                }
+                state.read(keys, self.applied(), &mut page, &mut bytes);
+                // The end of an index completes what the subscriber has received of it.
+                let has_news = !page.items.is_empty() || (cursor.skip > 0 && page.next.index > cursor.index);
+                match page.has_more {
+                    true if bytes <= PAGE_BYTES => None,
+                    _ if has_news => return Some(Page::Events(page)),
+                    _ if state.is_closed => return None,
+                    _ if Instant::now() >= end => return Some(Page::Events(page)),
+                    _ => Some(Waiter::new(self, &mut state, keys)),
                 }
             };
             match waiter {
-                Some(waiter) => cursor = cursor.max(Cursor { index: waiter.wait(end).await, skip: 0 }),
+                Some(waiter) => page.next = page.next.max(Cursor { index: waiter.wait(end).await, skip: 0 }),
                 None => tokio::task::yield_now().await,
             }
         }
@@ -184,30 +190,28 @@ impl Buffer {
 }
 
 impl State {
-    fn read(&self, cursor: Cursor, keys: &KeySet, applied: Index) -> Page {
-        if cursor.index < self.first {
-            return Page::Gap(self.first);
-        }
+    /// Adds some records to a page. `bytes` is its size, and passes `PAGE_BYTES` once it is full.
+    fn read(&self, keys: &KeySet, applied: Index, page: &mut Events, bytes: &mut usize) {
         let start_of = |index| self.records.partition_point(|record| record.index < index);
-        let start = start_of(cursor.index).saturating_add(cursor.skip.try_into().unwrap_or(usize::MAX));
-        let start = start.min(start_of(cursor.index.saturating_add(1)));
-        let (mut items, mut bytes, mut next) = (Vec::new(), 0, cursor);
+        let start = start_of(page.next.index).saturating_add(page.next.skip.try_into().unwrap_or(usize::MAX));
+        let start = start.min(start_of(page.next.index.saturating_add(1)));
+        (page.has_more, page.progress) = (true, None);
         for (scanned, record) in self.records.range(start..).enumerate() {
-            let at = next.max(Cursor { index: record.index, skip: 0 });
-            let is_wanted = record.key.as_ref().is_none_or(|key| keys.contains_any(&[key]));
-            bytes += if is_wanted { record.cost() } else { 0 };
-            if scanned == SCANNED_MAX || (bytes > PAGE_BYTES && !items.is_empty()) {
-                return Page::Events(Events { items, next: at, has_more: true, progress: None });
+            page.next = page.next.max(Cursor { index: record.index, skip: 0 });
+            if scanned == SCANNED_MAX {
+                return;
             }
-            items.extend(is_wanted.then(|| Item {
-                at,
-                key: record.key.clone(),
-                event: record.event.clone(),
-            }));
-            next = Cursor { skip: at.skip + 1, ..at };
+            if record.key.as_ref().is_none_or(|key| keys.contains_any(&[key])) {
+                *bytes += record.cost();
+                if *bytes > PAGE_BYTES && !page.items.is_empty() {
+                    return;
+                }
+                page.items.push(Item { at: page.next, key: record.key.clone(), event: record.event.clone() });
+            }
+            page.next.skip += 1;
         }
-        let next = cursor.max(Cursor { index: applied + 1, skip: 0 });
-        Page::Events(Events { items, next, has_more: false, progress: self.progress.clone() })
+        page.next = page.next.max(Cursor { index: applied + 1, skip: 0 });
+        (page.has_more, page.progress) = (false, self.progress.clone());
     }
 
     fn wake(&mut self, index: Index, is_concerned: impl Fn(&KeySet) -> bool) {

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use super::buffer::{Cursor, Page, RECORD_OVERHEAD_BYTES};
+use super::buffer::{Cursor, Events, Page, RECORD_OVERHEAD_BYTES};
 use super::streams::Place;
 use super::{FeedError, Keys};
 use crate::entry::Index;
@@ -41,6 +41,10 @@ impl Queue {
         Arc::new(Self { keys, state: Mutex::new(state) })
     }
 
+    pub(super) fn join(self: &Arc<Self>, place: Place) {
+        self.change(|state| state.place = place.send(Arc::downgrade(self)).ok().map(|()| place));
+    }
+
     /// Changes the state, and wakes the subscriber if it has something to do.
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
@@ -62,16 +66,21 @@ impl State {
         Self { cursor: Cursor { index: from.max(1), skip: 0 }, log, ..Self::default() }
     }
 
-    /// Takes its own part of a page that starts at or before the cursor.
-    pub(super) fn receive(&mut self, keys: &Keys, page: &Page, log: ReadToken) {
-        let events = match *page {
-            _ if !self.log.is_related(log) => return self.fail(FeedError::Restored),
+    /// Takes its own part of a page that starts at or before the cursor, and returns the size of that.
+    pub(super) fn receive(&mut self, keys: &Keys, page: &Page, log: ReadToken) -> usize {
+        match *page {
+            _ if !self.log.is_related(log) => self.fail(FeedError::Restored),
             Page::Gap(first) if self.cursor.index < first => {
-                return self.fail(FeedError::Gap { from: self.cursor.index, first });
+                self.fail(FeedError::Gap { from: self.cursor.index, first })
             }
-            Page::Gap(_) => return,
-            Page::Events(ref events) => events,
-        };
+            Page::Gap(_) => {}
+            Page::Events(ref events) => return self.append(keys, events, log),
+        }
+        0
+    }
+
+    fn append(&mut self, keys: &Keys, events: &Events, log: ReadToken) -> usize {
+        let before = self.bytes;
         for item in &events.items {
             if item.at >= self.cursor && item.key.as_ref().is_none_or(|key| keys.contains(key)) {
                 self.bytes += item.event.len() + RECORD_OVERHEAD_BYTES;
@@ -82,6 +91,7 @@ impl State {
         self.progress = events.progress.clone().or(self.progress.take());
         self.is_behind = self.bytes >= BYTES_MAX && self.complete_index().is_some();
         self.place.take_if(|_| self.is_behind);
+        self.bytes - before
     }
 
     pub(super) fn fail(&mut self, error: FeedError) {

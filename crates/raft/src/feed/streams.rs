@@ -18,7 +18,8 @@ use crate::read_token::ReadToken;
 /// The streams of one client, or of one subscription on a member.
 pub(crate) struct Streams {
     origin: Origin,
-    shared: Mutex<Vec<(Kind, WeakUnboundedSender<Weak<Queue>>)>>,
+    /// Those of `Kind::Current`.
+    current: Mutex<Vec<WeakUnboundedSender<Weak<Queue>>>>,
 }
 
 pub(crate) enum Origin {
@@ -47,7 +48,7 @@ impl Filter {
 pub(super) enum Kind {
     /// At the end of the feed.
     Current,
-    /// Reads older events, so that those do not delay the current ones.
+    /// For queues that have a backlog, so that it does not delay the others.
     Behind,
     /// For one subscription, on a server of release 0.1.2.
     Single,
@@ -58,26 +59,20 @@ pub(super) type Place = UnboundedSender<Weak<Queue>>;
 
 impl Streams {
     pub(crate) fn new(origin: Origin) -> Arc<Self> {
-        Arc::new(Self { origin, shared: Mutex::default() })
+        Arc::new(Self { origin, current: Mutex::default() })
     }
 
-    pub(super) fn join(self: &Arc<Self>, queue: &Arc<Queue>, kind: Kind) {
-        let place = self.find_place(kind);
-        queue.change(|state| state.place = place.send(Arc::downgrade(queue)).ok().map(|()| place));
-    }
-
-    fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        shared.retain(|(_, stream)| stream.strong_count() > 0);
+    pub(super) fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.retain(|stream| stream.strong_count() > 0);
         let open =
-            shared.iter().filter(|(other, stream)| *other == kind && stream.strong_count() < QUEUES_MAX);
-        if let Some(place) = open.filter_map(|(_, stream)| stream.upgrade()).find(|place| !place.is_closed())
-        {
+            current.iter().filter(|stream| kind == Kind::Current && stream.strong_count() < QUEUES_MAX);
+        if let Some(place) = open.filter_map(WeakUnboundedSender::upgrade).find(|place| !place.is_closed()) {
             return place;
         }
         let (place, joins) = unbounded_channel();
-        shared.extend((kind != Kind::Single).then(|| (kind, place.downgrade())));
-        drop(shared);
+        current.extend((kind == Kind::Current).then(|| place.downgrade()));
+        drop(current);
         let stream =
             Stream { streams: Arc::clone(self), kind, joins, queues: Vec::new(), joined: Vec::new() };
         tokio::spawn(stream.run());
@@ -118,7 +113,7 @@ impl Stream {
         loop {
             self.queues.append(&mut self.joined);
             self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
-            let Some((first, last, filter)) = self.request() else {
+            let Some((cursor, filter)) = self.request() else {
                 self.joined.push(self.joins.recv().await?);
                 continue;
             };
@@ -132,20 +127,20 @@ impl Stream {
                     sleep_until(start + POLL_TIME_MIN).await;
                     Some(())
                 };
-                match select(pin!(streams.poll(first, filter, waits)), pin!(interruption)).await {
+                match select(pin!(streams.poll(cursor, filter, waits)), pin!(interruption)).await {
                     Either::Left((result, _)) => Some(result),
                     Either::Right((is_open, _)) => is_open.map(|()| None)?,
                 }
             };
             waits = result.is_some() && self.kind != Kind::Behind;
             if let Some(result) = result {
-                self.deliver(&result, last, created.elapsed());
+                self.deliver(&result, created.elapsed());
             }
         }
     }
 
-    /// The lowest and the highest cursor, and the keys of all queues.
-    fn request(&mut self) -> Option<(Cursor, Cursor, Filter)> {
+    /// The lowest cursor, and the keys of all queues.
+    fn request(&mut self) -> Option<(Cursor, Filter)> {
         self.queues.retain(|queue| queue.strong_count() > 0);
         let queues = self.queues.iter().filter_map(Weak::upgrade);
         let (cursors, mut keys): (Vec<_>, Vec<_>) =
@@ -154,39 +149,51 @@ impl Stream {
             Kind::Single => Filter::One(keys.pop()?),
             _ => Filter::Many(KeySet::covering(keys)),
         };
-        Some((*cursors.iter().min()?, *cursors.iter().max()?, filter))
+        Some((cursors.into_iter().min()?, filter))
     }
 
-    /// Hands each queue its part of a result, and moves it to the kind of stream that it needs next.
-    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, last: Cursor, age: Duration) {
+    /// Hands each queue its part of a result, and moves those that need another stream.
+    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, age: Duration) {
         let is_old_server = matches!(result, Err(FeedError::Client(ClientError::VersionRequired(_))));
-        let next_kind = |cursor: Cursor| match (self.kind, result) {
-            _ if is_old_server => Kind::Single,
-            (Kind::Current, Ok((Page::Events(page), _)))
-                if page.has_more && cursor == page.next && cursor < last =>
-            {
-                Kind::Behind
-            }
-            (Kind::Behind, Ok((Page::Events(page), _))) if !page.has_more => Kind::Current,
-            // The servers may have been upgraded.
-            (Kind::Single, Ok(_)) if age >= SINGLE_FOR => Kind::Current,
-            (kind, _) => kind,
-        };
-        self.queues.retain(|queue| {
-            let Some(queue) = queue.upgrade() else { return false };
-            let kind = queue.change(|state| {
+        let mut loads = Vec::new();
+        for queue in self.queues.drain(..).filter_map(|queue| queue.upgrade()) {
+            let load = queue.change(|state| {
+                let mut bytes = 0;
                 match result {
-                    Ok((page, log)) => state.receive(&queue.keys, page, *log),
+                    Ok((page, log)) => bytes = state.receive(&queue.keys, page, *log),
                     Err(_) if is_old_server => {}
                     Err(error) => state.fail(error.clone()),
                 }
-                state.place.as_ref().map(|_| next_kind(state.cursor))
+                state.place.as_ref().map(|_| (state.cursor, bytes))
             });
-            if let Some(other) = kind.filter(|kind| *kind != self.kind) {
-                self.streams.join(&queue, other);
+            loads.extend(load.map(|(cursor, bytes)| (queue, cursor, bytes)));
+        }
+        let (has_more, next) = match result {
+            Ok((Page::Events(page), _)) => (Some(page.has_more), page.next),
+            _ => (None, Cursor::default()),
+        };
+        let next_kind = match self.kind {
+            _ if is_old_server => Some(Kind::Single),
+            Kind::Behind if has_more == Some(false) => Some(Kind::Current),
+            // The servers may have been upgraded.
+            Kind::Single if result.is_ok() && age >= SINGLE_FOR => Some(Kind::Current),
+            _ => None,
+        };
+        // A backlog belongs to the queues that hold the others back, or else to those that take more than their share.
+        let is_uneven = loads.iter().any(|(_, cursor, _)| *cursor > next);
+        let (total, count) = (loads.iter().map(|(.., bytes)| bytes).sum::<usize>(), loads.len());
+        let mut behind = None;
+        for (queue, cursor, bytes) in loads {
+            let has_backlog =
+                has_more == Some(true) && if is_uneven { cursor == next } else { bytes * count > total };
+            match next_kind {
+                Some(kind) => queue.join(self.streams.find_place(kind)),
+                None if has_backlog => {
+                    queue.join(behind.get_or_insert_with(|| self.streams.find_place(Kind::Behind)).clone())
+                }
+                None => self.queues.push(Arc::downgrade(&queue)),
             }
-            kind == Some(self.kind)
-        });
+        }
     }
 }
 

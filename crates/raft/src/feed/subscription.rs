@@ -110,7 +110,7 @@ impl<E: DeserializeOwned> Subscription<E> {
         if state.needs_stream() {
             let kind = if state.is_behind { Kind::Behind } else { Kind::Current };
             drop(state);
-            self.streams.join(&self.queue, kind);
+            self.queue.join(self.streams.find_place(kind));
         }
     }
 

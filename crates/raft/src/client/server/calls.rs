@@ -205,7 +205,7 @@ impl<S: StateMachine> Responder for Calls<S> {
 
 /// A process that is no member, or has yet to replay its log, would give an empty or an ancient state.
 fn answers_without_leader<S: StateMachine>(node: &Node<S>, consistency: Consistency) -> bool {
-    let is_member = |status: Status| status.last.index > 0 && status.availability != Availability::NotMember;
+    let is_member = |status: Status| status.applied > 0 && status.availability != Availability::NotMember;
     let has_replayed = |status: Status| status.voter && status.applied >= status.last.index;
     match consistency {
         Consistency::Linearizable | Consistency::Lease => false,
