@@ -269,16 +269,18 @@ impl Kv {
         .await
     }
 
+    /// `revisions` are the one to read, and the last whose puts are wanted.
     pub(crate) async fn scan_page(
         &self,
         consistency: Consistency,
         keys: Keys,
-        revision: Option<Revision>,
+        revisions: Option<(Revision, Revision)>,
         limit: u64,
         has_values: bool,
     ) -> Result<ScanPage, Error> {
+        let (revision, put_by) = (revisions.map(|it| it.0), revisions.map_or(Revision::MAX, |it| it.1));
         let reply = match self
-            .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values })
+            .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values, put_by })
             .await
         {
             // The server runs release 0.1.2.

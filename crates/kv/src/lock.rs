@@ -29,7 +29,7 @@ use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Sca
 
 impl Kv {
     /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that has crashed is free
-    /// after `ttl`.
+    /// after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to renew a lease of that `ttl`.
     ///
     /// # Cancel safety
     ///
@@ -59,10 +59,10 @@ impl Kv {
         ttl: Duration,
     ) -> Result<Lock, Error> {
         let queue = Queue::new(self, name);
-        let mut claims = 1;
+        let mut losses = 0;
         loop {
-            match queue.acquire(value.as_ref(), ttl).await {
-                Err(Error::LeaseNotFound(_)) if claims < CLAIMS_MAX => claims += 1,
+            match queue.acquire(value.as_ref(), ttl, &mut losses).await {
+                Err(Error::LeaseNotFound(_)) if losses < LOSSES_MAX => losses += 1,
                 Err(error) if error.is_transient() => {}
                 result => return result,
             }
@@ -81,7 +81,7 @@ impl Kv {
     }
 }
 
-/// A held lock, or the leadership of an election. Dropping it releases it in the background.
+/// A held lock, or the leadership of an election. Dropping it tries for 2 s to release it, in the background.
 #[derive(Debug)]
 #[must_use = "dropping the lock releases it"]
 pub struct Lock {
@@ -245,14 +245,19 @@ impl Queue {
     }
 
     /// The future renews the lease itself until it has the lock, so the claim of a suspended one expires.
-    async fn acquire(&self, value: &[u8], ttl: Duration) -> Result<Lock, Error> {
+    ///
+    /// A renewal resets `losses`.
+    async fn acquire(&self, value: &[u8], ttl: Duration, losses: &mut usize) -> Result<Lock, Error> {
         let claim = self.claim(ttl).await?;
         let renewals = async {
             let mut pause = ttl / 3;
             loop {
                 sleep(pause).await;
                 pause = match timeout(ttl / 4, self.kv.renew(claim.lease)).await {
-                    Ok(Ok(())) => ttl / 3,
+                    Ok(Ok(())) => {
+                        *losses = 0;
+                        ttl / 3
+                    }
                     Ok(Err(error)) if !error.is_transient() => return error,
                     _ => Duration::ZERO,
                 };
@@ -303,10 +308,12 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if let (false, Ok(runtime)) = (self.is_revoked, tokio::runtime::Handle::try_current()) {
             let (kv, lease) = (self.kv.clone(), self.lease);
-            runtime.spawn(async move { kv.revoke(lease).await });
+            runtime.spawn(async move { timeout(REVOCATION_MAX, kv.revoke(lease)).await });
         }
     }
 }
 
-/// How often a call queues before it reports that its lease has ended. A slow link may never keep a short one alive.
-const CLAIMS_MAX: usize = 3;
+/// How many leases in a row may end without a renewal before a call gives up. A slow link may never keep a short one alive.
+const LOSSES_MAX: usize = 3;
+/// A revocation in the background keeps a member running, so it must end soon.
+const REVOCATION_MAX: Duration = Duration::from_secs(2);

@@ -54,6 +54,8 @@ pub(crate) enum Query {
         revision: Option<Revision>,
         limit: u64,
         has_values: bool,
+        /// Leaves out the entries that were put after it.
+        put_by: Revision,
     },
     /// `History`, with the previous entries.
     Replacements {
@@ -71,7 +73,7 @@ pub(crate) enum Query {
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
-    4 => Scan { keys, revision, limit, has_values }, 5 => Replacements { keys, from },
+    4 => Scan { keys, revision, limit, has_values, put_by }, 5 => Replacements { keys, from },
     6 => Originals { keys, from, revision, has_values },
 });
 
@@ -287,8 +289,8 @@ mod tests {
 
         frozen(Reply::Entry(None), b"\x01\x04\0");
         frozen(
-            Query::Scan { keys: keys(), revision: None, limit: 9, has_values: true },
-            b"\x01\x04\x01p\x01\x01q\0\x09\x01",
+            Query::Scan { keys: keys(), revision: None, limit: 9, has_values: true, put_by: 7 },
+            b"\x01\x04\x01p\x01\x01q\0\x09\x01\x07",
         );
         frozen(Query::Replacements { keys: keys(), from: (7, key()) }, b"\x01\x05\x01p\x01\x01q\x07\x01k");
         frozen(

@@ -101,19 +101,19 @@ impl Scan {
                 Consistency::Local if self.log.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
-            let (revision, has_values) =
-                (self.overlay.as_ref().map(Overlay::base).or(self.revision), self.has_values);
-            let read = self.kv.scan_page(consistency, keys.clone(), revision, self.page_size, has_values);
+            let revisions = self.revision.map(|own| (self.overlay.as_ref().map_or(own, Overlay::base), own));
+            let read =
+                self.kv.scan_page(consistency, keys.clone(), revisions, self.page_size, self.has_values);
             let follow = async {
-                let Some((overlay, target)) = self.overlay.as_mut().zip(self.store_revision) else {
-                    return Ok(());
-                };
-                overlay.follow(&self.kv, consistency, &keys, target, has_values).await
+                let Some(overlay) = &mut self.overlay else { return Ok(()) };
+                overlay.follow(&self.kv, consistency, &keys, self.has_values).await
             };
             let page = try_join(read, follow).await;
             let (mut page, ()) = self.unless_restored(page)?;
             let revision = *self.revision.get_or_insert(page.current);
-            self.overlay.get_or_insert_with(|| Overlay::new(revision)).apply(&mut page, self.page_size);
+            self.overlay
+                .get_or_insert_with(|| Overlay::new(revision, page.current))
+                .apply(&mut page, self.page_size);
             (self.store_revision, self.log) = (Some(page.current), Some(self.kv.client.read_token()));
             self.rest = page.next.map(|next| from_key(&keys, &next));
             let mut entries = page.entries;
@@ -148,17 +148,17 @@ impl Scan {
     ///
     /// # Cancel safety
     ///
-    /// As for [`all`](Self::all).
+    /// If the future is dropped or fails, the scan is unchanged.
     ///
     /// # Errors
     ///
     /// As for [`next_page`](Self::next_page).
     pub async fn count(&mut self) -> Result<u64, Error> {
-        let mut count = 0;
-        self.has_values = false;
-        while let Some(page) = self.next_page().await? {
+        let (mut count, mut scan) = (0, self.clone().keys_only());
+        while let Some(page) = scan.next_page().await? {
             count += page.len() as u64;
         }
+        *self = scan;
         Ok(count)
     }
 

@@ -185,12 +185,8 @@ impl Condition {
         Self { key: copy(key), compare, target: Target::Lease(lease) }
     }
 
-    /// Whether it is the kind by which the holder of a leased key proves that it still is.
-    pub(crate) fn is_holders_guard(&self) -> bool {
-        self.compare == Compare::Equal && matches!(self.target, Target::CreateRevision(_) | Target::Lease(_))
-    }
-
-    pub(crate) fn holds(&self, entry: Option<&Entry>) -> bool {
+    /// A key on a restored lease equals no creation and no lease, which are what its holder's guards test.
+    pub(crate) fn holds(&self, entry: Option<&Entry>, has_restored_lease: bool) -> bool {
         let number = |field: fn(&Entry) -> u64| entry.map_or(0, field);
         let order = match (&self.target, entry) {
             (Target::Value(_), None) => return false,
@@ -200,9 +196,11 @@ impl Condition {
             (Target::ModRevision(revision), _) => number(|entry| entry.mod_revision).cmp(revision),
             (Target::Lease(lease), _) => entry.and_then(|entry| entry.lease).cmp(lease),
         };
+        let is_fenced =
+            has_restored_lease && matches!(self.target, Target::CreateRevision(_) | Target::Lease(_));
         match self.compare {
-            Compare::Equal => order.is_eq(),
-            Compare::NotEqual => order.is_ne(),
+            Compare::Equal => order.is_eq() && !is_fenced,
+            Compare::NotEqual => order.is_ne() || is_fenced,
             Compare::Less => order.is_lt(),
             Compare::Greater => order.is_gt(),
         }

@@ -1,20 +1,24 @@
+mod history;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use quorate_raft::client::{ClientError, Consistency};
+use quorate_raft::client::{ClientError, Consistency, runtime_thread};
 use quorate_raft::feed::{FeedError, Subscription};
 use quorate_raft::session::ReadToken;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::history::{Fetched, started};
 use crate::kv::unexpected;
-use crate::message::{Event, HistoryPage, Query, Reply, StoreEvent};
+use crate::message::{Event, Query, Reply, StoreEvent};
 use crate::{Change, Error, Keys, Kv, Revision};
 
 /// Yields the changes of some keys: each revision once, whole and in order, across elections and failed servers.
@@ -35,15 +39,11 @@ pub struct Watch {
     reading: Option<JoinSet<Result<Fetched, Error>>>,
     /// Whether that read only hurries the watch, because the feed has the same changes.
     is_probing: bool,
+    /// Where that read runs.
+    runtime: Option<ThreadId>,
     /// Names the cluster whose revisions these are.
     log: ReadToken,
     ended: Option<Error>,
-}
-
-struct Fetched {
-    page: HistoryPage,
-    log: ReadToken,
-    feed: Option<Subscription<StoreEvent>>,
 }
 
 impl Watch {
@@ -73,6 +73,7 @@ impl Watch {
             feed: None,
             reading: None,
             is_probing: false,
+            runtime: None,
             log,
             ended: None,
         }
@@ -184,6 +185,9 @@ impl Watch {
 
     /// Receives a page of the history, or a command's events.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if self.reading.is_some() && self.runtime != runtime_thread() {
+            self.read_history();
+        }
         let result =
             match (&mut self.reading, &mut self.feed) {
                 (Some(reading), _) => {
@@ -203,6 +207,7 @@ impl Watch {
                 }
             };
         if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
+            self.skip_quiet_revisions();
             (self.ended, self.feed, self.reading) = (Some(error.clone()), None, None);
         }
         Poll::Ready(result)
@@ -251,10 +256,7 @@ impl Watch {
             }
             fetched => fetched.inspect_err(|_| self.read_history())?,
         };
-        if std::mem::replace(&mut self.log, log).partial_cmp(&log).is_none() {
-            return Err(Error::Restored);
-        }
-        self.from = page.end().max(self.from.clone());
+        (self.log, self.from) = (log, page.end().max(self.from.clone()));
         self.received.extend(page.changes);
         match page.next {
             Some(_) => self.read_history(),
@@ -270,33 +272,17 @@ impl Watch {
 
     /// The read runs on a task, so that a watch that is not awaited still reaches the feed.
     fn read_history(&mut self) {
-        let (kv, keys, from) = (self.kv.clone(), self.keys.clone(), self.from.clone());
-        let followed = self.feed.is_none().then(|| keys.clone());
-        let query = if self.has_previous {
-            Query::Replacements { keys, from }
-        } else {
-            Query::History { keys, from }
+        let read = history::Read {
+            kv: self.kv.clone(),
+            keys: self.keys.clone(),
+            from: self.from.clone(),
+            log: self.log,
+            has_previous: self.has_previous,
+            needs_feed: self.feed.is_none(),
         };
-        self.reading.insert(JoinSet::new()).spawn(async move {
-            let (reply, feed) = kv.query_and_subscribe(query).await?;
-            let page = match reply {
-                Reply::History { revision, changes, next } => {
-                    HistoryPage { current: revision, changes, next }
-                }
-                Reply::Replacements(page) => page,
-                other => return Err(unexpected(&other)),
-            };
-            // After the last page, the feed continues exactly where that ends.
-            let feed = followed.filter(|_| page.next.is_none()).map(|keys| started(feed, keys));
-            Ok(Fetched { page, log: kv.client.read_token(), feed })
-        });
+        self.runtime = runtime_thread();
+        self.reading.insert(JoinSet::new()).spawn(read.run());
     }
-}
-
-fn started(feed: Subscription<StoreEvent>, keys: Keys) -> Subscription<StoreEvent> {
-    let mut feed = feed.with_keys(keys);
-    feed.start();
-    feed
 }
 
 impl Stream for Watch {

@@ -85,3 +85,19 @@ async fn an_observer_follows_the_leader_and_its_value() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_waits_through_partitions_that_end_its_lease() {
+    let mut cluster = Cluster::formed().await;
+    let (holder, kv) = (cluster.members[&1].lock("lock", 5 * SECOND).await.unwrap(), cluster.client(100));
+    let partitions = async {
+        for _ in 0..6 {
+            sleep(20 * SECOND).await;
+            cluster.freeze(100);
+            sleep(8 * SECOND).await;
+            cluster.heal();
+        }
+        holder.release().await.unwrap();
+    };
+    assert!(tokio::join!(kv.lock("lock", 5 * SECOND), partitions).0.is_ok());
+}

@@ -56,6 +56,7 @@ async fn a_holder_in_the_backup_fails_its_guard_and_its_renewal() {
         assert!(!kv.txn(Txn::new().when(guard)).await.unwrap().succeeded);
     }
     assert_eq!(kv.renew(lock.lease().id()).await, Err(Error::LeaseNotFound(lock.lease().id())));
+    assert!(kv.put_with_lease("a", "", lock.lease().id()).await.is_err());
     assert!(kv.try_lock("lock", SECOND).await.unwrap().is_none(), "the lock is not freed early");
     assert!(timeout(61 * SECOND, kv.lock("lock", SECOND)).await.unwrap().unwrap().token() > lock.token());
 

@@ -2,10 +2,11 @@
 
 use quorate_core::Rng;
 use quorate_kv::error::Size;
-use quorate_kv::{Error, Keys, Limits};
+use quorate_kv::{Error, Keys, Limits, Op, Txn};
+use tokio::time::timeout;
 
 use crate::api::on_both;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SECOND};
 
 #[tokio::test(start_paused = true)]
 async fn a_scan_shows_its_revision_after_the_history_has_lost_it() {
@@ -69,4 +70,20 @@ async fn a_prefix_that_exceeds_the_history_is_deleted_in_parts() {
     assert!(matches!(error, Error::TooLarge { what: Size::Deletions, .. }));
     assert!(error.to_string().contains("delete_in_parts"));
     assert_eq!((kv.delete_in_parts(Keys::prefix([1])).await, kv.count(Keys::all()).await), (Ok(40), Ok(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scan_does_not_read_the_keys_that_are_appended() {
+    let cluster = Cluster::formed().await;
+    let kv = &cluster.members[&1];
+    for key in 0..10u8 {
+        kv.put([0, key], "").await.unwrap();
+    }
+    let mut scan = kv.scan(Keys::all()).page_size(2);
+    for page in 1..=5 {
+        assert_eq!(scan.next_page().await.unwrap().unwrap().len(), 2);
+        kv.txn((0..100).fold(Txn::new(), |txn, key| txn.then(Op::put([page, key], "")))).await.unwrap();
+    }
+    (1..=3).for_each(|id| cluster.delay(id, SECOND / 100));
+    assert_eq!(timeout(SECOND, scan.next_page()).await, Ok(Ok(None)));
 }

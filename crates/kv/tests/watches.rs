@@ -212,3 +212,36 @@ async fn a_watch_catches_up_from_the_feed_if_the_history_is_gone() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_watch_keeps_its_place_when_another_starts_after_a_burst() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100);
+    kv.set_limits(Limits::default().with_history_bytes_max(1 << 20)).await.unwrap();
+    let mut quiet = kv.watch("quiet").await.unwrap();
+    for _ in 0..40 {
+        kv.put("busy", vec![0; 100_000]).await.unwrap();
+        sleep(SECOND / 100).await;
+    }
+    let _other = kv.watch("other").await.unwrap();
+    sleep(3 * SECOND).await;
+    let revision = kv.put("quiet", "").await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(quiet.progress(), revision - 1);
+    assert_eq!(quiet.next().await.unwrap()[0].revision, revision);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_was_made_on_an_idle_runtime_works_on_another() {
+    let cluster = Cluster::formed().await;
+    let kv = cluster.members[&1].clone();
+    let make = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        (runtime.block_on(async { kv.watch_from("a", 1) }), runtime)
+    };
+    let (mut watch, idle) = std::thread::spawn(make).join().unwrap();
+    cluster.members[&1].put("a", "").await.unwrap();
+    let changes = timeout(SECOND, watch.next()).await;
+    idle.shutdown_background();
+    assert_eq!(changes.unwrap().unwrap()[0].revision, 2);
+}

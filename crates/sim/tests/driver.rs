@@ -56,7 +56,8 @@ fn a_panic_in_a_task_is_found() {
         cluster.pass(Duration::from_secs(5)).await;
         Ok(())
     });
-    assert_eq!(failure.violation.detail, "n2: node 2 has had enough");
+    let detail = failure.violation.detail;
+    assert!(detail.starts_with(concat!("n2: node 2 has had enough, at ", file!())), "{detail}");
 }
 
 #[test]

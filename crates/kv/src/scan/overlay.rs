@@ -12,6 +12,9 @@ use crate::{Entry, Error, Keys, Kv, Revision};
 #[derive(Clone, Debug)]
 pub(super) struct Overlay {
     revision: Revision,
+    /// The base that it aims at, and the store's revision at the last page.
+    target: Revision,
+    current: Revision,
     /// The first change that it has not seen.
     from: (Revision, Bytes),
     /// What the unread keys that have changed had at the scan's revision.
@@ -20,8 +23,15 @@ pub(super) struct Overlay {
 }
 
 impl Overlay {
-    pub(super) fn new(revision: Revision) -> Self {
-        Self { revision, from: (revision + 1, Bytes::new()), entries: BTreeMap::new(), bytes: 0 }
+    pub(super) fn new(revision: Revision, current: Revision) -> Self {
+        Self {
+            revision,
+            target: revision,
+            current,
+            from: (revision + 1, Bytes::new()),
+            entries: BTreeMap::new(),
+            bytes: 0,
+        }
     }
 
     /// The revision to read.
@@ -29,16 +39,15 @@ impl Overlay {
         self.from.0 - 1
     }
 
-    /// Moves the base up to `target`, while there is room for the changes of the unread `keys`. It is cancel safe.
+    /// Moves the base up to the target, while there is room for the changes of the unread `keys`. It is cancel safe.
     pub(super) async fn follow(
         &mut self,
         kv: &Kv,
         consistency: Consistency,
         keys: &Keys,
-        target: Revision,
         has_values: bool,
     ) -> Result<(), Error> {
-        while self.base() < target && self.bytes < BYTES_MAX {
+        while self.base() < self.target && self.bytes < BYTES_MAX {
             let query = Query::Originals {
                 keys: keys.clone(),
                 from: self.from.clone(),
@@ -70,6 +79,9 @@ impl Overlay {
 
     /// Turns a page of the base into one of the scan's revision, with at most `limit` entries.
     pub(super) fn apply(&mut self, page: &mut ScanPage, limit: u64) {
+        // The base only has to outrun the writes, so a scan of the past does not follow all changes since.
+        let written = page.current.saturating_sub(std::mem::replace(&mut self.current, page.current));
+        self.target = page.current.min(self.target.max(self.base()) + 2 * written);
         if self.entries.is_empty() {
             return;
         }

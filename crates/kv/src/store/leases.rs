@@ -33,10 +33,7 @@ impl State {
     }
 
     pub(super) fn renew(&mut self, id: LeaseId) -> Result<Reply, Refusal> {
-        if self.advanced.follows(id) {
-            return Err(Refusal::LeaseNotFound(id));
-        }
-        let mut lease = self.live_lease(id)?;
+        let mut lease = self.usable_lease(id)?;
         self.deadlines.remove(&(lease.deadline, id));
         lease.deadline = self.now + lease.ttl;
         self.deadlines.insert((lease.deadline, id));
@@ -87,7 +84,7 @@ impl State {
 
     pub(super) fn attach(&mut self, key: &[u8], record: &Record) -> Result<(), Refusal> {
         let Some(id) = record.lease else { return Ok(()) };
-        let mut lease = self.live_lease(id)?;
+        let mut lease = self.usable_lease(id)?;
         lease.bytes += record.cost(key);
         // The limit lets the lease end in one revision.
         Size::Lease.check(lease.bytes)?;
@@ -112,6 +109,11 @@ impl State {
 
     fn live_lease(&self, id: LeaseId) -> Result<LeaseRecord, Refusal> {
         Some(self.lease(id)?).filter(|lease| lease.deadline > self.now).ok_or(Refusal::LeaseNotFound(id))
+    }
+
+    /// A restored lease takes no renewal and no key.
+    fn usable_lease(&self, id: LeaseId) -> Result<LeaseRecord, Refusal> {
+        if self.advanced.follows(id) { Err(Refusal::LeaseNotFound(id)) } else { self.live_lease(id) }
     }
 
     fn set_lease(&mut self, id: LeaseId, lease: Option<&LeaseRecord>) -> std::io::Result<()> {

@@ -15,11 +15,12 @@ impl State {
         match query {
             Query::Get(key) => Ok(Reply::Entry(self.entry(&key)?)),
             Query::Range { keys, revision, limit } => {
-                let ScanPage { current, entries, next } = self.scan(&keys, revision, limit, true)?;
+                let ScanPage { current, entries, next } =
+                    self.scan(&keys, revision, limit, true, Revision::MAX)?;
                 Ok(Reply::Range { revision: revision.unwrap_or(current), entries, next })
             }
-            Query::Scan { keys, revision, limit, has_values } => {
-                self.scan(&keys, revision, limit, has_values).map(Reply::Scan)
+            Query::Scan { keys, revision, limit, has_values, put_by } => {
+                self.scan(&keys, revision, limit, has_values, put_by).map(Reply::Scan)
             }
             Query::History { keys, from } => {
                 let HistoryPage { current, changes, next } = self.history(&keys, from, false)?;
@@ -43,6 +44,7 @@ impl State {
         revision: Option<Revision>,
         limit: u64,
         has_values: bool,
+        put_by: Revision,
     ) -> Result<ScanPage, Refusal> {
         let current = self.usage.revision;
         let revision = revision.unwrap_or(current);
@@ -63,8 +65,11 @@ impl State {
                 record = history::replaced(&self.tables, record.mod_revision, &key)?;
                 page.count(0);
             }
-            if !has_values {
+            if !has_values || record.mod_revision > put_by {
                 page.rows += std::mem::take(&mut record.value).len() / 1024;
+            }
+            if record.mod_revision > put_by {
+                record = Record::default();
             }
             page.count(record.cost(&key));
             entries.extend(record.entry(key));

@@ -128,7 +128,7 @@ impl State {
         let entry = self.entry(&condition.key)?;
         let is_restored =
             entry.as_ref().and_then(|entry| entry.lease).is_some_and(|lease| self.advanced.follows(lease));
-        Ok(condition.holds(entry.as_ref()) && !(is_restored && condition.is_holders_guard()))
+        Ok(condition.holds(entry.as_ref(), is_restored))
     }
 
     /// All current entries of `keys`. Their cost is added to `total`, which must stay within `limit`.

@@ -1,5 +1,6 @@
 //! Sends a request until a server answers it, and follows the leader.
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -192,16 +193,17 @@ impl Link {
         attempts: &mut Attempts,
     ) -> Result<Answer, Failure> {
         let (mut patience, mut pause) = (self.config.attempt_timeout, PAUSE_MIN);
+        let mut request = Cow::Borrowed(request);
         loop {
             let start = Instant::now();
-            let limit = match (request, effect) {
+            let limit = match (&*request, effect) {
                 (_, Effect::Once(limit)) => limit,
                 (Request::Poll { wait, .. }, _) => *wait + patience,
                 // There is no other node to try.
                 _ if matches!(self.route, Route::Local(_)) => attempts.deadline - start,
                 _ => patience.min(attempts.deadline - start),
             };
-            let failure = match self.attempt(request, attempts, limit).await {
+            let failure = match self.attempt(&request, attempts, limit).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
@@ -217,6 +219,10 @@ impl Link {
             }
             if start.elapsed() >= patience {
                 patience *= 2;
+            }
+            // A retry that waited for events would hide for as long whether its server works.
+            if let Request::Poll { wait, .. } = request.to_mut() {
+                *wait = Duration::ZERO;
             }
             // Calls that were refused together must not return together.
             sleep(Rng::from_seed(self.retries.fetch_add(1, Relaxed)).duration(Duration::ZERO..pause)).await;
@@ -244,10 +250,8 @@ impl Link {
             Route::Remote(servers) => servers,
         };
         let is_poll = matches!(request, Request::Poll { .. });
-        if is_poll {
-            if let Some(answer) = Box::pin(self.poll_follower(servers, request, limit)).await {
-                return Ok(answer);
-            }
+        if let Some(follower) = is_poll.then(|| self.polls.chosen_follower()).flatten() {
+            return Box::pin(self.poll_follower(servers, follower, request, limit)).await;
         }
         let choice = match timeout_at(attempts.deadline, servers.current()).await {
             Ok(choice) => choice.map_err(|error| self.unreachable(&error))?,

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::ClientError;
 use super::link::{Answer, Effect, Link, Route};
-use super::protocol::{self, Reply, Request};
+use super::protocol::{self, Code, Failure, Reply, Request};
 use super::servers::Servers;
 use crate::feed::buffer::{Cursor, Page};
 use crate::feed::streams::Filter;
@@ -36,6 +36,10 @@ impl Polls {
     pub(super) fn new(waiting_max: usize, client: u64) -> Self {
         let follower = Mutex::new(Follower { turn: client, ..Follower::default() });
         Self { waiting: Semaphore::new(waiting_max), brief: Semaphore::new(BRIEF_MAX), follower }
+    }
+
+    pub(super) fn chosen_follower(&self) -> Option<NodeId> {
+        self.follower().node
     }
 
     fn follower(&self) -> MutexGuard<'_, Follower> {
@@ -76,21 +80,25 @@ impl Link {
         Ok((page, token))
     }
 
-    /// Returns `None` without a follower that works. The poll then goes to the server of the other calls.
+    /// After any failure, the retry goes to the server of the other calls.
     pub(super) async fn poll_follower(
         self: &Arc<Self>,
         servers: &Servers,
+        node: NodeId,
         request: &Request,
         limit: Duration,
-    ) -> Option<Answer> {
-        let node = self.polls.follower().node?;
-        let reply = self.call_node(servers.transport(), node, request, limit).await.ok();
-        if !reply.as_ref().is_some_and(|reply| reply.result.is_ok() && reply.leader != Some(node)) {
-            self.polls.follower().node.take_if(|follower| *follower == node);
+    ) -> Result<Answer, Failure> {
+        let reply = self.call_node(servers.transport(), node, request, limit).await;
+        match &reply {
+            Ok(Reply { result: Ok(_), leader: None, .. }) => {}
+            Ok(Reply { result: Ok(_), leader: Some(leader), .. }) if *leader != node => {
+                self.check_follower(node, *leader)
+            }
+            _ => drop(self.polls.follower().node.take_if(|follower| *follower == node)),
         }
-        let Reply { result, token, leader } = reply?;
-        leader.filter(|_| result.is_ok()).inspect(|leader| self.check_follower(node, *leader));
-        Some(Answer { bytes: result.ok()?, token, server: node })
+        let answer =
+            reply.and_then(|Reply { result, token, .. }| Ok(Answer { bytes: result?, token, server: node }));
+        answer.map_err(|failure| Failure { code: Code::Elsewhere, ..failure })
     }
 
     /// From time to time, learns the members, and leaves a follower that lags behind the leader. It runs in the background.

@@ -92,7 +92,7 @@ impl Drop for Metrics {
     fn drop(&mut self) {
         self.status
             .iter()
-            .chain([&self.unavailable_voters])
+            .chain([&self.voters, &self.unavailable_voters])
             .chain(self.diverged.values())
             .for_each(|gauge| gauge.set(0));
     }

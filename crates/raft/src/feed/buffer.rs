@@ -98,6 +98,8 @@ struct State {
     /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a gap.
     waiters: BTreeMap<u64, (KeySet, oneshot::Sender<Index>)>,
     last_waiter: u64,
+    /// The cost of all records so far. Each quarter of the limit ends the waits, so that subscribers' cursors stay in the buffer.
+    published: u64,
 }
 
 impl Buffer {
@@ -120,12 +122,17 @@ impl Buffer {
             state.progress = Some((record.index, record.event.clone()));
             records.retain(|record| !record.is_progress);
         }
+        let (bytes, quarter) = (records.iter().map(Record::cost).sum::<usize>(), self.quarter(state));
+        state.published += bytes as u64;
         if !state.waiters.is_empty() {
             let mut keys = Vec::from_iter(records.iter().filter_map(|record| record.key.as_deref()));
             keys.sort_unstable();
             state.wake(self.applied() + 1, |set| keys.len() < records.len() || set.contains_any(&keys));
         }
-        state.bytes += records.iter().map(Record::cost).sum::<usize>();
+        if self.quarter(state) > quarter {
+            state.wake(applied + 1, |_| true);
+        }
+        state.bytes += bytes;
         state.records.extend(records);
         while let Some(oldest) = state.records.front() {
             if state.bytes <= self.bytes_max && oldest.index >= state.first {
@@ -156,9 +163,11 @@ impl Buffer {
     pub(crate) async fn poll(&self, cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
         let (end, mut page, mut bytes) =
             (Instant::now() + wait, Events { next: cursor, ..Events::default() }, 0);
+        let mut quarter = None;
         loop {
             let waiter = {
                 let mut state = self.lock();
+                let is_stale = *quarter.get_or_insert(self.quarter(&state)) < self.quarter(&state);
                 if page.next.index < state.first {
                     return Some(if page.items.is_empty() {
                         Page::Gap(state.first)
@@ -173,7 +182,7 @@ impl Buffer {
                     true if bytes <= PAGE_BYTES => None,
                     _ if has_news => return Some(Page::Events(page)),
                     _ if state.is_closed => return None,
-                    _ if Instant::now() >= end => return Some(Page::Events(page)),
+                    _ if is_stale || Instant::now() >= end => return Some(Page::Events(page)),
                     _ => Some(Waiter::new(self, &mut state, keys)),
                 }
             };
@@ -182,6 +191,10 @@ impl Buffer {
                 None => tokio::task::yield_now().await,
             }
         }
+    }
+
+    fn quarter(&self, state: &State) -> u64 {
+        state.published / self.bytes_max.div_ceil(4).max(1) as u64
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -26,7 +26,8 @@ pub(super) struct State {
     /// Those of the cursor's index are incomplete.
     received: VecDeque<(Index, Bytes)>,
     bytes: usize,
-    progress: Option<(Index, Bytes)>,
+    /// The latest progress event, and the latest that no received event precedes.
+    progress: [Option<(Index, Bytes)>; 2],
     /// It follows the received events.
     error: Option<FeedError>,
     pub(super) waker: Option<Waker>,
@@ -81,6 +82,9 @@ impl State {
 
     fn append(&mut self, keys: &Keys, events: &Events, log: ReadToken) -> usize {
         let before = self.bytes;
+        if events.progress > self.progress[0] {
+            self.progress = [events.progress.clone(), self.progress().cloned()];
+        }
         for item in &events.items {
             if item.at >= self.cursor && item.key.as_ref().is_none_or(|key| keys.contains(key)) {
                 self.bytes += item.event.len() + RECORD_OVERHEAD_BYTES;
@@ -88,7 +92,6 @@ impl State {
             }
         }
         (self.cursor, self.log, self.error) = (self.cursor.max(events.next), log, None);
-        self.progress = events.progress.clone().or(self.progress.take());
         self.is_behind = self.bytes >= BYTES_MAX && self.complete_index().is_some();
         self.place.take_if(|_| self.is_behind);
         self.bytes - before
@@ -114,10 +117,12 @@ impl State {
         self.place.is_none() && self.error.is_none() && self.complete_index().is_none()
     }
 
-    /// The latest progress event, unless an earlier event is still in the queue.
-    pub(super) fn progress(&self) -> Option<Bytes> {
-        let (index, event) = self.progress.as_ref()?;
-        self.received.front().is_none_or(|(first, _)| first > index).then(|| event.clone())
+    /// The latest progress event that precedes all events in the queue.
+    pub(super) fn progress(&self) -> Option<&(Index, Bytes)> {
+        self.progress
+            .iter()
+            .flatten()
+            .find(|(index, _)| self.received.front().is_none_or(|(first, _)| first > index))
     }
 
     fn complete_index(&self) -> Option<Index> {

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread::ThreadId;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -12,14 +13,14 @@ use super::buffer::{Buffer, Cursor, Page};
 use super::key_set::KeySet;
 use super::queue::Queue;
 use super::{FeedError, Keys};
-use crate::client::{ClientError, Link};
+use crate::client::{ClientError, Link, runtime_thread};
 use crate::read_token::ReadToken;
 
 /// The streams of one client, or of one subscription on a member.
 pub(crate) struct Streams {
     origin: Origin,
-    /// Those of `Kind::Current`.
-    current: Mutex<Vec<WeakUnboundedSender<Weak<Queue>>>>,
+    /// Those of `Kind::Current`, with their runtimes.
+    current: Mutex<Vec<(Option<ThreadId>, WeakPlace)>>,
 }
 
 pub(crate) enum Origin {
@@ -57,6 +58,8 @@ pub(super) enum Kind {
 /// A queue's place in a stream. The stream ends when all places are dropped, and their number bounds the channel.
 pub(super) type Place = UnboundedSender<Weak<Queue>>;
 
+type WeakPlace = WeakUnboundedSender<Weak<Queue>>;
+
 impl Streams {
     pub(crate) fn new(origin: Origin) -> Arc<Self> {
         Arc::new(Self { origin, current: Mutex::default() })
@@ -64,14 +67,17 @@ impl Streams {
 
     pub(super) fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        current.retain(|stream| stream.strong_count() > 0);
-        let open =
-            current.iter().filter(|stream| kind == Kind::Current && stream.strong_count() < QUEUES_MAX);
-        if let Some(place) = open.filter_map(WeakUnboundedSender::upgrade).find(|place| !place.is_closed()) {
+        current.retain(|(_, stream)| stream.strong_count() > 0);
+        let runtime = runtime_thread();
+        let open = current.iter().filter(|(on, stream)| {
+            kind == Kind::Current && *on == runtime && stream.strong_count() < QUEUES_MAX
+        });
+        if let Some(place) = open.filter_map(|(_, stream)| stream.upgrade()).find(|place| !place.is_closed())
+        {
             return place;
         }
         let (place, joins) = unbounded_channel();
-        current.extend((kind == Kind::Current).then(|| place.downgrade()));
+        current.extend((kind == Kind::Current).then(|| (runtime, place.downgrade())));
         drop(current);
         let stream =
             Stream { streams: Arc::clone(self), kind, joins, queues: Vec::new(), joined: Vec::new() };

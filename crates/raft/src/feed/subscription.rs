@@ -3,6 +3,7 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::thread::ThreadId;
 
 use futures_util::{Stream, stream};
 use quorate_core::Outcome;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::Keys;
 use super::queue::{Queue, State};
 use super::streams::{Kind, Streams};
-use crate::client::ClientError;
+use crate::client::{ClientError, runtime_thread};
 use crate::entry::Index;
 use crate::read_token::ReadToken;
 use crate::typed;
@@ -24,6 +25,8 @@ use crate::typed;
 pub struct Subscription<E> {
     streams: Arc<Streams>,
     queue: Arc<Queue>,
+    /// Where its stream runs.
+    runtime: Option<ThreadId>,
     event: PhantomData<fn() -> E>,
 }
 
@@ -93,19 +96,33 @@ quorate_core::impl_has_outcome!(FeedError);
 
 impl<E: DeserializeOwned> Subscription<E> {
     pub(crate) fn new(streams: Arc<Streams>, from: Index, log: ReadToken) -> Self {
-        Self { streams, queue: Queue::new(Keys::all(), State::new(from, log)), event: PhantomData }
+        Self {
+            streams,
+            queue: Queue::new(Keys::all(), State::new(from, log)),
+            runtime: None,
+            event: PhantomData,
+        }
     }
 
     /// Limits the [keyed events](super::Source::emit_keyed) to these keys. The server does the filtering. Call it before
     /// the first [`next`](Self::next).
-    pub fn with_keys(self, keys: impl Into<Keys>) -> Self {
+    pub fn with_keys(mut self, keys: impl Into<Keys>) -> Self {
+        self.leave_stream(keys.into());
+        self
+    }
+
+    fn leave_stream(&mut self, keys: Keys) {
         let mut state = std::mem::take(&mut *self.queue.lock());
         state.place = None;
-        Self { queue: Queue::new(keys.into(), state), ..self }
+        self.queue = Queue::new(keys, state);
     }
 
     /// Starts fetching before the first [`next`](Self::next). It must be called inside a Tokio runtime.
     pub fn start(&mut self) {
+        let earlier = std::mem::replace(&mut self.runtime, runtime_thread());
+        if earlier != self.runtime {
+            self.leave_stream(self.queue.keys.clone());
+        }
         let state = self.queue.lock();
         if state.needs_stream() {
             let kind = if state.is_behind { Kind::Behind } else { Kind::Current };
@@ -117,7 +134,7 @@ impl<E: DeserializeOwned> Subscription<E> {
     /// The latest [progress event](super::Source::emit_progress) that has arrived, if all events before it have been yielded.
     /// It arrives with other events, and on a client at least every 2 s.
     pub fn progress(&self) -> Option<E> {
-        let event = self.queue.lock().progress()?;
+        let (_, event) = self.queue.lock().progress()?.clone();
         typed::decode(&event).ok()
     }
 
