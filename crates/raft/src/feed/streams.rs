@@ -79,8 +79,14 @@ impl Streams {
         let (place, joins) = unbounded_channel();
         current.extend((kind == Kind::Current).then(|| (runtime, place.downgrade())));
         drop(current);
-        let stream =
-            Stream { streams: Arc::clone(self), kind, joins, queues: Vec::new(), joined: Vec::new() };
+        let stream = Stream {
+            streams: Arc::clone(self),
+            kind,
+            joins,
+            queues: Vec::new(),
+            joined: Vec::new(),
+            was_full: kind == Kind::Behind,
+        };
         tokio::spawn(stream.run());
         place
     }
@@ -110,6 +116,8 @@ struct Stream {
     /// Those that the poll in flight is for, and those that have joined since it began.
     queues: Vec<Weak<Queue>>,
     joined: Vec<Weak<Queue>>,
+    /// Whether more events followed the last page.
+    was_full: bool,
 }
 
 impl Stream {
@@ -172,7 +180,7 @@ impl Stream {
                 }
                 state.place.as_ref().map(|_| (state.cursor, bytes))
             });
-            loads.extend(load.map(|(cursor, bytes)| (queue, cursor, bytes)));
+            loads.extend(load.map(|(cursor, bytes)| Load { queue, cursor, bytes }));
         }
         let (has_more, next) = match result {
             Ok((Page::Events(page), _)) => (Some(page.has_more), page.next),
@@ -185,22 +193,38 @@ impl Stream {
             Kind::Single if result.is_ok() && age >= SINGLE_FOR => Some(Kind::Current),
             _ => None,
         };
-        // A backlog belongs to the queues that hold the others back, or else to those that take more than their share.
-        let is_uneven = loads.iter().any(|(_, cursor, _)| *cursor > next);
-        let (total, count) = (loads.iter().map(|(.., bytes)| bytes).sum::<usize>(), loads.len());
-        let mut behind = None;
-        for (queue, cursor, bytes) in loads {
-            let has_backlog =
-                has_more == Some(true) && if is_uneven { cursor == next } else { bytes * count > total };
-            match next_kind {
-                Some(kind) => queue.join(self.streams.find_place(kind)),
-                None if has_backlog => {
-                    queue.join(behind.get_or_insert_with(|| self.streams.find_place(Kind::Behind)).clone())
-                }
-                None => self.queues.push(Arc::downgrade(&queue)),
-            }
+        let was_full = std::mem::replace(&mut self.was_full, has_more == Some(true));
+        match next_kind {
+            Some(kind) => loads.iter().for_each(|load| load.queue.join(self.streams.find_place(kind))),
+            None if self.was_full => self.split(loads, next, was_full),
+            None => self.queues.extend(loads.iter().map(|load| Arc::downgrade(&load.queue))),
         }
     }
+
+    /// After a full page that ends at `next`, moves the queues with a backlog away from the others.
+    fn split(&mut self, loads: Vec<Load>, next: Cursor, is_repeated: bool) {
+        // It belongs to those that hold the others back, or else to those that take more than their share.
+        let is_uneven = loads.iter().any(|load| load.cursor > next);
+        let (total, count) = (loads.iter().map(|load| load.bytes).sum::<usize>(), loads.len());
+        let (busy, others): (Vec<_>, Vec<_>) = loads
+            .into_iter()
+            .partition(|load| if is_uneven { load.cursor == next } else { load.bytes * count > total });
+        // A page shows only a few of many busy queues, so the rest are tried in groups.
+        let (unknown, staying): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|load| is_repeated && !is_uneven && load.bytes == 0);
+        for group in unknown.chunks(unknown.len().isqrt().max(1)).chain(busy.chunks(QUEUES_MAX)) {
+            let place = self.streams.find_place(Kind::Behind);
+            group.iter().for_each(|load| load.queue.join(place.clone()));
+        }
+        self.queues.extend(staying.iter().map(|load| Arc::downgrade(&load.queue)));
+    }
+}
+
+/// A queue after a page, and how much it has taken of that.
+struct Load {
+    queue: Arc<Queue>,
+    cursor: Cursor,
+    bytes: usize,
 }
 
 /// If the runtime shuts down, a subscription that is used on another one joins a new stream there.
