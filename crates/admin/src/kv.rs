@@ -7,14 +7,14 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate_kv::error::Size;
+use quorate_kv::error::{Outcome, Size};
 use quorate_kv::{Error, Keys, Kv, Revision, Scan, Store, Watch};
 use quorate_raft::client::Client;
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
 use crate::output::{Report, json_line, printable, table};
-use crate::{Failure, connect, execute};
+use crate::{Failure, block_on, connect, execute};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -111,7 +111,9 @@ pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Fa
         let _ = tokio::time::timeout(CLOSE_WAIT, kv.close()).await;
         Ok(report)
     };
-    execute(command.has_effect(), work).or_else(|error| {
+    // A read handles no signal, because it may block on its output.
+    let result = if command.has_effect() { execute(true, work) } else { block_on(work) };
+    result.or_else(|error| {
         if error.downcast_ref().is_some_and(|error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe) {
             return Ok(printed());
         }
@@ -127,7 +129,7 @@ async fn call(kv: &Kv, command: &Command, input: &[u8], as_json: bool) -> Result
             let (key, value) =
                 (key.as_encoded_bytes(), value.as_ref().map_or(input, |it| it.as_encoded_bytes()));
             let revision = match ttl {
-                Some(ttl) => kv.put_with_lease(key, value, kv.grant(*ttl).await?).await?,
+                Some(ttl) => put_with_ttl(kv, key, value, *ttl).await?,
                 None => kv.put(key, value).await?,
             };
             Ok(done(format!("revision {revision}\n"), json!({ "revision": revision })))
@@ -201,6 +203,15 @@ async fn get(kv: &Kv, key: &[u8], as_json: bool) -> Result<Report, Failure> {
         Some(entry) if io::stdout().is_terminal() => Ok(done(format::escaped(&entry.value) + "\n", json)),
         Some(entry) => Ok(print(&entry.value).map(|()| printed())?),
     }
+}
+
+async fn put_with_ttl(kv: &Kv, key: &[u8], value: &[u8], ttl: Duration) -> Result<Revision, Error> {
+    let lease = kv.grant(ttl).await?;
+    let result = kv.put_with_lease(key, value, lease).await;
+    if result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone) {
+        let _ = tokio::time::timeout(CLOSE_WAIT, kv.revoke(lease)).await;
+    }
+    result
 }
 
 async fn list(scan: Scan, has_values: bool, mut limit: usize, as_json: bool) -> Result<Report, Failure> {

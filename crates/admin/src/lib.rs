@@ -65,8 +65,7 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
 }
 
 fn execute(has_effect: bool, work: impl Future<Output = Result<Report, Failure>>) -> Result<Report, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
+    block_on(async {
         tokio::select! {
             biased;
             // Dropping the command removes a partial backup.
@@ -78,6 +77,10 @@ fn execute(has_effect: bool, work: impl Future<Output = Result<Report, Failure>>
             report = work => report,
         }
     })
+}
+
+fn block_on(work: impl Future<Output = Result<Report, Failure>>) -> Result<Report, Failure> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
 }
 
 #[cfg(unix)]

@@ -33,7 +33,7 @@ impl Kv {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves the queue. One that is not polled for `ttl` loses its place, so it does not block the others.
+    /// Dropping the future leaves the queue, in an outage only after `ttl`. One that is not polled for `ttl` loses its place, so it does not block the others.
     #[doc(alias = "mutex")]
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
         self.campaign(name, "", ttl).await
@@ -45,7 +45,9 @@ impl Kv {
         let claim = queue.claim(ttl).await?;
         let token = queue.kv.put_with_lease(&claim.key, "", claim.lease).await?;
         match queue.holder().await?.0 {
-            Some(holder) if holder.token == token => Lock::new(claim, token).await.map(Some),
+            Some(holder) if holder.token == token => {
+                Ok(Some(Lock { lease: self.keep_alive(claim.lease).await?, claim, token }))
+            }
             _ => claim.revoke().await.map(|()| None),
         }
     }
@@ -63,7 +65,6 @@ impl Kv {
         loop {
             match queue.acquire(value.as_ref(), ttl, &mut losses).await {
                 Err(Error::LeaseNotFound(_)) if losses < LOSSES_MAX => losses += 1,
-                Err(error) if error.is_transient() => {}
                 result => return result,
             }
         }
@@ -91,10 +92,6 @@ pub struct Lock {
 }
 
 impl Lock {
-    async fn new(claim: Claim, token: Revision) -> Result<Self, Error> {
-        Ok(Self { lease: claim.kv.keep_alive(claim.lease).await?, claim, token })
-    }
-
     /// The fencing token, which is greater than that of each earlier holder. Send it with each request to an outside resource,
     /// which must refuse a token below the highest that it has seen.
     ///
@@ -248,7 +245,7 @@ impl Queue {
     ///
     /// A renewal resets `losses`.
     async fn acquire(&self, value: &[u8], ttl: Duration, losses: &mut usize) -> Result<Lock, Error> {
-        let claim = self.claim(ttl).await?;
+        let claim = through_outages(|| self.claim(ttl)).await?;
         let renewals = async {
             let mut pause = ttl / 3;
             loop {
@@ -267,22 +264,29 @@ impl Queue {
             Either::Left((token, _)) => token?,
             Either::Right((error, _)) => return Err(error),
         };
-        Lock::new(claim, token).await
+        Ok(Lock { lease: through_outages(|| self.kv.keep_alive(claim.lease)).await?, claim, token })
     }
 
     async fn wait_for_turn(&self, claim: &Claim, value: &[u8]) -> Result<Revision, Error> {
-        let token = self.kv.put_with_lease(&claim.key, value, claim.lease).await?;
+        through_outages(|| self.kv.put_with_lease(&claim.key, value, claim.lease)).await?;
         loop {
-            let (claims, scan) = match self.read().await {
-                Err(error) if error.is_transient() => continue,
-                read => read?,
-            };
+            let (claims, scan) = through_outages(|| self.read()).await?;
             let own = claims
                 .iter()
                 .position(|entry| entry.key == claim.key)
                 .ok_or(Error::LeaseNotFound(claim.lease))?;
-            let Some(ahead) = claims[..own].last() else { return Ok(token) };
+            let Some(ahead) = claims[..own].last() else { return Ok(claims[own].create_revision) };
             let _ = scan.watch_keys(Keys::one(&ahead.key)).next().await;
+        }
+    }
+}
+
+/// A claim must not be given up in an outage: it would outlast that, and block its own successor.
+async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
+    loop {
+        match call().await {
+            Err(error) if error.is_transient() => {}
+            result => return result,
         }
     }
 }

@@ -5,18 +5,16 @@ use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use quorate_raft::client::{ClientError, Consistency, runtime_thread};
+use quorate_raft::client::{ClientError, Consistency};
 use quorate_raft::feed::{FeedError, Subscription};
 use quorate_raft::session::ReadToken;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::history::{Fetched, started};
+use self::history::{Fetched, Read, Reading, started};
 use crate::kv::unexpected;
 use crate::message::{Event, Query, Reply, StoreEvent};
 use crate::{Change, Error, Keys, Kv, Revision};
@@ -36,11 +34,9 @@ pub struct Watch {
     received: VecDeque<Change>,
     feed: Option<Subscription<StoreEvent>>,
     /// While it is set, the history is read in place of the feed.
-    reading: Option<JoinSet<Result<Fetched, Error>>>,
+    reading: Option<Reading>,
     /// Whether that read only hurries the watch, because the feed has the same changes.
     is_probing: bool,
-    /// Where that read runs.
-    runtime: Option<ThreadId>,
     /// Names the cluster whose revisions these are.
     log: ReadToken,
     ended: Option<Error>,
@@ -73,7 +69,6 @@ impl Watch {
             feed: None,
             reading: None,
             is_probing: false,
-            runtime: None,
             log,
             ended: None,
         }
@@ -81,7 +76,8 @@ impl Watch {
 
     /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
     ///
-    /// The changes then come from the history, which must still have them. That costs a read for each batch. Servers of release 0.1.2 refuse it.
+    /// The changes then come from the history, which must still have them. That costs a read for each batch. Servers of
+    /// release 0.1.2 refuse it.
     #[doc(alias = "prev_kv")]
     pub fn with_previous(mut self) -> Self {
         self.has_previous = true;
@@ -185,27 +181,22 @@ impl Watch {
 
     /// Receives a page of the history, or a command's events.
     fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        if self.reading.is_some() && self.runtime != runtime_thread() {
-            self.read_history();
-        }
-        let result =
-            match (&mut self.reading, &mut self.feed) {
-                (Some(reading), _) => {
-                    // The task fails only if its runtime has shut down.
-                    let fetched = ready!(reading.poll_join_next(cx)).and_then(Result::ok);
-                    self.receive_page(fetched.unwrap_or_else(|| {
-                        Err(ClientError::Unavailable("the read was cancelled".into()).into())
-                    }))
-                }
-                (None, Some(feed)) => {
-                    let batch = ready!(feed.poll_next(cx));
-                    self.receive_events(batch.map(|batch| batch.events))
-                }
-                (None, None) => {
+        let result = match (&mut self.reading, &mut self.feed) {
+            (None, Some(feed)) => {
+                let batch = ready!(feed.poll_next(cx));
+                self.receive_events(batch.map(|batch| batch.events))
+            }
+            (reading, _) => {
+                let Some(fetched) = ready!(reading.as_mut().map_or(Poll::Ready(None), |it| it.poll_next(cx)))
+                else {
                     self.read_history();
-                    Ok(())
-                }
-            };
+                    // A runtime that is shutting down ends each read at once, so this must not loop.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                };
+                self.receive_page(fetched)
+            }
+        };
         if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
             self.skip_quiet_revisions();
             (self.ended, self.feed, self.reading) = (Some(error.clone()), None, None);
@@ -258,9 +249,8 @@ impl Watch {
         };
         (self.log, self.from) = (log, page.end().max(self.from.clone()));
         self.received.extend(page.changes);
-        match page.next {
-            Some(_) => self.read_history(),
-            None => (self.reading, self.is_probing, self.feed) = (None, false, feed.or(self.feed.take())),
+        if page.next.is_none() {
+            (self.reading, self.is_probing, self.feed) = (None, false, feed.or(self.feed.take()));
         }
         Ok(())
     }
@@ -270,9 +260,8 @@ impl Watch {
         self.from.0 = self.from.0.max(self.progress() + 1);
     }
 
-    /// The read runs on a task, so that a watch that is not awaited still reaches the feed.
     fn read_history(&mut self) {
-        let read = history::Read {
+        let read = Read {
             kv: self.kv.clone(),
             keys: self.keys.clone(),
             from: self.from.clone(),
@@ -280,8 +269,7 @@ impl Watch {
             has_previous: self.has_previous,
             needs_feed: self.feed.is_none(),
         };
-        self.runtime = runtime_thread();
-        self.reading.insert(JoinSet::new()).spawn(read.run());
+        self.reading = Some(read.start());
     }
 }
 

@@ -101,3 +101,19 @@ async fn a_standby_waits_through_partitions_that_end_its_lease() {
     };
     assert!(tokio::join!(kv.lock("lock", 5 * SECOND), partitions).0.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_meets_an_outage_does_not_wait_for_its_own_claim() {
+    for step in 0..12 {
+        let mut cluster = Cluster::formed().await;
+        let kv = cluster.client(100);
+        kv.put("a", "").await.unwrap();
+        cluster.delay(100, SECOND / 100);
+        let outage = async {
+            sleep(step * SECOND / 150).await;
+            cluster.outage(20 * SECOND).await;
+        };
+        let (lock, ()) = tokio::join!(timeout(40 * SECOND, kv.lock("lock", 120 * SECOND)), outage);
+        assert!(matches!(lock, Ok(Ok(_))), "at step {step}");
+    }
+}

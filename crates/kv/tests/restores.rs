@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_kv::raft::members::Change;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::txn::Compare;
 use quorate_kv::{Condition, Config, Error, Handle, Keys, Limits, Member, Seed, ServerConfig, Store, Txn};
@@ -62,4 +63,18 @@ async fn a_holder_in_the_backup_fails_its_guard_and_its_renewal() {
 
     kv.set_limits(Limits::default().with_history_bytes_max(0)).await.unwrap();
     kv.reclaim_space().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_cluster_replaces_a_joiner_that_died_before_it_voted() {
+    let backup = Cluster::formed().await.members[&1].node().backup().await.unwrap();
+    let (network, disk) = (MemoryNetwork::new(1.into()), Memory::new(10));
+    backup.restore(disk.clone(), 1).unwrap();
+    let first = start(&network, 1, disk).await;
+    let dead = first.node().change_members(Change::new().add_voter(9, "memory:9"));
+    assert!(timeout(SECOND, dead).await.is_err());
+    let others = [start(&network, 2, Memory::new(12)).await, start(&network, 3, Memory::new(13)).await];
+    for member in &others {
+        timeout(60 * SECOND, member.node().wait(|status| status.voter)).await.unwrap().unwrap();
+    }
 }

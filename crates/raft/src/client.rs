@@ -38,7 +38,7 @@ pub use self::servers::{Choice, Servers};
 pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;
 #[doc(hidden)]
-pub use self::task::{in_task, runtime_thread};
+pub use self::task::{in_task, runtime_id};
 use crate::entry::Index;
 use crate::feed::streams::{Origin, Streams};
 use crate::feed::{Source, Subscription};

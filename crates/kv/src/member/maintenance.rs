@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_raft::error::StartError;
 use quorate_raft::status::RoleKind;
-use quorate_raft::{Handle, Node};
+use quorate_raft::{Handle, Node, StopReason};
 use tokio::time::{Instant, sleep};
 
 use crate::message::{Command, StoreCommand};
@@ -88,9 +88,15 @@ pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartErro
     let Some(recovery) = node.recovery_id().await else { return Ok(()) };
     let mut progress = (node.status().applied, Instant::now());
     while let Err(error) = try_advance(node, recovery).await {
-        if node.status().applied > progress.0 {
+        if node.health().is_err_and(|why| why.is_stopped()) {
+            return Err(match node.shutdown().await {
+                StopReason::Misconfigured(problem) => problem.into(),
+                StopReason::Storage(error) => StartError::Storage(error),
+                reason => StartError::Restore(reason.to_string()),
+            });
+        } else if node.status().applied > progress.0 {
             progress = (node.status().applied, Instant::now());
-        } else if progress.1.elapsed() >= STALL_MAX || node.health().is_err_and(|why| why.is_stopped()) {
+        } else if progress.1.elapsed() >= STALL_MAX {
             return Err(StartError::Restore(format!("the revision cannot be moved forward: {error}")));
         }
         sleep(MARK_INTERVAL_MIN).await;

@@ -79,9 +79,9 @@ impl Overlay {
 
     /// Turns a page of the base into one of the scan's revision, with at most `limit` entries.
     pub(super) fn apply(&mut self, page: &mut ScanPage, limit: u64) {
-        // The base only has to outrun the writes, so a scan of the past does not follow all changes since.
+        // The base only has to outrun the writes, so a scan of the past catches up by about one query for each page.
         let written = page.current.saturating_sub(std::mem::replace(&mut self.current, page.current));
-        self.target = page.current.min(self.target.max(self.base()) + 2 * written);
+        self.target = page.current.min(self.target.max(self.base()) + (2 * written).max(1));
         if self.entries.is_empty() {
             return;
         }

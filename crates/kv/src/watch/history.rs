@@ -1,8 +1,13 @@
 //! Reads a watch's changes from the history, up to the start of the feed.
 
+use std::task::{Context, Poll};
+
 use bytes::Bytes;
+use quorate_raft::client::runtime_id;
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::task::JoinSet;
 
 use crate::kv::unexpected;
 use crate::message::{HistoryPage, Query, Reply, StoreEvent};
@@ -25,20 +30,48 @@ pub(super) struct Fetched {
     pub(super) feed: Option<Subscription<StoreEvent>>,
 }
 
-impl Read {
-    /// Joins pages until the history ends or they are large. An error after the first is left to the next read.
-    pub(super) async fn run(mut self) -> Result<Fetched, Error> {
-        let mut fetched = self.next_page().await?;
-        let mut bytes = size(&fetched.page.changes);
-        while let Some(from) = fetched.page.next.clone().filter(|_| bytes < BYTES_MAX) {
-            (self.from, self.log) = (from, fetched.log);
-            let Ok(mut next) = self.next_page().await else { break };
-            bytes += size(&next.page.changes);
-            fetched.page.changes.append(&mut next.page.changes);
-            next.page.changes = fetched.page.changes;
-            fetched = next;
+/// A read in progress. It runs on a task, so that a watch that is not awaited still reaches the feed.
+pub(super) struct Reading {
+    pages: UnboundedReceiver<Result<Fetched, Error>>,
+    runtime: Option<tokio::runtime::Id>,
+    is_awaited: bool,
+    _task: JoinSet<()>,
+}
+
+impl Reading {
+    /// Returns `None` if the read must start again from the last page.
+    pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Fetched, Error>>> {
+        if self.runtime != runtime_id() {
+            return Poll::Ready(None);
         }
-        Ok(fetched)
+        let next = self.pages.poll_recv(cx);
+        match (next, std::mem::replace(&mut self.is_awaited, true)) {
+            // That outage may be long over.
+            (Poll::Ready(Some(Err(error))), false) if error.is_transient() => Poll::Ready(None),
+            (next, _) => next,
+        }
+    }
+}
+
+impl Read {
+    pub(super) fn start(self) -> Reading {
+        let ((sender, pages), mut task) = (unbounded_channel(), JoinSet::new());
+        task.spawn(self.run(sender));
+        Reading { pages, runtime: runtime_id(), is_awaited: false, _task: task }
+    }
+
+    /// Ends with the history, with an error, or once the pages are large, which bounds the channel.
+    async fn run(mut self, pages: UnboundedSender<Result<Fetched, Error>>) {
+        let mut bytes = 0;
+        while bytes < BYTES_MAX {
+            let fetched = self.next_page().await;
+            let next = fetched
+                .as_ref()
+                .ok()
+                .and_then(|it| Some((it.page.next.clone()?, it.log, size(&it.page.changes))));
+            let (Ok(()), Some((from, log, size))) = (pages.send(fetched), next) else { return };
+            (self.from, self.log, bytes) = (from, log, bytes + size_of::<Fetched>() + size);
+        }
     }
 
     async fn next_page(&self) -> Result<Fetched, Error> {

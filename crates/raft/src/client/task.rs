@@ -1,13 +1,11 @@
 use std::panic::resume_unwind;
-use std::thread::{self, ThreadId};
 
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::{Handle, Id};
 use tokio::task::JoinSet;
 
-/// Tells current-thread runtimes apart. Such a runtime may be idle, so a caller on another one must not wait for its tasks.
-pub fn runtime_thread() -> Option<ThreadId> {
-    let is_local = Handle::try_current().is_ok_and(|it| it.runtime_flavor() == RuntimeFlavor::CurrentThread);
-    is_local.then(|| thread::current().id())
+/// The caller's runtime. Another one may be idle, so the caller must not wait for its tasks.
+pub fn runtime_id() -> Option<Id> {
+    Handle::try_current().ok().map(|runtime| runtime.id())
 }
 
 /// Runs `work` on a task, so that it releases what it holds even if the caller stops polling. Dropping the future cancels

@@ -2,7 +2,6 @@
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::thread::ThreadId;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -13,14 +12,14 @@ use super::buffer::{Buffer, Cursor, Page};
 use super::key_set::KeySet;
 use super::queue::Queue;
 use super::{FeedError, Keys};
-use crate::client::{ClientError, Link, runtime_thread};
+use crate::client::{ClientError, Link, runtime_id};
 use crate::read_token::ReadToken;
 
 /// The streams of one client, or of one subscription on a member.
 pub(crate) struct Streams {
     origin: Origin,
     /// Those of `Kind::Current`, with their runtimes.
-    current: Mutex<Vec<(Option<ThreadId>, WeakPlace)>>,
+    current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakPlace)>>,
 }
 
 pub(crate) enum Origin {
@@ -68,7 +67,7 @@ impl Streams {
     pub(super) fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         current.retain(|(_, stream)| stream.strong_count() > 0);
-        let runtime = runtime_thread();
+        let runtime = runtime_id();
         let open = current.iter().filter(|(on, stream)| {
             kind == Kind::Current && *on == runtime && stream.strong_count() < QUEUES_MAX
         });

@@ -3,7 +3,6 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::thread::ThreadId;
 
 use futures_util::{Stream, stream};
 use quorate_core::Outcome;
@@ -12,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::Keys;
 use super::queue::{Queue, State};
 use super::streams::{Kind, Streams};
-use crate::client::{ClientError, runtime_thread};
+use crate::client::{ClientError, runtime_id};
 use crate::entry::Index;
 use crate::read_token::ReadToken;
 use crate::typed;
@@ -26,7 +25,7 @@ pub struct Subscription<E> {
     streams: Arc<Streams>,
     queue: Arc<Queue>,
     /// Where its stream runs.
-    runtime: Option<ThreadId>,
+    runtime: Option<tokio::runtime::Id>,
     event: PhantomData<fn() -> E>,
 }
 
@@ -119,7 +118,7 @@ impl<E: DeserializeOwned> Subscription<E> {
 
     /// Starts fetching before the first [`next`](Self::next). It must be called inside a Tokio runtime.
     pub fn start(&mut self) {
-        let earlier = std::mem::replace(&mut self.runtime, runtime_thread());
+        let earlier = std::mem::replace(&mut self.runtime, runtime_id());
         if earlier != self.runtime {
             self.leave_stream(self.queue.keys.clone());
         }

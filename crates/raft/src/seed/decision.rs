@@ -16,7 +16,8 @@ pub struct Decision {
     pub error: Option<AdminError>,
 }
 
-/// A change of the members. All but `SetAddress` and `AddVoter` need the [`Autopilot`](super::Autopilot).
+/// A change of the members. Without the [`Autopilot`](super::Autopilot), there are only `SetAddress` and those for
+/// [`Reason::Restored`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Action {

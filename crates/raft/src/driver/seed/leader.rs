@@ -112,8 +112,14 @@ impl Leader {
             report.configuration.voters.contains(**node)
                 || members.get(**node).is_some_and(|it| it.pending.is_some())
         };
-        let is_short = !report.configuration.predecessors.is_empty()
-            && members.keys().filter(is_voter).count() < seed.size;
+        let is_restored = seed.autopilot.is_none() && !report.configuration.predecessors.is_empty();
+        let is_short = members.keys().filter(is_voter).count() < seed.size;
+        let is_stuck = |node: &&NodeId| {
+            let silent = self.timers.get(node).and_then(|timers| timers.is_silent);
+            is_voter(node)
+                && !report.configuration.voters.contains(**node)
+                && silent.is_some_and(|since| since.elapsed() >= settings.stable_after)
+        };
         let mut steps = Vec::new();
         for (node, theirs) in board.recent(seed.interval).chain([(id, &board.own)]) {
             let address = theirs.address.clone();
@@ -125,9 +131,13 @@ impl Leader {
                 None if theirs.wants_to_join && seed.autopilot.is_some() => {
                     steps.push((Action::Add(node, address), Reason::Joined))
                 }
-                None if theirs.wants_to_join && is_short && theirs.instance.is_none() => {
-                    steps.push((Action::AddVoter(node, address), Reason::Restored))
-                }
+                None if theirs.wants_to_join && is_restored && theirs.instance.is_none() => match is_short {
+                    true => steps.push((Action::AddVoter(node, address), Reason::Restored)),
+                    // A joiner that has died before it got its vote makes room.
+                    false => steps.extend(
+                        members.keys().find(is_stuck).map(|it| (Action::Remove(*it), Reason::Restored)),
+                    ),
+                },
                 _ => {}
             }
         }
