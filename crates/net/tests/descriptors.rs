@@ -1,5 +1,7 @@
 //! A server whose open file limit is below its number of clients. It runs in a child process, which has its own limit.
 
+#![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
+
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
