@@ -1,12 +1,13 @@
 //! Sends a request until a server answers it, and follows the leader.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all, select};
 use quorate_core::{NodeId, Rng};
 use quorate_transport::{AddressError, Refusal, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -329,7 +330,17 @@ impl Link {
         let Route::Remote(servers) = &self.route else {
             return self.exchange.call(&**transport, node, request, false, limit).await;
         };
-        let reply = self.exchange.call(&**transport, node, request, servers.may_follow(node), limit).await;
+        let call = pin!(self.exchange.call(&**transport, node, request, servers.may_follow(node), limit));
+        let reply = match request {
+            // Another call finds a silent server sooner than a poll, which expects silence.
+            Request::Poll { .. } => match select(call, pin!(servers.left(node))).await {
+                Either::Left((reply, _)) => reply,
+                Either::Right(_) => {
+                    Err(Code::Elsewhere.because(format!("node {node} has failed another call")))
+                }
+            },
+            _ => call.await,
+        };
         match &reply {
             Err(Failure { code: Code::OtherCluster, .. }) => servers.forget(node),
             // Its leader is not this cluster's.

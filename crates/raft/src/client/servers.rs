@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use quorate_core::{InvalidConfig, NodeId};
 use quorate_transport::{AddressError, Transport};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::search::{Found, Search};
@@ -29,6 +30,7 @@ pub struct Servers {
     listed: Vec<(NodeId, String)>,
     state: Mutex<State>,
     pin: ClusterPin,
+    has_failed: Notify,
 }
 
 type Searching = Shared<BoxFuture<'static, Found>>;
@@ -88,7 +90,14 @@ impl Servers {
         for seed in &seeds {
             transport.check_peer_address(seed).map_err(|error| undialable("seed", seed, &error))?;
         }
-        Ok(Self { transport, seeds, listed: Vec::new(), pin: ClusterPin::default(), state: Mutex::default() })
+        Ok(Self {
+            transport,
+            seeds,
+            listed: Vec::new(),
+            pin: ClusterPin::default(),
+            has_failed: Notify::new(),
+            state: Mutex::default(),
+        })
     }
 
     /// Uses the servers with these IDs and addresses, for a transport that cannot dial a seed. An address may be empty
@@ -113,7 +122,14 @@ impl Servers {
                 return Err(undialable("servers", address, &error));
             }
         }
-        Ok(Self { transport, seeds: Vec::new(), listed, pin: ClusterPin::default(), state: Mutex::default() })
+        Ok(Self {
+            transport,
+            seeds: Vec::new(),
+            listed,
+            pin: ClusterPin::default(),
+            has_failed: Notify::new(),
+            state: Mutex::default(),
+        })
     }
 
     /// The transport on which to call them.
@@ -157,8 +173,19 @@ impl Servers {
         if state.current.take_if(|current| *current == choice).is_some() {
             state.failed = Some((choice.node, Instant::now()));
             drop(state);
+            self.has_failed.notify_waiters();
             if !self.seeds.is_empty() {
                 self.transport.suspend_peer(choice.node);
+            }
+        }
+    }
+
+    /// Returns when the client next moves on from this server.
+    pub(super) async fn left(&self, node: NodeId) {
+        loop {
+            self.has_failed.notified().await;
+            if self.has_just_failed(node) {
+                return;
             }
         }
     }
