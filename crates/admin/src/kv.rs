@@ -7,8 +7,8 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate_kv::error::{Outcome, Size};
-use quorate_kv::{Error, Keys, Kv, Revision, Scan, Store, Watch};
+use quorate_kv::error::{ClientError, Outcome, Size};
+use quorate_kv::{Error, Keys, Kv, Limits, Revision, Scan, Store, Watch};
 use quorate_raft::client::Client;
 use serde_json::{Value, json};
 
@@ -182,12 +182,7 @@ async fn call(kv: &Kv, command: &Command, input: &[u8], as_json: bool) -> Result
             ]))
         }
         Command::Limits { bytes_max, history_bytes_max } => {
-            let mut limits = kv.usage().await?.limits;
-            limits.bytes_max = bytes_max.unwrap_or(limits.bytes_max);
-            limits.history_bytes_max = history_bytes_max.unwrap_or(limits.history_bytes_max);
-            if command.has_effect() {
-                kv.set_limits(limits).await?;
-            }
+            let limits = change_limits(kv, *bytes_max, *history_bytes_max).await?;
             Ok(numbers([("bytes_max", limits.bytes_max), ("history_bytes_max", limits.history_bytes_max)]))
         }
     }
@@ -203,6 +198,31 @@ async fn get(kv: &Kv, key: &[u8], as_json: bool) -> Result<Report, Failure> {
         Some(entry) if io::stdout().is_terminal() => Ok(done(format::escaped(&entry.value) + "\n", json)),
         Some(entry) => Ok(print(&entry.value).map(|()| printed())?),
     }
+}
+
+/// Each case is one call, because a read and then a write could undo another operator's change.
+async fn change_limits(
+    kv: &Kv,
+    bytes_max: Option<u64>,
+    history_bytes_max: Option<u64>,
+) -> Result<Limits, Error> {
+    let result = match (bytes_max, history_bytes_max) {
+        (None, None) => kv.usage().await.map(|usage| usage.limits),
+        (Some(bytes), None) => kv.set_bytes_max(bytes).await,
+        (None, Some(history)) => kv.set_history_bytes_max(history).await,
+        (Some(bytes), Some(history)) => {
+            let limits = Limits::default().with_bytes_max(bytes).with_history_bytes_max(history);
+            kv.set_limits(limits).await.map(|()| limits)
+        }
+    };
+    result.map_err(|error| match error {
+        Error::Client(ClientError::VersionRequired(_)) => {
+            let advice = "changing one limit needs the store's version 1; give both limits, or upgrade all members and run \
+                          `commit-version 1`";
+            ClientError::VersionRequired(advice.into()).into()
+        }
+        error => error,
+    })
 }
 
 async fn put_with_ttl(kv: &Kv, key: &[u8], value: &[u8], ttl: Duration) -> Result<Revision, Error> {

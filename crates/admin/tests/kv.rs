@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
-use quorate_kv::{Config, Member};
+use quorate_kv::{Config, Limits, Member};
 use quorate_net::Endpoint;
 use quorate_raft::storage::Memory;
 use serde_json::{Value, json};
@@ -48,4 +48,41 @@ async fn each_command_works_and_escapes_control_characters() {
         async || serde_json::from_str::<Value>(&lines.next_line().await.unwrap().unwrap()).unwrap();
     assert_eq!(next().await["previous"]["value"], "\x1b[2J\n");
     assert_eq!(next().await["key_hex"], "612fff");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_changes_of_different_limits_at_once_are_both_kept() {
+    let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
+    let (seed, directory) = (endpoint.local_addr().to_owned(), tempfile::tempdir().unwrap());
+    let config = Config::new(1).members([(1, &seed)]);
+    let member = Member::start(config, Memory::new(1), Arc::new(endpoint)).await.unwrap();
+    let run = async |flags: String| {
+        let (status, _, errors) =
+            crate::run(directory.path(), &format!("limits {flags} --seed {seed}")).await;
+        assert_eq!(status, 0, "{errors}");
+    };
+    run("--bytes-max 1 --history-bytes-max 2".into()).await;
+    assert_eq!(
+        member.usage().await.unwrap().limits,
+        Limits::default().with_bytes_max(1).with_history_bytes_max(2)
+    );
+    for bytes in 10..30 {
+        tokio::join!(run(format!("--bytes-max {bytes}")), run(format!("--history-bytes-max {bytes}")));
+        let limits = member.usage().await.unwrap().limits;
+        assert_eq!((limits.bytes_max, limits.history_bytes_max), (bytes, bytes));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_of_version_0_takes_only_both_limits() {
+    let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
+    let (seed, directory) = (endpoint.local_addr().to_owned(), tempfile::tempdir().unwrap());
+    let mut config = Config::new(1).members([(1, &seed)]);
+    config.format_revision = 0;
+    let _member = Member::start(config, Memory::new(1), Arc::new(endpoint)).await.unwrap();
+    let run =
+        async |flags: &str| crate::run(directory.path(), &format!("limits {flags} --seed {seed}")).await;
+    let (status, _, errors) = run("--bytes-max 1").await;
+    assert!(status == 1 && errors.contains("give both limits"), "{status}: {errors}");
+    assert_eq!(run("--bytes-max 1 --history-bytes-max 2").await.0, 0);
 }

@@ -252,6 +252,21 @@ impl Kv {
         self.propose(Command::SetLimits(limits)).await.map(drop)
     }
 
+    /// Sets [`Limits::bytes_max`] alone, so a concurrent change of another limit is kept. Returns the limits in force.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not
+    /// committed the store's version 1. [`set_limits`](Self::set_limits) works there.
+    pub async fn set_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
+        self.change_limits(Some(bytes), None).await
+    }
+
+    /// Like [`set_bytes_max`](Self::set_bytes_max), for [`Limits::history_bytes_max`].
+    pub async fn set_history_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
+        self.change_limits(None, Some(bytes)).await
+    }
+
     /// The cluster's administration. Remote servers must allow it.
     pub fn admin(&self) -> Admin {
         self.client.admin()
@@ -312,6 +327,17 @@ impl Kv {
             Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,
         })
+    }
+
+    async fn change_limits(
+        &self,
+        bytes_max: Option<u64>,
+        history_bytes_max: Option<u64>,
+    ) -> Result<Limits, Error> {
+        match self.propose(Command::ChangeLimits { bytes_max, history_bytes_max }).await? {
+            Reply::Usage(usage) => Ok(usage.limits),
+            other => Err(unexpected(&other)),
+        }
     }
 
     async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {

@@ -27,11 +27,17 @@ pub(crate) enum Command {
     Advance {
         recovery: u64,
     },
+    /// Sets the limits that it names, and keeps the others.
+    ChangeLimits {
+        bytes_max: Option<u64>,
+        history_bytes_max: Option<u64>,
+    },
 }
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
     6 => Tick, 7 => Compact(before), 8 => Advance { recovery },
+    9 => ChangeLimits { bytes_max, history_bytes_max },
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -330,5 +336,7 @@ mod tests {
             .flat_map(wire::encode)
             .collect::<Vec<_>>();
         assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6, 1, 7, 7, 1, 8, 7]);
+        let change = Command::ChangeLimits { bytes_max: None, history_bytes_max: Some(7) };
+        assert_eq!(wire::encode(&change), [1, 9, 0, 1, 7][..]);
     }
 }

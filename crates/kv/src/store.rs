@@ -191,6 +191,12 @@ impl Machine {
                 state.usage.limits = limits;
                 Ok(Reply::Done)
             }
+            Command::ChangeLimits { bytes_max, history_bytes_max } => {
+                let limits = &mut state.usage.limits;
+                limits.bytes_max = bytes_max.unwrap_or(limits.bytes_max);
+                limits.history_bytes_max = history_bytes_max.unwrap_or(limits.history_bytes_max);
+                Ok(Reply::Usage(state.visible_usage()))
+            }
             Command::Tick => Ok(Reply::Done),
             Command::Compact(before) => {
                 state.compact_before(before)?;
@@ -307,7 +313,13 @@ impl StateMachine for Store {
     type Response = StoreReply;
 
     fn is_administrative(StoreCommand(command): &StoreCommand) -> bool {
-        matches!(command, Command::SetLimits(_) | Command::Compact(_) | Command::Advance { .. })
+        matches!(
+            command,
+            Command::SetLimits(_)
+                | Command::ChangeLimits { .. }
+                | Command::Compact(_)
+                | Command::Advance { .. }
+        )
     }
 
     fn application_version(&self) -> u32 {
@@ -315,7 +327,7 @@ impl StateMachine for Store {
     }
 
     fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
-        matches!(command, Command::Compact(_) | Command::Advance { .. }).into()
+        matches!(command, Command::Compact(_) | Command::Advance { .. } | Command::ChangeLimits { .. }).into()
     }
 
     fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
@@ -387,7 +399,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Adds `Command::Compact` and `Command::Advance`.
+/// Adds `Command::Compact`, `Command::Advance` and `Command::ChangeLimits`.
 pub(crate) const APPLICATION_VERSION: u32 = 1;
 
 #[cfg(test)]

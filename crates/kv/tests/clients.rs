@@ -129,3 +129,13 @@ async fn a_busy_watch_does_not_delay_a_quiet_one() {
     assert!(!busy.is_finished());
     assert_eq!(busy.await.unwrap(), 40);
 }
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_changes_of_different_limits_are_both_kept() {
+    let mut cluster = Cluster::formed().await;
+    let (first, second) = (cluster.client(100), cluster.client(101));
+    let (one, other) = tokio::join!(first.set_bytes_max(7), second.set_history_bytes_max(8));
+    assert_eq!((one.unwrap().bytes_max, other.unwrap().history_bytes_max), (7, 8));
+    let limits = first.usage().await.unwrap().limits;
+    assert_eq!((limits.bytes_max, limits.history_bytes_max), (7, 8));
+}
