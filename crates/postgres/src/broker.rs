@@ -24,7 +24,7 @@ pub(crate) use self::publish::publish_in;
 pub(crate) use self::session::ack_in;
 use crate::Postgres;
 use crate::batch::Batcher;
-use crate::database::{Database, lock};
+use crate::database::{Database, in_task, lock};
 
 type Result<T> = std::result::Result<T, Error>;
 type Work<T> = std::result::Result<T, crate::database::Abort<Error>>;
@@ -56,8 +56,8 @@ impl PgBroker {
         self.0.database()
     }
 
-    /// Runs a call that takes locks in a task, so that a caller that is not polled keeps none.
-    async fn locking<T: Send + 'static, F>(
+    /// Runs a call on a topic [in a task](in_task).
+    async fn run<T: Send + 'static, F>(
         &self,
         topic: &str,
         call: impl FnOnce(Arc<Database>, String) -> F,
@@ -65,15 +65,12 @@ impl PgBroker {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let stopped = |error| Error::Unavailable { outcome: Outcome::Unknown, source: Arc::new(error) };
-        internal::in_abortable_task(call(self.0.database().clone(), topic.to_owned()))
-            .await
-            .map_err(stopped)?
+        in_task(call(self.0.database().clone(), topic.to_owned())).await
     }
 
     async fn save_topic(&self, topic: &str, config: &TopicConfig, update: bool) -> Result<TopicConfig> {
         let config = config.clone();
-        self.locking(topic, |database, topic| async move {
+        self.run(topic, |database, topic| async move {
             catalog::save_topic(&database, &topic, &config, update).await
         })
         .await
@@ -87,7 +84,7 @@ impl PgBroker {
         update: bool,
     ) -> Result<GroupConfig> {
         let (group, config) = (group.to_owned(), config.clone());
-        self.locking(topic, |database, topic| async move {
+        self.run(topic, |database, topic| async move {
             catalog::save_group(&database, &topic, &group, &config, update).await
         })
         .await
@@ -95,7 +92,7 @@ impl PgBroker {
 
     async fn delete(&self, topic: &str, group: Option<&str>) -> Result<()> {
         let group = group.map(str::to_owned);
-        self.locking(topic, |database, topic| async move {
+        self.run(topic, |database, topic| async move {
             removal::delete(&database, &topic, group.as_deref()).await
         })
         .await
@@ -121,7 +118,7 @@ impl Broker for PgBroker {
     }
 
     async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
-        catalog::topic_config(self.database(), topic).await
+        self.run(topic, |database, topic| async move { catalog::topic_config(&database, &topic).await }).await
     }
 
     async fn delete_topic(&self, topic: &str) -> Result<()> {
@@ -138,7 +135,7 @@ impl Broker for PgBroker {
 
     async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
         let group = group.to_owned();
-        self.locking(topic, |database, topic| async move {
+        self.run(topic, |database, topic| async move {
             Ok(catalog::group(&database, &topic, &group).await?.config)
         })
         .await
@@ -168,34 +165,47 @@ impl Broker for PgBroker {
         after: u64,
         max: usize,
     ) -> Result<Vec<DeadLetter>> {
-        backlog::dead_letters(self.database(), topic, group, after, max).await
+        let group = group.to_owned();
+        self.run(topic, |database, topic| async move {
+            backlog::dead_letters(&database, &topic, &group, after, max).await
+        })
+        .await
     }
 
     async fn resolve(&self, topic: &str, group: &str, id: u64, resolution: Resolution) -> Result<()> {
         let group = group.to_owned();
-        self.locking(topic, |database, topic| async move {
+        self.run(topic, |database, topic| async move {
             backlog::resolve(&database, &topic, &group, id, resolution).await
         })
         .await
     }
 
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
-        let mut stats = backlog::stats(self.database(), topic, group).await?;
+        let group = group.to_owned();
+        let stats =
+            self.run(topic, |database, topic| async move { backlog::stats(&database, &topic, &group).await });
+        let mut stats = stats.await?;
         stats.rejected = lock(&self.0.broker_state().rejected).get(topic).copied().unwrap_or(0);
         Ok(stats)
     }
 
     async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>> {
-        backlog::list(self.database(), topic, group, after, max).await
+        let group = group.to_owned();
+        self.run(topic, |database, topic| async move {
+            backlog::list(&database, &topic, &group, after, max).await
+        })
+        .await
     }
 
     async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>> {
-        backlog::oldest_age(self.database(), topic, group).await
+        let group = group.to_owned();
+        self.run(topic, |database, topic| async move { backlog::oldest_age(&database, &topic, &group).await })
+            .await
     }
 
     async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
         let group = group.to_owned();
-        self.locking(topic, |database, topic| async move { removal::purge(&database, &topic, &group).await })
+        self.run(topic, |database, topic| async move { removal::purge(&database, &topic, &group).await })
             .await
     }
 

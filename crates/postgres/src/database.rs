@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_core::{Backoff, Jitter, Outcome, Rng};
+use quorate_messaging::internal::in_abortable_task;
 use sqlx::postgres::PgArguments;
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
 use tokio::sync::{Semaphore, watch};
@@ -247,6 +248,16 @@ impl Database {
         self.is_closed.store(true, Ordering::Relaxed);
         self.wake(None);
     }
+}
+
+/// Runs a call in a task, so that a caller that is not polled keeps no connection and no lock. Dropping the future aborts it.
+pub(crate) async fn in_task<T: Send + 'static, E: From<Error> + Send + 'static>(
+    call: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Result<T, E> {
+    in_abortable_task(call).await.unwrap_or_else(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(_) => Err(Error::timed_out(Outcome::Unknown, "at the runtime's shutdown").into()),
+    })
 }
 
 pub(crate) async fn commit(

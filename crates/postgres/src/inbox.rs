@@ -6,7 +6,7 @@ use quorate_cqrs::Error;
 use sqlx::PgConnection;
 
 use crate::Postgres;
-use crate::database::{Retry, signed};
+use crate::database::{Retry, in_task, signed};
 
 /// An idempotent consumer: it records a message's ID in the same transaction as the message's effect.
 ///
@@ -62,14 +62,17 @@ impl Inbox {
     ///
     /// `Storage`. Repeating the call is safe.
     pub async fn prune(&self, age: Duration) -> Result<u64, Error> {
-        let database = &**self.postgres.database();
-        let pruned = database.transact(Retry::IfNotDone, |scope| {
-            let prune = database.query(
-                "DELETE FROM @.inbox WHERE name = sha256($1) AND received_at <= (SELECT @.now_us()) - $2",
-            );
-            let prune = prune.bind(self.name.as_bytes()).bind(signed(age.as_micros()));
-            Box::pin(async move { Ok(prune.execute(scope.sql()).await?.rows_affected()) })
-        });
-        pruned.await
+        let (database, name) = (self.postgres.database().clone(), self.name.clone());
+        in_task(async move {
+            let pruned = database.transact(Retry::IfNotDone, |scope| {
+                let prune = database.query(
+                    "DELETE FROM @.inbox WHERE name = sha256($1) AND received_at <= (SELECT @.now_us()) - $2",
+                );
+                let prune = prune.bind(name.as_bytes()).bind(signed(age.as_micros()));
+                Box::pin(async move { Ok(prune.execute(scope.sql()).await?.rows_affected()) })
+            });
+            pruned.await
+        })
+        .await
     }
 }

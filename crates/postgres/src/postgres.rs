@@ -54,7 +54,8 @@ impl Postgres {
     pub async fn open_with(pool: &PgPool, config: Config) -> Result<Self, Error> {
         config.check()?;
         let database = Arc::new(Database::new(pool.clone(), config));
-        migrate::migrate(&database).await?;
+        let shared = database.clone();
+        database::in_task(async move { migrate::migrate(&shared).await }).await?;
         let publisher = Publisher::new(Status::default());
         let (observer, shared) = (publisher.observer(), database.clone());
         let task = Task::spawn(|shutdown| async move {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::Postgres;
 use crate::batch::{Batched, Batcher};
-use crate::database::{Abort, Database, EVENTS, Query, Retry, signed};
+use crate::database::{Abort, Database, EVENTS, Query, Retry, in_task, signed};
 
 type Work<T> = Result<T, Abort<Error>>;
 
@@ -141,22 +141,26 @@ fn of_stream(query: Query, stream: &StreamId) -> Query {
 
 impl PgStore {
     /// Runs a statement that is safe to repeat. With `sees_commits`, all earlier commits have positions first.
-    async fn run<T>(
+    async fn run<T: Send + 'static>(
         &self,
         sees_commits: bool,
-        query: impl Fn(&Database) -> Query + Sync,
+        query: impl Fn(&Database) -> Query + Send + Sync + 'static,
         read: fn(&PgRow) -> Work<T>,
     ) -> Result<Vec<T>, Error> {
-        let (database, query) = (&**self.0.database(), &query);
-        let ran = database.transact(Retry::Always, |scope| {
-            Box::pin(async move {
-                if sees_commits {
-                    number(database, scope.sql()).await?;
-                }
-                query(database).fetch_all(scope.sql()).await?.iter().map(read).collect()
-            })
-        });
-        ran.await
+        let database = self.0.database().clone();
+        in_task(async move {
+            let (database, query) = (&*database, &query);
+            let ran = database.transact(Retry::Always, |scope| {
+                Box::pin(async move {
+                    if sees_commits {
+                        number(database, scope.sql()).await?;
+                    }
+                    query(database).fetch_all(scope.sql()).await?.iter().map(read).collect()
+                })
+            });
+            ran.await
+        })
+        .await
     }
 }
 
@@ -168,9 +172,12 @@ impl Backend for PgStore {
 
     async fn read_stream(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
         let statement = "SELECT position, body FROM @.commits WHERE aggregate = $1 AND id = $2 AND position >= $3 ORDER BY position LIMIT $4";
+        let stream = stream.clone();
         self.run(
             true,
-            |database| of_stream(database.query(statement), stream).bind(signed(from)).bind(signed(limit)),
+            move |database| {
+                of_stream(database.query(statement), &stream).bind(signed(from)).bind(signed(limit))
+            },
             commit,
         )
         .await
@@ -179,8 +186,12 @@ impl Backend for PgStore {
     async fn read_all(&self, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
         let statement =
             "SELECT position, body FROM @.commits WHERE position >= $1 ORDER BY position LIMIT $2";
-        self.run(true, |database| database.query(statement).bind(signed(from)).bind(signed(limit)), commit)
-            .await
+        self.run(
+            true,
+            move |database| database.query(statement).bind(signed(from)).bind(signed(limit)),
+            commit,
+        )
+        .await
     }
 
     async fn head(&self) -> Result<u64, Error> {
@@ -194,13 +205,19 @@ impl Backend for PgStore {
 
     async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error> {
         let statement = "INSERT INTO @.stored_values VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET value = excluded.value";
-        self.run(false, |database| database.query(statement).bind(key.as_bytes()).bind(&value), |_| Ok(()))
-            .await
-            .map(drop)
+        let key = key.to_owned();
+        self.run(
+            false,
+            move |database| database.query(statement).bind(key.as_bytes()).bind(&value),
+            |_| Ok(()),
+        )
+        .await
+        .map(drop)
     }
 
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error> {
-        let query = |database: &Database| {
+        let key = key.to_owned();
+        let query = move |database: &Database| {
             database.query("SELECT value FROM @.stored_values WHERE key = $1").bind(key.as_bytes())
         };
         Ok(self.run(false, query, |row| Ok(row.try_get(0)?)).await?.pop())
@@ -211,13 +228,18 @@ impl Backend for PgStore {
     }
 
     async fn erase(&self, erasure: &Erasure) -> Result<Option<u64>, Error> {
-        let database = &**self.0.database();
-        let position =
-            database.transact(Retry::Always, |scope| Box::pin(erase(database, scope.sql(), erasure))).await?;
-        database.wake(Some(EVENTS));
-        // A command that had loaded the stream may have saved a snapshot meanwhile.
-        self.run(false, |database| delete_values(database, erasure), |_| Ok(())).await?;
-        Ok(position)
+        let (store, erasure) = (Self(self.0.clone()), erasure.clone());
+        in_task(async move {
+            let (database, request) = (&**store.0.database(), &erasure);
+            let position = database
+                .transact(Retry::Always, |scope| Box::pin(erase(database, scope.sql(), request)))
+                .await?;
+            database.wake(Some(EVENTS));
+            // A command that had loaded the stream may have saved a snapshot meanwhile.
+            store.run(false, move |database| delete_values(database, &erasure), |_| Ok(())).await?;
+            Ok(position)
+        })
+        .await
     }
 
     fn availability(&self) -> Availability {

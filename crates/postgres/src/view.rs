@@ -1,7 +1,7 @@
 //! A read model in PostgreSQL tables.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 use tokio::time::{Instant, sleep};
 
 use crate::Postgres;
-use crate::database::{Abort, Database, Retry};
+use crate::database::{Abort, Database, Retry, Transaction, in_task, lock};
 
 /// A read model whose checkpoint is stored in the same transaction as its rows. Clones are cheap.
 ///
@@ -131,20 +131,17 @@ impl View {
         position: u64,
         timeout: Duration,
     ) -> Result<sqlx::Transaction<'static, sqlx::Postgres>, Error> {
-        let (database, start, mut pause) = (self.database(), Instant::now(), PAUSE_MIN);
+        let (start, mut pause, mut patience) = (Instant::now(), PAUSE_MIN, HANDOVER_MIN);
         loop {
-            let limit = database.config.timeout;
-            let mut snapshot = database
-                .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", Instant::now() + limit, limit)
-                .await?;
-            // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before that is taken.
-            let load = async {
-                database.query("LOCK @.checkpoints IN ACCESS SHARE MODE").execute(&mut *snapshot).await?;
-                self.load(&mut snapshot, "").await
-            };
-            let reached = database.in_transaction(load).await?.map(Checkpoint::position);
+            let view = self.clone();
+            let (reached, snapshot) = in_task(async move { view.snapshot(patience).await }).await?;
             if reached >= Some(position) {
-                return Ok(snapshot);
+                if let Some(snapshot) = lock(&snapshot).take() {
+                    return Ok(snapshot);
+                }
+                // A caller that is always polled late must succeed in the end.
+                patience = patience.saturating_mul(2);
+                continue;
             }
             drop(snapshot);
             let left = timeout.saturating_sub(start.elapsed());
@@ -154,6 +151,30 @@ impl View {
             sleep(pause.min(left)).await;
             pause = PAUSE_MAX.min(pause * 2);
         }
+    }
+
+    /// Takes a snapshot, and returns its position. It is dropped after `patience`, unless the caller has taken it out.
+    async fn snapshot(
+        &self,
+        patience: Duration,
+    ) -> Result<(Option<u64>, Arc<Mutex<Option<Transaction>>>), Error> {
+        let (database, limit) = (self.database(), self.database().config.timeout);
+        let mut snapshot = database
+            .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", Instant::now() + limit, limit)
+            .await?;
+        // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before that is taken.
+        let load = async {
+            database.query("LOCK @.checkpoints IN ACCESS SHARE MODE").execute(&mut *snapshot).await?;
+            self.load(&mut snapshot, "").await
+        };
+        let reached = database.in_transaction(load).await?.map(Checkpoint::position);
+        let snapshot = Arc::new(Mutex::new(Some(snapshot)));
+        let offered = Arc::downgrade(&snapshot);
+        tokio::spawn(async move {
+            sleep(patience).await;
+            drop(offered.upgrade().and_then(|snapshot| lock(&snapshot).take()));
+        });
+        Ok((reached, snapshot))
     }
 
     fn database(&self) -> &Database {
@@ -186,12 +207,9 @@ impl View {
         }
         Ok(())
     }
-}
 
-#[async_trait]
-impl Projection for View {
-    async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
-        let view = &*self;
+    async fn load_or_create(self) -> Result<Checkpoint, Error> {
+        let view = &self;
         let loaded = view.database().transact(Retry::Always, |scope| {
             Box::pin(async move {
                 loop {
@@ -205,8 +223,8 @@ impl Projection for View {
         loaded.await
     }
 
-    async fn apply(&mut self, after: Checkpoint, commits: &[Commit]) -> Result<(), Error> {
-        let (view, last) = (&*self, commits.last().map_or(after, Commit::checkpoint));
+    async fn apply_commits(self, after: Checkpoint, commits: Vec<Commit>) -> Result<(), Error> {
+        let (view, commits, last) = (&self, &commits, commits.last().map_or(after, Commit::checkpoint));
         let applied = view.database().transact(Retry::Always, |scope| {
             Box::pin(async move {
                 if view.load(scope.sql(), "FOR UPDATE").await? != Some(after) {
@@ -232,8 +250,8 @@ impl Projection for View {
         applied.await
     }
 
-    async fn reset(&mut self) -> Result<(), Error> {
-        let view = &*self;
+    async fn recreate(self) -> Result<(), Error> {
+        let view = &self;
         let reset = view.database().transact(Retry::Politely, |scope| {
             Box::pin(async move {
                 view.database().query("LOCK @.checkpoints").execute(scope.sql()).await?;
@@ -241,6 +259,21 @@ impl Projection for View {
             })
         });
         reset.await
+    }
+}
+
+#[async_trait]
+impl Projection for View {
+    async fn checkpoint(&mut self) -> Result<Checkpoint, Error> {
+        in_task(self.clone().load_or_create()).await
+    }
+
+    async fn apply(&mut self, after: Checkpoint, commits: &[Commit]) -> Result<(), Error> {
+        in_task(self.clone().apply_commits(after, commits.to_vec())).await
+    }
+
+    async fn reset(&mut self) -> Result<(), Error> {
+        in_task(self.clone().recreate()).await
     }
 
     fn availability(&self) -> Availability {
@@ -254,5 +287,7 @@ impl fmt::Debug for View {
     }
 }
 
+/// How long a snapshot first waits for a reader that is not being polled.
+const HANDOVER_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);

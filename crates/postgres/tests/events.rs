@@ -1,12 +1,20 @@
 //! The event store, views and the inbox.
 
+use std::fmt::Debug;
+
+use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use quorate_postgres::cqrs::{
-    self, Aggregate, CommandOptions, Error, EventStore, MemoryView, Projector, Repository, StreamId,
+    self, Aggregate, CommandOptions, Error, EventStore, MemoryView, Projection, Projector, Repository,
+    StreamId,
 };
+use quorate_postgres::messaging::Queue;
 use quorate_postgres::{Inbox, Postgres, View};
 use serde::{Deserialize, Serialize};
+use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
 
+use crate::server::Server;
 use crate::{PATIENCE, count, start};
 
 #[derive(Serialize, Deserialize)]
@@ -177,4 +185,47 @@ async fn a_large_transaction_is_numbered_in_parts_also_under_a_publication() {
         SELECT quorate.append('bulk', number::text::bytea, 0, 1, number, '') FROM generate_series(1, 21000) number";
     crate::execute(&pool, setup).await;
     assert_eq!(postgres.event_store().head().await.unwrap(), 21_000);
+}
+
+/// Polls `call` once, and then not until another call has had the pool's only connection.
+async fn suspend<T, E: Debug>(pool: &PgPool, name: &str, call: impl Future<Output = Result<T, E>>) -> T {
+    let mut call = Box::pin(call);
+    // The server can answer each statement before this thread reads.
+    if let Some(result) = call.as_mut().now_or_never() {
+        return result.unwrap();
+    }
+    assert!(pool.acquire().await.is_ok(), "{name} keeps its connection");
+    call.await.unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn unpolled_calls_return_their_connection() {
+    let server = Server::start();
+    let options = PgPoolOptions::new().max_connections(1).acquire_timeout(PATIENCE / 3);
+    let pool = &options.connect(&server.url()).await.unwrap();
+    let postgres = suspend(pool, "open", Postgres::open(pool)).await;
+    let (store, mut view) = (postgres.event_store(), notes(&postgres));
+    Repository::<Diary>::new(&store).execute("a", "note".into()).await.unwrap();
+
+    assert_eq!(suspend(pool, "head", store.head()).await, 1);
+    let commits = suspend(pool, "read_all", store.read_all(1, 10)).await;
+    let checkpoint = suspend(pool, "checkpoint", view.checkpoint()).await;
+    suspend(pool, "apply", view.apply(checkpoint, &commits)).await;
+    let mut snapshot = suspend(pool, "read", view.read(1, PATIENCE)).await;
+    let note: String = sqlx::query_scalar("SELECT note FROM notes").fetch_one(&mut *snapshot).await.unwrap();
+    assert_eq!(note, "note");
+    drop(snapshot);
+    suspend(pool, "reset", view.reset()).await;
+    suspend(pool, "erase", store.erase(&diary("a"))).await;
+    suspend(pool, "prune", Inbox::new(&postgres, "inbox").prune(PATIENCE)).await;
+
+    let broker = postgres.broker();
+    let queue = Queue::<u32>::open(broker.clone(), "jobs").await.unwrap();
+    let group = queue.group().name();
+    suspend(pool, "topic_config", broker.topic_config("jobs")).await;
+    suspend(pool, "stats", broker.stats("jobs", group)).await;
+    suspend(pool, "list", broker.list("jobs", group, 0, 1)).await;
+    suspend(pool, "oldest_age", broker.oldest_age("jobs", group)).await;
+    suspend(pool, "dead_letters", broker.dead_letters("jobs", group, 0, 1)).await;
 }
