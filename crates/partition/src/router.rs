@@ -28,6 +28,7 @@
 
 mod cache;
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -271,15 +272,29 @@ impl<S: MapSource> Router<S> {
 
     /// Fetches the changes to the map. Concurrent callers share one fetch, which may have started before the call.
     ///
-    /// If the fetching caller is dropped, a waiting one takes over. If it is no longer polled, that happens once
-    /// [`refresh_timeout`](Config::refresh_timeout) has passed.
+    /// If the fetching caller is dropped, a waiting one takes over. If it is no longer polled, that happens within 30 ms.
     ///
     /// # Errors
     ///
     /// See [`RefreshError`].
     pub async fn refresh(&self) -> Result<(), RefreshError> {
+        let Some(claim) = self.claim_fetch().await else { return self.cache().last_fetch.clone() };
+        let result = tokio::select! {
+            biased;
+            result = self.fetch() => result,
+            never = claim.renew() => match never {},
+        };
+        let mut cache = self.cache();
+        // After a takeover, the waiting callers get the result of the newer fetch.
+        if cache.claims == claim.number {
+            cache.fetches += 1;
+            cache.last_fetch = result.clone();
+        }
+        result
+    }
+
+    async fn fetch(&self) -> Result<(), RefreshError> {
         let Shared { source, config, .. } = &*self.0;
-        let Some(fetch) = self.claim_fetch().await else { return self.cache().last_fetch.clone() };
         let previous = self.cache().fetch_started;
         let wait = previous.map(|at| config.refresh_interval_min.saturating_sub(at.elapsed()));
         if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
@@ -290,36 +305,24 @@ impl<S: MapSource> Router<S> {
         let fetched = timeout(config.refresh_timeout, source.fetch(since)).await;
         let applied =
             fetched.unwrap_or_else(|late| Err(late.into())).and_then(|delta| Ok(self.apply(&delta)?));
-        let result = applied.map_err(|error| RefreshError(error.into()));
-        let mut cache = self.cache();
-        // After a takeover, the waiting callers get the result of the newer fetch.
-        if cache.fetch_claimed == Some(fetch.claimed) {
-            cache.fetches += 1;
-            cache.last_fetch = result.clone();
-        }
-        result
+        applied.map_err(|error| RefreshError(error.into()))
     }
 
     /// Waits for the right to fetch. `None` if another caller has completed a fetch meanwhile.
-    async fn claim_fetch(&self) -> Option<Fetch<'_, S>> {
-        let Shared { config, fetch_ended, .. } = &*self.0;
-        let limit =
-            config.refresh_timeout.saturating_add(config.refresh_interval_min).saturating_add(TAKEOVER_GRACE);
+    async fn claim_fetch(&self) -> Option<Claim<'_, S>> {
         let fetches = self.cache().fetches;
         loop {
-            let ended = fetch_ended.notified();
+            let ended = self.0.fetch_ended.notified();
             let left = {
                 let mut cache = self.cache();
                 if cache.fetches != fetches {
                     return None;
                 }
-                match cache.fetch_claimed.map(|at| limit.saturating_sub(at.elapsed())) {
+                match cache.claim_renewed.map(|at| CLAIM_LIFE.saturating_sub(at.elapsed())) {
                     Some(left) if !left.is_zero() => left,
                     _ => {
-                        return Some(Fetch {
-                            shared: &self.0,
-                            claimed: *cache.fetch_claimed.insert(Instant::now()),
-                        });
+                        (cache.claims, cache.claim_renewed) = (cache.claims + 1, Some(Instant::now()));
+                        return Some(Claim { shared: &self.0, number: cache.claims });
                     }
                 }
             };
@@ -353,17 +356,34 @@ impl<S> fmt::Debug for Router<S> {
     }
 }
 
-/// The right to fetch. Unlike a lock it expires, so a caller that is not polled cannot keep it.
-struct Fetch<'a, S> {
+/// The right to fetch. It expires unless it is renewed, so a caller that is not polled cannot keep it.
+///
+/// A task cannot do the fetch instead, because the source may borrow.
+struct Claim<'a, S> {
     shared: &'a Shared<S>,
-    claimed: Instant,
+    number: u64,
 }
 
-impl<S> Drop for Fetch<'_, S> {
+impl<S> Claim<'_, S> {
+    async fn renew(&self) -> Infallible {
+        loop {
+            self.set_renewed(Some(Instant::now()));
+            sleep(CLAIM_LIFE / 3).await;
+        }
+    }
+
+    fn set_renewed(&self, at: Option<Instant>) {
+        let mut cache = self.shared.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.claims == self.number {
+            cache.claim_renewed = at;
+        }
+    }
+}
+
+impl<S> Drop for Claim<'_, S> {
     fn drop(&mut self) {
-        let Shared { cache, fetch_ended, .. } = self.shared;
-        cache.lock().unwrap_or_else(PoisonError::into_inner).fetch_claimed.take_if(|at| *at == self.claimed);
-        fetch_ended.notify_waiters();
+        self.set_renewed(None);
+        self.shared.fetch_ended.notify_waiters();
     }
 }
 
@@ -381,5 +401,5 @@ impl Drop for Attempt<'_> {
     }
 }
 
-/// Lets a fetch report its own timeout before another caller takes over.
-const TAKEOVER_GRACE: Duration = Duration::from_millis(10);
+/// A shorter time would let a busy runtime cause needless fetches.
+const CLAIM_LIFE: Duration = Duration::from_millis(30);

@@ -125,18 +125,25 @@ async fn waiter_takes_over_a_dropped_fetch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unpolled_refreshes_delay_another_by_one_timeout() {
+async fn another_caller_takes_over_an_unpolled_refresh_promptly() {
     let (router, authority) = router(&map_on([[1]]), 50);
     let mut unpolled = [Box::pin(router.refresh()), Box::pin(router.refresh())];
     for refresh in &mut unpolled {
         assert!(timeout(Duration::from_millis(1), refresh).await.is_err());
     }
     authority.map.lock().unwrap().set_replicas(p(1), [2]).unwrap();
-    timeout(Duration::from_millis(2100), router.refresh()).await.unwrap().unwrap();
+    timeout(Duration::from_millis(30 + 50), router.refresh()).await.unwrap().unwrap();
     for refresh in unpolled {
         refresh.await.unwrap();
     }
     assert_eq!((router.route(b"k").node, authority.fetches.load(SeqCst)), (n(2), 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_fetch_that_is_polled_is_not_taken_over() {
+    let (router, authority) = router(&map_on([[1]]), 1900);
+    tokio::try_join!(router.refresh(), router.refresh()).unwrap();
+    assert_eq!(authority.fetches.load(SeqCst), 1);
 }
 
 #[tokio::test(start_paused = true)]

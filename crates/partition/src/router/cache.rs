@@ -22,8 +22,10 @@ pub(super) struct Cache {
     avoid_for: Duration,
     /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no redirects.
     outdated: BTreeSet<PartitionId>,
-    /// When the caller that is fetching got the right to.
-    pub(super) fetch_claimed: Option<Instant>,
+    /// The number of the latest claim of the right to fetch.
+    pub(super) claims: u64,
+    /// When that claim was last renewed, unless it has ended.
+    pub(super) claim_renewed: Option<Instant>,
     /// When the source was last asked.
     pub(super) fetch_started: Option<Instant>,
     pub(super) fetches: u64,
@@ -40,7 +42,8 @@ impl Cache {
             suspects: BTreeMap::new(),
             avoid_for: config.avoid_for,
             outdated: BTreeSet::new(),
-            fetch_claimed: None,
+            claims: 0,
+            claim_renewed: None,
             fetch_started: None,
             fetches: 0,
             last_fetch: Ok(()),
