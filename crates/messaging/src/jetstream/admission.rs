@@ -38,28 +38,35 @@ struct Amount {
 }
 
 /// Room for one message, until its publish ends.
-pub(super) struct Permit {
+struct Permit {
     admission: Arc<Admission>,
     bytes: u64,
 }
 
 impl Admission {
-    /// Validates a message, and returns `None` if the limits leave no room for it. `load` reads the topic.
-    pub(super) async fn admit<F>(
+    /// Validates a message and runs `publish`, or returns `None` if the limits leave no room for it. `load` reads the topic.
+    ///
+    /// It runs in a task, so that a caller that is not polled keeps neither the renewal nor the room.
+    pub(super) async fn admit<F, T: Send + 'static>(
         self: &Arc<Self>,
         message: &Message,
         patience: Duration,
         load: impl Fn() -> F + Send + 'static,
-    ) -> Result<Option<Permit>>
+        publish: impl Future<Output = T> + Send + 'static,
+    ) -> Result<Option<T>>
     where
         F: Future<Output = Result<(TopicConfig, StreamInfo)>> + Send + 'static,
     {
-        if let Some(permit) = self.spend(message)? {
-            return Ok(Some(permit));
-        }
         let (admission, message) = (Arc::clone(self), message.clone());
-        let renewed = in_abortable_task(async move { admission.renew(&message, patience, load).await });
-        renewed.await.map_err(|error| Failure::transient(Outcome::NotDone, error))?
+        let published = in_abortable_task(async move {
+            let permit = match admission.spend(&message)? {
+                None => admission.renew(&message, patience, load).await?,
+                permit => permit,
+            };
+            let Some(_permit) = permit else { return Ok(None) };
+            Ok(Some(publish.await))
+        });
+        published.await.map_err(|error| Failure::transient(Outcome::Unknown, error))?
     }
 
     async fn renew<F>(
@@ -188,9 +195,28 @@ mod tests {
             sleep(Duration::from_millis(10)).await;
             Err(Error::Closed)
         };
-        let admit = || admission.admit(&message, Duration::from_secs(5), load);
+        let admit = || admission.admit(&message, Duration::from_secs(5), load, async {});
         let mut unpolled = Box::pin(admit());
         assert!(timeout(Duration::from_millis(1), &mut unpolled).await.is_err());
         assert!(matches!(admit().await, Err(Error::Closed)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unpolled_publish_does_not_keep_the_last_room() {
+        let (admission, message) = (Arc::new(Admission::default()), Message::new("hi".into()));
+        // The topic is empty each time, because a consumer keeps up.
+        let load = || async {
+            let config =
+                TopicConfig { messages_max: 1, overflow: Overflow::Reject, ..TopicConfig::default() };
+            let info =
+                r#"{"config": {}, "state": {"messages": 0, "bytes": 0, "first_seq": 0, "last_seq": 0}}"#;
+            Ok((config, serde_json::from_str(info).unwrap()))
+        };
+        let admit =
+            || admission.admit(&message, Duration::from_secs(5), load, sleep(Duration::from_millis(10)));
+        let mut unpolled = Box::pin(admit());
+        assert!(timeout(Duration::from_millis(1), &mut unpolled).await.is_err());
+        assert!(matches!(admit().await, Ok(Some(()))));
+        assert!(matches!(unpolled.await, Ok(Some(()))));
     }
 }

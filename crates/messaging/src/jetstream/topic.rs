@@ -146,8 +146,14 @@ impl RemoteTopic {
                 let topic = Arc::clone(&topic);
                 async move { topic.load().await }
             };
-            if let Some(_permit) = self.admission.admit(message, self.api.retry_timeout, load).await? {
-                match self.api.publish(&subject, headers, message.body.clone(), retry).await {
+            let publish = {
+                let (api, subject, headers, body) =
+                    (Arc::clone(&self.api), subject.clone(), headers.clone(), message.body.clone());
+                async move { api.publish(&subject, &headers, body, retry).await }
+            };
+            if let Some(result) = self.admission.admit(message, self.api.retry_timeout, load, publish).await?
+            {
+                match result {
                     Ok(Stored::New(sequence)) => return Ok(Published { sequence, duplicate: false }),
                     Ok(Stored::Duplicate(sequence)) => return Ok(Published { sequence, duplicate: true }),
                     Ok(_) => {
