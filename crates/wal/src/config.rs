@@ -31,7 +31,7 @@ pub struct Config {
     ///
     /// Space is freed one segment at a time, and each segment switch costs an extra sync, so larger segments are faster
     /// but hold more disk. A new log starts with at most 1 MiB and quadruples up to this size. The value may change
-    /// between opens.
+    /// between opens; see [`Log::shrink`](crate::Log::shrink).
     pub segment_bytes: u32,
 
     /// Number of emptied segment files kept for reuse: 0 to 64. Default: 2.

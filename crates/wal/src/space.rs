@@ -28,22 +28,50 @@ impl<D: Disk> Log<D> {
             self.delete_damaged(spare)?;
         }
         if self.segment(self.head).name() == file {
-            self.await_preparer()?;
-            let length = self.next_length();
-            let spare = self.take_or_prepare(length)?.ok_or(full(length))?;
-            self.spares.push(spare);
-            // A full disk can have left an empty group staged for the next segment.
-            if self.segments.back().is_some_and(|last| last.sequence == self.head) {
-                self.plan_segment(0)?;
-                self.stage_group(0)?;
-            }
-            self.commit()?;
+            self.switch_segment()?;
         }
         let is_in_use = self.segments.iter().any(|segment| segment.name() == file);
         if is_in_use {
             self.abandoned.insert(file.to_owned());
         }
         Ok(is_in_use)
+    }
+
+    /// Applies a lower [`segment_bytes`](crate::Config::segment_bytes) now, instead of when the current segment is full.
+    ///
+    /// It commits, leaves the current segment if that is larger, and replaces a larger reserve. A large segment is deleted
+    /// when it retires.
+    ///
+    /// # Errors
+    /// As [`commit`](Log::commit). After [`Error::Full`], the log keeps its large files and the call can be repeated.
+    pub fn shrink(&mut self) -> Result<(), Error> {
+        self.commit()?;
+        let length = self.config.segment_bytes;
+        if self.segment(self.head).length > length {
+            self.switch_segment()?;
+        }
+        self.await_preparer()?;
+        if self.reserve_length() > length {
+            let spare = self.take_or_prepare(length)?.ok_or(full(length))?;
+            if let Some(large) = self.reserve.replace(spare) {
+                self.preparer.delete(large);
+            }
+        }
+        Ok(())
+    }
+
+    /// Leaves the current segment before it is full. All changes must be committed.
+    fn switch_segment(&mut self) -> Result<(), Error> {
+        self.await_preparer()?;
+        let length = self.next_length();
+        let spare = self.take_or_prepare(length)?.ok_or(full(length))?;
+        self.spares.push(spare);
+        // A full disk can have left an empty group staged for the next segment.
+        if self.segments.back().is_some_and(|last| last.sequence == self.head) {
+            self.plan_segment(0)?;
+            self.stage_group(0)?;
+        }
+        self.commit()
     }
 
     /// The deletion is durable, because a damaged header would keep the log from opening.

@@ -211,3 +211,16 @@ fn a_failed_sync_in_the_preparing_thread_stops_the_log_at_the_next_write() {
     assert!(matches!(failed, Some(Error::Write { action: "prepare", .. })), "{failed:?}");
     assert!(matches!(log.write(), Err(Error::Failed)));
 }
+
+#[test]
+fn shrinking_frees_the_files_of_a_larger_segment_size() {
+    let disk = SimulatedDisk::new(1);
+    let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(1 << 20)).unwrap();
+    log.append(A, 1, b"old").and_then(|()| log.close()).unwrap();
+    let mut log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
+    log.shrink().unwrap();
+    log.append(A, 2, b"new").unwrap();
+    log.remove_prefix(A, 2).and_then(|()| log.close()).unwrap();
+    assert!(disk.names().iter().all(|name| disk.contents(name).unwrap().len() <= 4096));
+    assert_eq!(Log::with_disk(disk, Config::with_segment_bytes(4096)).unwrap().range(A), 2..3);
+}
