@@ -107,7 +107,8 @@ impl Member {
     }
 
     /// Returns this member's unused [disk space](crate::manual::operations#disk-space) to the file system. It cuts the history to
-    /// its limit, compacts the log, and copies the store to a new file.
+    /// its limit, compacts the log, and copies the store to a new file. The log keeps its segments for reuse;
+    /// [`Log::open_with`](crate::Log::open_with) makes them smaller.
     ///
     /// The member answers no call during the copy, so call it on one member at a time, and move the leadership away first.
     ///

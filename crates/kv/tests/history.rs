@@ -1,6 +1,10 @@
 //! History by age, and reclaiming disk space.
 
-use quorate_kv::{Error, Handle, Keys, Limits, Store};
+use std::sync::Arc;
+
+use quorate_kv::raft::storage::LogConfig;
+use quorate_kv::{Config, Error, Handle, Keys, Limits, Log, Member, ServerConfig, Store};
+use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, SECOND};
@@ -45,4 +49,41 @@ async fn reclaiming_space_shrinks_the_file_and_keeps_the_data() {
     let member = start(directory.path(), true).await.unwrap();
     assert_eq!(member.scan(Keys::range([0], [2])).all().await, Ok(expected));
     assert_eq!(member.count(Keys::all()).await, Ok(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn smaller_segments_shrink_an_existing_log_and_bound_it_under_churn() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log");
+    let segments = || {
+        let files = path.read_dir().unwrap().flatten();
+        let segments = files.filter(|file| file.path().extension().is_some_and(|it| it == "segment"));
+        segments.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>()
+    };
+    let member = start(directory.path(), true).await.unwrap();
+    member.set_history_bytes_max(1 << 20).await.unwrap();
+    for round in 0..50u8 {
+        member.put([round % 2], vec![round; 500_000]).await.unwrap();
+    }
+    member.shutdown().await;
+    drop(member);
+    assert!(segments() > 64 << 20);
+
+    let log = Log::open_healing_with(&path, LogConfig::with_segment_bytes(4 << 20)).unwrap();
+    let store = Store::open(directory.path().join("store.redb"), 1 << 20).unwrap();
+    let mut config = Config::new(1);
+    (config.snapshot_after_bytes, config.snapshot_keep_bytes) = (4 << 20, Some(1 << 20));
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let member = Member::start_with(config, log, transport, store, ServerConfig::default()).await.unwrap();
+    for round in 0..70u8 {
+        member.put([round % 2], vec![round; 500_000]).await.unwrap();
+        if round == 4 {
+            member.reclaim_space().await.unwrap();
+        }
+        assert!(round < 5 || segments() <= 25 << 20, "{} bytes in round {round}", segments());
+    }
+    member.shutdown().await;
+    drop(member);
+    let member = start(directory.path(), true).await.unwrap();
+    assert_eq!(member.get([1]).await.unwrap().unwrap().value, vec![69; 500_000]);
 }

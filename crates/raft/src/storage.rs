@@ -21,6 +21,10 @@ pub use memory::Memory;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use quorate_driver::SharedWriter;
+#[cfg(feature = "wal")]
+#[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
+#[doc(no_inline)]
+pub use quorate_wal::Config as LogConfig;
 pub use streams::SnapshotFiles;
 
 use std::collections::BTreeMap;

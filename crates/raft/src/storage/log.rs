@@ -115,6 +115,48 @@ impl Log {
     pub fn open_healing(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::with_disk_healing(directory(path.as_ref())?, default_config())
     }
+
+    /// Like [`open`](Log::open), with other settings, such as smaller segments for a log that takes less disk space. The files
+    /// of a larger segment size are deleted once their entries are discarded.
+    ///
+    /// The config's `record_bytes_max` limits a command, and its `sealed_bytes_max` a snapshot that is not streamed.
+    ///
+    /// ```
+    /// use quorate_raft::storage::{Log, LogConfig};
+    ///
+    /// let directory = tempfile::tempdir()?;
+    /// let log = Log::open_with(directory.path(), LogConfig::with_segment_bytes(4 << 20))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for `open`, or if the config is invalid.
+    #[doc(alias("segment size", "shrink"))]
+    pub fn open_with(path: impl AsRef<Path>, config: quorate_wal::Config) -> Result<Self, StorageError> {
+        Self::with_disk(directory(path.as_ref())?, config)?.shrunk()
+    }
+
+    /// [`open_healing`](Log::open_healing) with other settings, as in [`open_with`](Log::open_with).
+    ///
+    /// # Errors
+    ///
+    /// As for `open_healing`, or if the config is invalid.
+    pub fn open_healing_with(
+        path: impl AsRef<Path>,
+        config: quorate_wal::Config,
+    ) -> Result<Self, StorageError> {
+        Self::with_disk_healing(directory(path.as_ref())?, config)?.shrunk()
+    }
+
+    fn shrunk(self) -> Result<Self, StorageError> {
+        let result = lock(&self.shared.device.wal).as_mut().map_or(Ok(()), quorate_wal::Log::shrink);
+        match result {
+            // A log must open on a full disk. The next opening tries again.
+            Ok(()) | Err(WalError::Full { .. }) => Ok(self),
+            Err(error) => Err(failed(error)),
+        }
+    }
 }
 
 impl<D: Disk> Log<D> {
