@@ -14,6 +14,7 @@ async fn a_scan_shows_its_revision_after_the_history_has_lost_it() {
     let kv = &cluster.members[&1];
     kv.set_limits(Limits::default().with_history_bytes_max(20_000)).await.unwrap();
     for seed in 0..3 {
+        println!("seed {seed}");
         let mut rng = Rng::from_seed(seed);
         for key in (0..120u8).step_by(2) {
             kv.put([key], [key; 200]).await.unwrap();
