@@ -26,6 +26,8 @@ pub(crate) enum Command {
     /// Moves the revision past all earlier ones, once for each restore or recovery.
     Advance {
         recovery: u64,
+        /// The cluster has served since then, so its leases are in use.
+        keeps_leases: bool,
     },
     /// Sets the limits that it names, and keeps the others.
     ChangeLimits {
@@ -36,7 +38,7 @@ pub(crate) enum Command {
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
-    6 => Tick, 7 => Compact(before), 8 => Advance { recovery },
+    6 => Tick, 7 => Compact(before), 8 => Advance { recovery, keeps_leases },
     9 => ChangeLimits { bytes_max, history_bytes_max },
 });
 
@@ -331,11 +333,11 @@ mod tests {
                 Command::SetLimits(limits),
                 Command::Tick,
                 Command::Compact(7),
-                Command::Advance { recovery: 7 },
+                Command::Advance { recovery: 7, keeps_leases: true },
             ])
             .flat_map(wire::encode)
             .collect::<Vec<_>>();
-        assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6, 1, 7, 7, 1, 8, 7]);
+        assert_eq!(encoded, [1, 1, 7, 1, 2, 7, 1, 3, 7, 1, 4, 7, 1, 5, 1, 2, 1, 6, 1, 7, 7, 1, 8, 7, 1]);
         let change = Command::ChangeLimits { bytes_max: None, history_bytes_max: Some(7) };
         assert_eq!(wire::encode(&change), [1, 9, 0, 1, 7][..]);
     }

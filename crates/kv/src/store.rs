@@ -135,7 +135,8 @@ impl Store {
     /// forced recovery. Without it, the revisions of the lost writes are used again.
     ///
     /// The first member of such a cluster moves the revision to the wall clock in microseconds before it serves. Earlier
-    /// revisions then count as compacted. Earlier leases cannot be renewed, and their holders' guards fail.
+    /// revisions then count as compacted. Earlier leases cannot be renewed, and their holders' guards fail, unless the member has
+    /// already served without this option.
     #[must_use]
     #[doc(alias("bump revision", "mark compacted"))]
     pub fn with_monotonic_revisions(self) -> Self {
@@ -202,8 +203,8 @@ impl Machine {
                 state.compact_before(before)?;
                 Ok(Reply::Done)
             }
-            Command::Advance { recovery } => {
-                state.advance_revision(recovery, leases::unix_micros(context))?;
+            Command::Advance { recovery, keeps_leases } => {
+                state.advance_revision(recovery, keeps_leases, leases::unix_micros(context))?;
                 Ok(Reply::Done)
             }
         }

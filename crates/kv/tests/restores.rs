@@ -4,17 +4,23 @@ use std::sync::Arc;
 
 use quorate_kv::raft::members::Change;
 use quorate_kv::raft::storage::Memory;
+use quorate_kv::raft::{Node, recovery};
 use quorate_kv::txn::Compare;
-use quorate_kv::{Condition, Config, Error, Handle, Keys, Limits, Member, Seed, ServerConfig, Store, Txn};
+use quorate_kv::{
+    Condition, Config, Error, Handle, Keys, LeaseId, Limits, Member, Seed, ServerConfig, Store, Txn,
+};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, SECOND};
 
 async fn start(network: &MemoryNetwork, id: u64, disk: Memory) -> Member {
+    start_with(network, id, disk, Store::in_memory().with_monotonic_revisions()).await
+}
+
+async fn start_with(network: &MemoryNetwork, id: u64, disk: Memory, store: Store) -> Member {
     let config = Config::new(id).seed(Seed::new("memory:1, memory:2, memory:3", 3));
-    let (transport, store) =
-        (Arc::new(network.join(id.into())), Store::in_memory().with_monotonic_revisions());
+    let transport = Arc::new(network.join(id.into()));
     Member::start_with(config, disk, transport, store, ServerConfig::default()).await.unwrap()
 }
 
@@ -76,5 +82,50 @@ async fn a_restored_cluster_replaces_a_joiner_that_died_before_it_voted() {
     let others = [start(&network, 2, Memory::new(12)).await, start(&network, 3, Memory::new(13)).await];
     for member in &others {
         timeout(60 * SECOND, member.node().wait(|status| status.voter)).await.unwrap().unwrap();
+    }
+}
+
+/// Node 1's disk after a restore and after a forced recovery, and a lease that was granted before them.
+async fn recovered_disks() -> ([Memory; 2], LeaseId) {
+    let mut old = Cluster::formed().await;
+    let lease = old.members[&1].grant(600 * SECOND).await.unwrap();
+    let (backup, restored) = (old.members[&1].node().backup().await.unwrap(), Memory::new(10));
+    backup.restore(restored.clone(), 1).unwrap();
+    sleep(SECOND).await;
+    old.crash(1);
+    recovery::force_recover(old.disks[&1].clone(), 1).unwrap();
+    ([restored, old.disks[&1].clone()], lease)
+}
+
+#[tokio::test(start_paused = true)]
+async fn adding_monotonic_revisions_after_a_recovered_member_has_served_keeps_its_leases() {
+    let (disks, old_lease) = recovered_disks().await;
+    for disk in disks {
+        let kv = start_with(&MemoryNetwork::new(1.into()), 1, disk.clone(), Store::in_memory()).await;
+        let lock = kv.lock("lock", 60 * SECOND).await.unwrap();
+        kv.renew(old_lease).await.unwrap();
+        kv.node().snapshot().await.unwrap();
+        kv.shutdown().await;
+
+        let kv = start(&MemoryNetwork::new(1.into()), 1, disk.crash()).await;
+        assert_eq!((kv.renew(lock.lease().id()).await, kv.renew(old_lease).await), (Ok(()), Ok(())));
+        assert!(kv.txn(Txn::new().when(lock.is_held())).await.unwrap().succeeded);
+        assert!(kv.put("a", "").await.unwrap() > lock.token() + 1_000_000);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_before_the_revision_has_moved_does_not_keep_the_old_leases() {
+    let (disks, old_lease) = recovered_disks().await;
+    for disk in disks {
+        // A bare node does all that a member does before it moves the revision.
+        let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+        let node = Node::start(Config::new(1), disk.clone(), Store::in_memory(), transport).await.unwrap();
+        node.wait(|status| status.leader.is_some()).await.unwrap();
+        sleep(10 * SECOND).await;
+        node.shutdown().await;
+
+        let kv = start(&MemoryNetwork::new(1.into()), 1, disk.crash()).await;
+        assert_eq!(kv.renew(old_lease).await, Err(Error::LeaseNotFound(old_lease)));
     }
 }

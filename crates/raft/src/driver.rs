@@ -225,6 +225,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Lineage(reply) => {
                 drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
             }
+            #[cfg(feature = "typed")]
+            Request::StampedTerm(reply) => self.ask(Job::StampedTerm(reply)),
             Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
             Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
             Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
@@ -320,7 +322,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::Seed(SeedRequest::Own(task)) => task.abort(),
             #[cfg(feature = "typed")]
-            Request::Lineage(_) => {}
+            Request::Lineage(_) | Request::StampedTerm(_) => {}
             Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
         }
     }

@@ -98,6 +98,8 @@ struct Shared<S: StateMachine> {
     proposal_timeout: Duration,
     change_timeout: Duration,
     uses_time: bool,
+    #[cfg(feature = "typed")]
+    term_at_start: Option<crate::entry::Term>,
     sessions: Sessions,
     quota: Arc<Quota>,
     reads: Gauge,
@@ -213,9 +215,11 @@ impl<S: StateMachine> Node<S> {
         } else if let Some(error) = repeated {
             tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
         }
+        #[cfg(feature = "typed")]
+        let term_at_start = last_own_term(&recovered);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
-        let mut applier = driver::guarded(|| Applier::new(machine)).map_err(failed_to_start)?;
+        let mut applier = driver::guarded(|| Applier::new(machine)).map_err(StopReason::into_start_error)?;
         (*applier.interceptor, applier.session_bytes_max) = (interceptor, config.session_bytes_max);
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
         let Running { driver, published, token, was_ready, quota, feed, findings } =
@@ -235,6 +239,8 @@ impl<S: StateMachine> Node<S> {
             proposal_timeout: config.proposal_timeout,
             change_timeout: config.change_timeout,
             uses_time,
+            #[cfg(feature = "typed")]
+            term_at_start,
             sessions: Sessions {
                 has_codec,
                 prefix: prefix.finish(),
@@ -251,7 +257,7 @@ impl<S: StateMachine> Node<S> {
         }));
         node.wait(|status| status.applied >= snapshot || status.availability == Availability::Quarantined)
             .await
-            .map_err(failed_to_start)?;
+            .map_err(StopReason::into_start_error)?;
         Ok(node)
     }
 
@@ -362,6 +368,15 @@ impl<S: StateMachine> Node<S> {
         let is_alone = self.local_members().await.ok()?.voters().eq([self.id()]);
         lineage.last().filter(|_| is_alone && lineage.len() > 1).map(|instance| instance.0.get())
     }
+
+    /// For `quorate-kv` only. Whether a recovered cluster took a command in the last term before this start.
+    #[doc(hidden)]
+    pub async fn had_served_since_recovery(&self) -> Result<bool, crate::error::ReadError> {
+        // The log must be replayed first.
+        self.read(|_| ()).await?;
+        let stamped = self.ask(driver::Request::StampedTerm).await;
+        Ok(Some(stamped.map_err(|_| crate::error::ReadError::Stopped)?) == self.0.term_at_start)
+    }
 }
 
 impl<S: StateMachine> Clone for Node<S> {
@@ -388,11 +403,15 @@ pub(crate) fn random() -> Result<u64, getrandom::Error> {
     simulation::random().map_or_else(getrandom::u64, Ok)
 }
 
-fn failed_to_start(reason: StopReason) -> StartError {
-    match reason {
-        StopReason::Storage(error) => StartError::Storage(error),
-        StopReason::Misconfigured(problem) => problem.into(),
-        reason => StartError::Restore(reason.to_string()),
+impl StopReason {
+    /// For `quorate-kv` only. The error of a start that this stop has ended.
+    #[doc(hidden)]
+    pub fn into_start_error(self) -> StartError {
+        match self {
+            Self::Storage(error) => StartError::Storage(error),
+            Self::Misconfigured(problem) => problem.into(),
+            reason => StartError::Restore(reason.to_string()),
+        }
     }
 }
 
@@ -442,6 +461,14 @@ async fn recover(storage: Box<dyn Storage>) -> Result<(Opened, Recovered), Start
         Ok(Err(_)) => Err(StorageError::Failed("Storage::recover panicked".to_owned()).into()),
         Err(_) => Err(StorageError::Failed("the runtime was shut down".to_owned()).into()),
     }
+}
+
+/// The term of the last entry. `None` if a restore or a recovery has left that entry, so it may be the old cluster's.
+#[cfg(feature = "typed")]
+fn last_own_term(recovered: &Recovered) -> Option<crate::entry::Term> {
+    let latest = Configuration::from_membership(recovered.latest_membership()?).ok()?;
+    let is_untouched = latest.changes.is_empty() && latest.version == recovered.last;
+    (!is_untouched).then(|| recovered.terms.last().map_or(recovered.before_first.term, |run| run.term))
 }
 
 /// A corrupt log that heals yields an empty state, with the identity that it has recorded.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_raft::error::StartError;
 use quorate_raft::status::RoleKind;
-use quorate_raft::{Handle, Node, StopReason};
+use quorate_raft::{Handle, Node};
 use tokio::time::{Instant, sleep};
 
 use crate::message::{Command, StoreCommand};
@@ -89,11 +89,7 @@ pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartErro
     let mut progress = (node.status().applied, Instant::now());
     while let Err(error) = try_advance(node, recovery).await {
         if node.health().is_err_and(|why| why.is_stopped()) {
-            return Err(match node.shutdown().await {
-                StopReason::Misconfigured(problem) => problem.into(),
-                StopReason::Storage(error) => StartError::Storage(error),
-                reason => StartError::Restore(reason.to_string()),
-            });
+            return Err(node.shutdown().await.into_start_error());
         } else if node.status().applied > progress.0 {
             progress = (node.status().applied, Instant::now());
         } else if progress.1.elapsed() >= STALL_MAX {
@@ -106,7 +102,12 @@ pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartErro
 
 async fn try_advance(node: &Node<Store>, recovery: u64) -> io::Result<()> {
     node.commit_version(APPLICATION_VERSION).await.map_err(io::Error::other)?;
-    node.propose(StoreCommand(Command::Advance { recovery })).await.map(drop).map_err(io::Error::other)
+    // The option is new to a member that has served, and the holders of its leases are alive.
+    let keeps_leases = node.had_served_since_recovery().await.map_err(io::Error::other)?;
+    node.propose(StoreCommand(Command::Advance { recovery, keeps_leases }))
+        .await
+        .map(drop)
+        .map_err(io::Error::other)
 }
 
 const MARKS: u32 = 16;

@@ -197,13 +197,19 @@ impl State {
 
     /// Sets the revision to the wall clock in microseconds, which grows faster than a store can write. So it also passes the
     /// revisions that followed an earlier restore of the same backup.
-    pub(super) fn advance_revision(&mut self, recovery: u64, micros: u64) -> io::Result<()> {
+    pub(super) fn advance_revision(
+        &mut self,
+        recovery: u64,
+        keeps_leases: bool,
+        micros: u64,
+    ) -> io::Result<()> {
         if self.advanced.recovery == recovery {
             return Ok(());
         }
         let revision = &mut self.usage.revision;
         *revision = if micros > *revision { micros } else { *revision + JUMP_WITHOUT_CLOCK };
-        self.advanced = Advance { recovery, revision: *revision, last_lease: self.last_lease };
+        let last_lease = if keeps_leases { self.advanced.last_lease } else { self.last_lease };
+        self.advanced = Advance { recovery, revision: *revision, last_lease };
         self.tables
             .set(Bytes::from_static(ADVANCED), Some(wire::encode(&self.advanced)))
             .map(|()| self.tables.keep())

@@ -207,6 +207,11 @@ impl<S: StateMachine> Worker<S> {
                 self.feed.restart(applier.applied().index);
                 applier
             }
+            #[cfg(feature = "typed")]
+            Job::StampedTerm(reply) => {
+                let _ = reply.send(applier.stamped_term());
+                applier
+            }
             Job::NoteDataRead => {
                 applier.drops.has_read_data = true;
                 applier

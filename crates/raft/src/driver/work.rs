@@ -104,6 +104,9 @@ pub(crate) enum Request<S: StateMachine> {
     /// Also whether this process has formed the cluster.
     #[cfg(feature = "typed")]
     Lineage(oneshot::Sender<(Vec<Instance>, bool)>),
+    /// The term of the last stamped entry that was applied.
+    #[cfg(feature = "typed")]
+    StampedTerm(oneshot::Sender<crate::entry::Term>),
     Backup(BackupJob),
     Seed(SeedRequest),
 }
@@ -132,6 +135,8 @@ pub(crate) enum Job<S: StateMachine> {
     DropEvents,
     TryMigration,
     NoteDataRead,
+    #[cfg(feature = "typed")]
+    StampedTerm(oneshot::Sender<crate::entry::Term>),
 }
 
 /// A non-blocking counting semaphore.

@@ -158,6 +158,11 @@ impl<S: StateMachine> Applier<S> {
         self.on_disk
     }
 
+    #[cfg(all(feature = "driver", feature = "typed"))]
+    pub(crate) fn stamped_term(&self) -> crate::entry::Term {
+        self.checkpoint.ledger.stamped.0
+    }
+
     pub(super) fn instance(&self) -> Option<Instance> {
         self.checkpoint.instance
     }

@@ -17,7 +17,7 @@ pub(super) struct Ledger {
     wall: u64,
     elapsed: u64,
     /// The term and the leader's monotonic clock at the latest stamp.
-    stamped: (Term, u64),
+    pub(super) stamped: (Term, u64),
     sessions: BTreeMap<SessionId, Session>,
     deadlines: BTreeSet<(u64, SessionId)>,
     large: LargeResponses,
