@@ -138,7 +138,7 @@ pub(crate) fn merge(
     let lost = record.join(theirs, &known, cx.config.conflicts);
     let Some(mut lost) = lost.ok().filter(|_| record.versions.len() <= VERSIONS_MAX) else {
         *record = before;
-        puller.reject_reply(from);
+        puller.skip(from, key);
         return cx.event(Event::Refused { from, reason: "a record with too many sites or versions" });
     };
     if !lost.is_empty() {
@@ -146,7 +146,7 @@ pub(crate) fn merge(
         cx.report_conflict(key, lost);
     }
     // A peer that has received this record and still sends a different one must get it again.
-    if *record != before || (record != theirs && server.has_received(from, *change)) {
+    if *record != before || (record != theirs && server.has_received(from, key, *change)) {
         entry.state = if record == theirs { State::Copied(from) } else { State::Changed };
     }
 }

@@ -67,8 +67,8 @@ impl Batch<'_> {
                     }
                     replies.push((id, result));
                 }
-                (Job::Merge { from, .. }, Some(Entry { state: State::Corrupt, .. })) => {
-                    puller.reject_reply(from)
+                (Job::Merge { from, key, .. }, Some(Entry { state: State::Corrupt, .. })) => {
+                    puller.skip(from, &key)
                 }
                 (Job::Merge { from, key, record }, Some(entry)) => {
                     apply::merge(cx, puller, self.server, from, &key, entry, &record);
@@ -76,7 +76,7 @@ impl Batch<'_> {
                 (Job::Repair { from, call, key, record }, Some(entry)) => {
                     let is_repaired = self.repairs.repair(cx, (from, call), &key, entry, record);
                     if is_repaired {
-                        puller.retry_rejected();
+                        puller.rewind(|_| true);
                     }
                 }
                 (Job::Evict { key, change }, Some(entry)) => self.evictor.evict(cx, &key, entry, change),
@@ -122,13 +122,12 @@ impl Batch<'_> {
             }
         }
         self.store(&mut entries);
-        let is_corrupt = self.report_corrupt(&entries);
-        if is_corrupt {
-            self.puller.reject_reply(from);
+        if let Some(key) = self.report_corrupt(&entries) {
+            self.puller.skip(from, key);
         }
-        if let Some(end) = end.filter(|end| !is_corrupt && Some(end) != place.cursor.as_ref()) {
+        if let Some(end) = end.filter(|end| Some(end) != place.cursor.as_ref()) {
             self.jobs.resume(Job::Page { from, page: Box::new(Page { from: end, records: later, ..page }) });
-        } else if self.puller.advance_page(self.cx, from, page.place, page.known) {
+        } else if self.puller.advance_page(self.cx, from, page) {
             self.evictor.reconsider();
         }
     }
@@ -152,12 +151,17 @@ impl Batch<'_> {
                 self.puller.note_copy(from, entry.stored.change);
             }
             self.server.note_change(key, entry.stored.change);
+            let was_corrupt = self.repairs.forget(key);
+            self.puller.rewind(|skipped| was_corrupt || skipped == key);
         }
     }
 
-    /// Starts the repair of the corrupt records, and returns whether there are any.
-    fn report_corrupt(&mut self, entries: &Entries) -> bool {
+    /// Starts the repair of the corrupt records, and returns the key of one.
+    fn report_corrupt<'e>(&mut self, entries: &'e Entries) -> Option<&'e Bytes> {
         let corrupt = entries.iter().filter(|(_, entry)| entry.state == State::Corrupt);
-        corrupt.map(|(key, _)| self.repairs.report(self.cx, key)).count() > 0
+        corrupt.fold(None, |_, (key, _)| {
+            self.repairs.report(self.cx, key);
+            Some(key)
+        })
     }
 }

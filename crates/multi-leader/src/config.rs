@@ -50,8 +50,8 @@ pub struct Config {
     /// [`value_bytes_max`](Self::value_bytes_max).
     ///
     /// A record must fit in one transport message. If versions are [kept](Conflicts::Keep), each concurrently writing
-    /// site can add this many bytes. An oversized record blocks its own replication and that of later changes until a
-    /// write replaces its versions.
+    /// site can add this many bytes. An [oversized](super::Event::Oversized) record is not replicated until a
+    /// write replaces its versions. Other keys are.
     pub record_bytes_max: usize,
     /// Maximum versions per key; a write that would add more is rejected. Only writes with an explicit context can
     /// create more than one per site. Default: 64; range: 1 to 65,535.

@@ -28,6 +28,8 @@ use super::stamp::{time_of, tolerance};
 #[derive(Clone, Debug)]
 pub(crate) struct Ctx {
     pub(crate) config: Config,
+    /// The largest stored record that fits in a message with its key.
+    pub(crate) sendable_bytes_max: usize,
     pub(crate) store: StoreId,
     pub(crate) boot: BootId,
     pub(crate) now: Time,
@@ -88,6 +90,7 @@ impl Ctx {
         Self {
             peers: Peers::new(config.links.keys().copied()),
             config,
+            sendable_bytes_max: usize::MAX,
             store,
             boot,
             now,

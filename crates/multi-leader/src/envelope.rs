@@ -63,6 +63,9 @@ pub(crate) struct Pull {
     pub(crate) policy: u8,
     /// Whether the reply should carry [`Changes::ages`]. False in version 1.
     pub(crate) wants_ages: bool,
+    /// Whether the sender has skipped a record, so that `known` cannot grow. `None` if it is too old to understand
+    /// [`Page::is_partial`].
+    pub(crate) is_skipping: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -88,6 +91,8 @@ pub(crate) struct Page {
     pub(crate) known: VersionVector,
     /// The deletes whose tombstones the sender has evicted. In version 1, that can be any in `known`.
     pub(crate) evicted: VersionVector,
+    /// Whether a withheld key lies before this page, so that the resynchronization does not deliver all of `known`.
+    pub(crate) is_partial: bool,
 }
 
 impl Protocol {

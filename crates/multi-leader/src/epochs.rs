@@ -32,6 +32,18 @@ impl Epochs {
         mix(self.current, last)
     }
 
+    /// Returns the mark of a provisional checkpoint: one that has passed a withheld record, and so must go back to
+    /// `resume` later. [`holds`](Self::holds) rejects it, as do earlier releases.
+    pub(crate) fn provisional_mark(&self, resume: u64) -> StoreId {
+        mix(self.current, PROVISIONAL | resume)
+    }
+
+    /// Returns the position to go back to, if the checkpoint is provisional and from this epoch.
+    pub(crate) fn resume_position(&self, place: &Place) -> Option<u64> {
+        let resume = ((place.store.get() ^ self.current.get()) as u64 & !PROBE) ^ PROVISIONAL;
+        (store_tag(place.store) == store_tag(self.current) && resume <= place.position).then_some(resume)
+    }
+
     /// Whether this storage, whose newest change is `last`, holds all changes made before the checkpoint was issued.
     pub(crate) fn holds(&self, place: &Place, last: u64) -> bool {
         [(self.current, last)].iter().chain(self.past.iter().rev()).any(|(epoch, last)| {
@@ -56,5 +68,6 @@ fn mix(id: StoreId, bits: u64) -> StoreId {
 }
 
 const PROBE: u64 = 1 << 63;
+const PROVISIONAL: u64 = 1 << 62;
 /// A peer that misses more restarts reads the change index from the beginning.
 const PAST_MAX: usize = 64;

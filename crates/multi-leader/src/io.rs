@@ -143,8 +143,8 @@ pub enum Event {
         /// The peer.
         with: NodeId,
     },
-    /// A stored record is corrupt. It and later changes are withheld from peers, which would take a skipped key as
-    /// deleted. Emitted on each attempt until the record is [repaired](Self::Mended) or overwritten here.
+    /// A stored record is corrupt. Its key is neither sent nor received, while other keys replicate. Emitted on each
+    /// access, and periodically, until the record is [repaired](Self::Mended) or overwritten here.
     Damaged {
         /// The key.
         key: Bytes,
@@ -176,6 +176,17 @@ pub enum Event {
         from: NodeId,
         /// The cause.
         reason: &'static str,
+    },
+    /// A key's concurrent versions do not fit in one message together, so this site withholds the key from its peers.
+    /// Other keys replicate. Emitted periodically until a write at any site replaces enough of the versions.
+    #[non_exhaustive]
+    Oversized {
+        /// The key.
+        key: Bytes,
+        /// The size of the key and its record.
+        bytes: usize,
+        /// The largest size that fits in a message.
+        limit: usize,
     },
 }
 

@@ -28,6 +28,7 @@ pub mod manual;
 mod message;
 mod metadata;
 mod node;
+mod oversized;
 pub mod protocol;
 mod pull;
 mod record;

@@ -58,7 +58,7 @@ pub enum Message {
         keys: Vec<Bytes>,
     },
     /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the link
-    /// excludes the key. Corrupt records are omitted.
+    /// excludes the key. Corrupt and oversized records are omitted.
     Fetched {
         /// Copied from the request.
         call: u64,

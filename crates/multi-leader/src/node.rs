@@ -78,6 +78,14 @@ impl Node {
         })
     }
 
+    /// Sets the largest [encoded](super::wire) message that the transport carries. Default: unlimited.
+    ///
+    /// The site withholds a record that leaves less than 32 KiB of that for the rest of its message, and emits
+    /// [`Event::Oversized`].
+    pub fn set_message_bytes_max(&mut self, bytes: usize) {
+        self.cx.sendable_bytes_max = bytes.saturating_sub(HEAD_BYTES);
+    }
+
     /// Returns the site's current status.
     pub fn status(&self) -> Status {
         let Ctx { config, store, counts, now, .. } = &self.cx;
@@ -192,7 +200,7 @@ impl Node {
                 jobs.start_batch(cx);
                 puller.pull(cx);
                 repairs.fetch(cx, puller);
-                server.serve(cx, puller);
+                server.serve(cx, puller, repairs);
             }
             if !cx.out.has_ready() {
                 break;
@@ -246,3 +254,6 @@ impl Core for Node {
         hasher.finish()
     }
 }
+
+/// Space in a message for the checkpoint and the version vector.
+const HEAD_BYTES: usize = 32 << 10;

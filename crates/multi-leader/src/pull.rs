@@ -1,5 +1,8 @@
 //! The receiving side of the links. Records and a link's checkpoint are written in one batch, so a crash skips no
 //! change.
+//!
+//! After a record that cannot be merged, a link pulls on without moving its checkpoint or adopting the peer's version
+//! vector. It goes back to the checkpoint once the local record has changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,8 +62,12 @@ struct Upstream {
     ages_asked: Option<Time>,
     /// Whether a reply is being applied.
     is_applying: bool,
-    /// Whether a part of the last reply could not be applied. The checkpoint then stays, and the pull is repeated.
-    is_rejected: bool,
+    /// Whether the link has gone back since that reply arrived, so that its checkpoint does not count.
+    is_obsolete: bool,
+    /// The first key since the checkpoint whose record could not be merged.
+    skipped: Option<Bytes>,
+    /// Where the next pull continues while a key is skipped.
+    ahead: Option<Place>,
     /// The time up to which all of the peer's changes are durable here.
     caught_up: Option<Time>,
     /// How many changes remained at the last reply; `None` before the first and during a resynchronization.
@@ -178,28 +185,33 @@ impl Puller {
         }
         cx.evicted.inherit(&page.evicted, &cx.known(&page.place.scope));
         if page.from.is_empty() {
-            link.checkpoint.resync = None;
+            link.checkpoint.resync.take_if(|_| link.skipped.is_none());
             cx.event(Event::Comparing { with: from });
         }
         jobs.push(Job::Page { from, page: Box::new(page) });
     }
 
-    /// Notes that a part of the current reply from `peer` was not applied.
-    pub(crate) fn reject_reply(&mut self, peer: NodeId) {
-        self.0.entry(peer).and_modify(|link| link.is_rejected = true);
+    /// Notes that the current reply from `peer` was not applied to `key`.
+    pub(crate) fn skip(&mut self, peer: NodeId, key: &Bytes) {
+        if let Some(link) = self.0.get_mut(&peer) {
+            // A slice would keep a whole message alive.
+            link.skipped.get_or_insert_with(|| Bytes::copy_from_slice(key));
+        }
     }
 
-    /// Repeats the pulls whose replies were rejected, without waiting for their timers.
-    pub(crate) fn retry_rejected(&mut self) {
-        let rejected = self.0.values_mut().filter(|link| link.is_rejected && !link.is_applying);
-        rejected.for_each(|link| link.last_sent = None);
+    /// Returns to their checkpoints the links whose skipped key may be usable now.
+    pub(crate) fn rewind(&mut self, is_usable: impl Fn(&Bytes) -> bool) {
+        self.0
+            .values_mut()
+            .filter(|link| link.skipped.as_ref().is_some_and(&is_usable))
+            .for_each(Upstream::rewind);
     }
 
     /// Drops all checkpoints and open pulls, so that the peers resend what the version vector does not cover.
     pub(crate) fn restart(&mut self, cx: &mut Ctx) {
         for (node, link) in &mut self.0 {
-            (link.checkpoint, link.last_sent) = (Checkpoint::default(), None);
-            (link.answered_call, link.is_rejected) = (link.call, link.is_applying);
+            link.checkpoint = Checkpoint::default();
+            link.rewind();
             cx.out.remove(LINKS, number_key(node.get()));
         }
     }
@@ -207,13 +219,18 @@ impl Puller {
     /// Finishes a batch of changes. Returns whether the site's version vector has grown.
     pub(crate) fn advance(&mut self, cx: &mut Ctx, from: NodeId, progress: Progress) -> bool {
         let Progress { place, behind, known, ages } = progress;
-        let Some(link) = self.finish_reply(cx, from) else { return false };
+        let Some(link) = self.finish_reply(from) else { return false };
+        link.behind =
+            Some(behind.saturating_add(link.skipped.is_some().into())).filter(|_| place.cursor.is_none());
+        if link.skipped.is_some() {
+            link.ahead = Some(place);
+            return false;
+        }
         let has_learned = known.as_ref().is_some_and(|known| link.learn(cx, from, &place.scope, known));
         if known.is_some() {
             cx.out.defer(Deferred::CaughtUp { with: from, as_of: link.first_sent });
             link.horizon.advance(link.first_sent, &ages);
         }
-        link.behind = Some(behind).filter(|_| place.cursor.is_none());
         link.move_to(cx, from, place);
         has_learned
     }
@@ -224,31 +241,41 @@ impl Puller {
         &mut self,
         cx: &mut Ctx,
         from: NodeId,
-        place: Place,
-        known: VersionVector,
+        Page { place, known, is_partial, .. }: Page,
     ) -> bool {
-        let Some(link) = self.finish_reply(cx, from) else { return false };
+        let Some(link) = self.finish_reply(from) else { return false };
+        link.behind = None;
+        if link.skipped.is_some() {
+            // A peer of an earlier release may start the next resynchronization at once, so pause after the last page.
+            (link.last_sent, link.resends) = (place.cursor.is_none().then_some(cx.now), 0);
+            link.ahead = Some(place);
+            return false;
+        }
+        if is_partial {
+            link.checkpoint.resync = Some(VersionVector::new());
+        }
         link.checkpoint.resync.get_or_insert(known);
         let complete = link.checkpoint.resync.take_if(|_| place.cursor.is_none());
         let has_learned = complete.is_some_and(|known| link.learn(cx, from, &place.scope, &known));
-        link.behind = None;
         link.move_to(cx, from, place);
         has_learned
     }
 
-    /// Returns the link if its reply was applied in full. Otherwise the pull is repeated after the usual wait.
-    fn finish_reply(&mut self, cx: &Ctx, from: NodeId) -> Option<&mut Upstream> {
+    /// Returns the link, unless its reply is obsolete.
+    fn finish_reply(&mut self, from: NodeId) -> Option<&mut Upstream> {
         let link = self.0.get_mut(&from)?;
         link.is_applying = false;
-        if link.is_rejected {
-            (link.last_sent, link.resends) = (Some(cx.now), 0);
-            return None;
-        }
-        Some(link)
+        (!link.is_obsolete).then_some(link)
     }
 }
 
 impl Upstream {
+    /// Drops the open pull, and pulls from the checkpoint again.
+    fn rewind(&mut self) {
+        (self.skipped, self.ahead, self.last_sent) = (None, None, None);
+        (self.answered_call, self.is_obsolete) = (self.call, self.is_applying);
+    }
+
     fn resend_at(&self, cx: &Ctx) -> Option<Time> {
         self.last_sent.map(|at| at + cx.config.pull_wait(self.resends))
     }
@@ -265,7 +292,7 @@ impl Upstream {
         }
         self.call += 1;
         self.last_sent = Some(cx.now);
-        let place = self.checkpoint.place.clone();
+        let place = self.ahead.as_ref().or(self.checkpoint.place.as_ref()).cloned();
         // The peer chooses the scope.
         let mut known = match &place {
             Some(place) => cx.known(&place.scope),
@@ -274,7 +301,8 @@ impl Upstream {
         // Writes made while the pull waits need not come back either.
         let _ = known.raise(cx.identity.epochs.current, VersionVector::COUNT_MAX);
         let (policy, wants_ages) = (cx.config.conflicts.number(), self.ages_asked == Some(self.first_sent));
-        Pull { call: self.call, place, known, hold: true, policy, wants_ages }
+        let is_skipping = Some(self.ahead.is_some());
+        Pull { call: self.call, place, known, hold: true, policy, wants_ages, is_skipping }
     }
 
     /// Accepts a reply if it answers the open pull and comes from this cluster.
@@ -306,7 +334,7 @@ impl Upstream {
         }
         self.skew = header.and_then(|header| skew(cx, header.wall, self.first_sent)).unwrap_or(0);
         (self.answered_call, self.answered, self.last_sent) = (self.call, Some(self.first_sent), None);
-        (self.is_applying, self.is_rejected) = (true, false);
+        (self.is_applying, self.is_obsolete) = (true, false);
         self.received.begin(header.map(|header| header.boot));
         true
     }

@@ -16,6 +16,7 @@ use super::io::Event;
 use super::jobs::{Job, Jobs};
 use super::pull::Puller;
 use super::record::Record;
+use super::scope::Scope;
 
 /// Fetches the peers' copies of corrupt records, and answers their fetches.
 #[derive(Clone, Debug)]
@@ -66,6 +67,20 @@ impl Repairs {
         self.keys.insert(key.clone(), Repair { known, first_call, answers: BTreeMap::new(), covered: None });
     }
 
+    pub(crate) fn report_again(&self, cx: &mut Ctx) {
+        self.keys.keys().for_each(|key| cx.event(Event::Damaged { key: key.clone() }));
+    }
+
+    /// The record is intact again. Returns whether it was being repaired.
+    pub(crate) fn forget(&mut self, key: &Bytes) -> bool {
+        self.keys.remove(key).is_some()
+    }
+
+    /// Whether a key in `scope` may be corrupt.
+    pub(crate) fn affects(&self, scope: &Scope) -> bool {
+        self.keys.len() >= KEYS_MAX || self.keys.keys().any(|key| scope.contains(key))
+    }
+
     /// Sends the fetches that are due.
     pub(crate) fn fetch(&mut self, cx: &mut Ctx, puller: &Puller) {
         if self.keys.is_empty() {
@@ -74,7 +89,10 @@ impl Repairs {
         let due = cx.config.links.keys().filter(|node| self.fetch_at(cx, puller, **node) <= cx.now);
         for node in due.copied().collect::<Vec<_>>() {
             let unanswered = self.keys.iter().filter(|(_, repair)| !repair.answers.contains_key(&node));
-            let keys: Vec<Bytes> = unanswered.map(|(key, _)| key.clone()).collect();
+            let mut keys: Vec<Bytes> = unanswered.map(|(key, _)| key.clone()).collect();
+            // A reply ends at a large record, so each key must come first at times.
+            let first = (self.call / cx.config.links.len() as u64) as usize % keys.len().max(1);
+            keys.rotate_left(first);
             self.asked.insert(node, (cx.now, keys.is_empty()));
             if !keys.is_empty() {
                 self.call += 1;
@@ -131,6 +149,9 @@ impl Repairs {
     pub(crate) fn on_records(&mut self, cx: &mut Ctx, reply: FetchReply, stored: Vec<Option<Bytes>>) {
         let FetchReply { to, call, wanted, mut records } = reply;
         for ((key, known, is_listed), stored) in wanted.into_iter().zip(stored) {
+            if stored.as_ref().is_some_and(|stored| key.len() + stored.len() > cx.sendable_bytes_max) {
+                continue;
+            }
             let stored = stored.and_then(|stored| Stored::decode(&key, &stored));
             if is_listed && stored.is_none() {
                 self.report(cx, &key);
@@ -154,8 +175,7 @@ impl Repairs {
         theirs: Record,
     ) -> bool {
         if entry.state != State::Corrupt {
-            self.keys.remove(key);
-            return false;
+            return self.forget(key);
         }
         let Some(repair) = self.keys.get_mut(key).filter(|repair| call >= repair.first_call) else {
             return false;

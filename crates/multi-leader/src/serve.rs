@@ -2,6 +2,9 @@
 //!
 //! Writes that the peer is known to hold are skipped, except deletes. A duplicate changes nothing at the receiver, so
 //! forwarding cannot loop.
+//!
+//! A corrupt or oversized record is withheld. The checkpoints after it are provisional: their replies carry no version
+//! vector that the peer could adopt, and they go back to the withheld change once no record is withheld any more.
 
 use std::collections::BTreeMap;
 
@@ -9,6 +12,7 @@ use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{NodeId, Time};
 use quorate_storage::Scanned;
+use quorate_storage::internal::keys;
 use quorate_storage::internal::outbox::{next_page, number_key};
 
 use super::audit::Audit;
@@ -19,6 +23,7 @@ use super::horizon::ages;
 use super::index::{IndexCorrupt, Stored};
 use super::io::{CHANGES, RECORDS};
 use super::message::Place;
+use super::oversized::Oversized;
 use super::pull::Puller;
 use super::record::Record;
 use super::repair::Repairs;
@@ -29,6 +34,9 @@ use super::resend::{InFlight, Repeat};
 pub(crate) struct Server {
     peers: BTreeMap<NodeId, Downstream>,
     audit: Option<Audit>,
+    oversized: Oversized,
+    /// When the withheld keys are reported again.
+    report_at: Time,
 }
 
 /// A peer's last pull, and the state of the reply.
@@ -47,6 +55,8 @@ struct Downstream {
     is_resyncing: bool,
     /// During a resynchronization, pages alternate with the changes of the keys already sent.
     is_page_due: bool,
+    /// Whether a pull from this checkpoint was dropped because of a withheld record.
+    has_waited: bool,
     in_flight: InFlight,
 }
 
@@ -82,11 +92,13 @@ impl Server {
         self.peers.values().filter(|peer| !peer.is_reading).filter_map(|peer| peer.due).min()
     }
 
-    /// Whether the last pull of `peer` shows that it has received `change`.
-    pub(crate) fn has_received(&self, peer: NodeId, change: u64) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| match progress(&peer.pull.place) {
-            (position, None) => change <= position,
-            (_, Some(_)) => change == 0,
+    /// Whether the last pull of `peer` shows that it has received `change`, which is of `key`.
+    pub(crate) fn has_received(&self, peer: NodeId, key: &Bytes, change: u64) -> bool {
+        self.peers.get(&peer).filter(|_| !self.oversized.contains(key)).is_some_and(|peer| {
+            match progress(&peer.pull.place) {
+                (position, None) => change <= position,
+                (_, Some(_)) => change == 0,
+            }
         })
     }
 
@@ -103,6 +115,7 @@ impl Server {
     /// Notes a key's latest change; zero if it was evicted.
     pub(crate) fn note_change(&mut self, key: &Bytes, change: u64) {
         self.audit.iter_mut().for_each(|audit| audit.set(key, change));
+        self.oversized.forget(key);
     }
 
     pub(crate) fn on_pull(&mut self, cx: &mut Ctx, from: NodeId, protocol: &Protocol, mut pull: Pull) {
@@ -111,10 +124,11 @@ impl Server {
             // The filter was widened, and the vector says nothing about the added keys.
             pull.known = VersionVector::new();
         }
-        pull.place
-            .take_if(|place| place.scope != *scope || !cx.identity.epochs.holds(place, cx.counts.changes));
+        let is_valid =
+            |place: &Place| is_provisional(cx, place) || cx.identity.epochs.holds(place, cx.counts.changes);
+        pull.place.take_if(|place| place.scope != *scope || !is_valid(place));
         let boot = protocol.header().map(|header| header.boot);
-        let (mut is_page_due, mut in_flight) = (false, InFlight::default());
+        let (mut is_page_due, mut has_waited, mut in_flight) = (false, false, InFlight::default());
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.last_pull = cx.now;
             match peer.in_flight.repeat(cx.now, cx.config.resend_after) {
@@ -126,7 +140,7 @@ impl Server {
                 Repeat::Answer => {}
             }
             if progress(&peer.pull.place) == progress(&pull.place) {
-                in_flight = peer.in_flight.lost();
+                (has_waited, in_flight) = (peer.has_waited, peer.in_flight.lost());
             }
             is_page_due = peer.is_page_due;
         }
@@ -139,6 +153,7 @@ impl Server {
             deletes_after: position,
             is_resyncing: cursor.is_some(),
             is_page_due,
+            has_waited,
             in_flight,
             pull,
         };
@@ -146,21 +161,32 @@ impl Server {
     }
 
     /// Starts the replies that have changes to carry or are due.
-    pub(crate) fn serve(&mut self, cx: &mut Ctx, puller: &Puller) {
+    pub(crate) fn serve(&mut self, cx: &mut Ctx, puller: &Puller, repairs: &Repairs) {
+        if cx.now >= self.report_at {
+            self.report_at = cx.now + cx.config.pull_wait(0);
+            self.oversized.report_again(cx);
+            repairs.report_again(cx);
+        }
         let waiting = self.peers.iter().filter(|(_, peer)| peer.due.is_some() && !peer.is_reading);
         for node in waiting.map(|(node, _)| *node).collect::<Vec<_>>() {
-            self.start_reply(cx, puller, node);
+            self.start_reply(cx, puller, repairs, node);
         }
         let needs_audit = |peer: &Downstream| peer.is_resyncing && (peer.is_reading || peer.is_active(cx));
         self.audit.take_if(|_| !self.peers.values().any(needs_audit));
     }
 
-    fn start_reply(&mut self, cx: &mut Ctx, puller: &Puller, to: NodeId) {
+    fn start_reply(&mut self, cx: &mut Ctx, puller: &Puller, repairs: &Repairs, to: NodeId) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let Some(mut place) = peer.pull.place.clone().or_else(|| first_place(cx, to)) else { return };
         let (call, last, last_evicted) = (peer.pull.call, cx.counts.changes, cx.counts.last_evicted);
         let known = cx.known(&place.scope);
-        let lacks_unlisted = || !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
+        let is_withholding = || repairs.affects(&place.scope) || self.oversized.affects(&place.scope);
+        if let Some(resume) = cx.identity.epochs.resume_position(&place).filter(|_| !is_withholding()) {
+            (place.store, place.position, place.cursor) = (cx.identity.epochs.mark(last), resume, None);
+        }
+        // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat forever.
+        let can_learn = !is_provisional(cx, &place) && peer.pull.is_skipping != Some(true);
+        let lacks_unlisted = || can_learn && !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
         if place.cursor.is_none() && (place.position < last_evicted || lacks_unlisted()) {
             // The peer may hold keys whose tombstones are evicted here, so it must resynchronize.
             (place.position, place.cursor) = (last, Some(Bytes::new()));
@@ -228,7 +254,7 @@ impl Server {
         records: Vec<Option<Bytes>>,
     ) {
         let to = reply.to;
-        let Some(peer) = self.awaiting(to, reply.call) else { return };
+        let Some(peer) = self.peers.get(&to).filter(|peer| peer.awaits(reply.call)) else { return };
         // A key may have been deleted, evicted and written again during the read. Its record would omit the delete.
         if cx.counts.last_evicted > reply.after {
             return self.restart_reply(to);
@@ -237,23 +263,29 @@ impl Server {
             (reply.place.position, reply.is_complete) = (left_out - 1, false);
         }
         let is_copy = |change| peer.boot.is_some_and(|boot| puller.is_copy(to, boot, change));
-        let (mut needed, mut corrupt) = (Vec::new(), None);
+        // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both may still hold
+        // the value, and always gets the tombstone.
+        let is_needed = |Stored { change, record }: &Stored| {
+            record.is_removed() || !(peer.pull.known.descends(&record.context) || is_copy(*change))
+        };
+        let (mut needed, mut is_waiting) = (Vec::new(), false);
         for ((change, key), stored) in changes.into_iter().zip(records) {
-            let Some(Stored { change: current, record }) =
-                stored.and_then(|stored| Stored::decode(&key, &stored))
-            else {
-                (reply.place.position, reply.is_complete) = (change - 1, false);
-                corrupt = Some(key);
+            let bytes = key.len() + stored.as_ref().map_or(0, Bytes::len);
+            match stored.and_then(|stored| Stored::decode(&key, &stored)) {
+                Some(stored) if !is_needed(&stored) => continue,
+                Some(stored) if bytes <= cx.sendable_bytes_max => {
+                    needed.push((key, stored.record));
+                    continue;
+                }
+                Some(stored) => self.oversized.report(cx, &key, stored.change, bytes),
+                None => repairs.report(cx, &key),
+            }
+            if !peer.skip(cx, &mut reply.place, change) {
+                (reply.place.position, reply.is_complete, is_waiting) = (change - 1, false, true);
                 break;
-            };
-            // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both may
-            // still hold the value, and always gets the tombstone.
-            if record.is_removed() || !(peer.pull.known.descends(&record.context) || is_copy(current)) {
-                needed.push((key, record));
             }
         }
-        if let Some(key) = corrupt {
-            repairs.report(cx, &key);
+        if is_waiting {
             if reply.place.position <= progress(&peer.pull.place).0 {
                 return self.drop_pull(to);
             }
@@ -270,8 +302,9 @@ impl Server {
             return self.read_page(cx, to, call, place);
         }
         let protocol = self.finish_reply(cx, to, &mut place, &records, is_resyncing);
-        let (known, behind) =
-            ((is_complete && !is_resyncing).then_some(known), last.saturating_sub(place.position));
+        let is_partial = is_provisional(cx, &place);
+        let known = (is_complete && !is_resyncing && !is_partial).then_some(known);
+        let behind = last.saturating_sub(place.position) + u64::from(is_partial);
         cx.send_after_sync(
             to,
             protocol,
@@ -312,36 +345,47 @@ impl Server {
         scanned: Scanned,
     ) {
         let PageReply { to, call, mut place, known, last } = reply;
-        if self.awaiting(to, call).is_none() {
-            return;
-        }
+        let Some(peer) = self.peers.get(&to).filter(|peer| peer.awaits(call)) else { return };
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.first_unloaded().is_none()) else {
             return self.read_page(cx, to, call, place);
         };
         let mut corrupt = audit.first_missing(&place, last, &scanned);
         let from = std::mem::replace(&mut place.cursor, next_page(&scanned)).unwrap_or_default();
-        let mut records = Vec::new();
+        let (mut records, mut oversized) = (Vec::new(), None);
         for (key, stored) in scanned.records.into_iter().filter(|(key, _)| place.scope.contains(key)) {
             if corrupt.as_ref().is_some_and(|corrupt| *corrupt < key) {
                 break;
             }
+            let bytes = key.len() + stored.len();
             match Stored::decode(&key, &stored) {
+                Some(Stored { change, .. }) if bytes > cx.sendable_bytes_max => {
+                    self.oversized.report(cx, &key, change, bytes);
+                    oversized = Some(key);
+                    break;
+                }
                 Some(Stored { record, .. }) => records.push((key, record)),
                 None if cx.index.get(&key).is_none() => cx.remove_stray(&key),
                 None => corrupt = Some(key),
             }
         }
-        if let Some(key) = corrupt {
-            repairs.report(cx, &key);
+        corrupt.iter().for_each(|key| repairs.report(cx, key));
+        // The peer deletes the keys that a page lacks, so a withheld key must lie between two pages.
+        if let Some(key) = oversized.or(corrupt) {
             if key == from {
-                return self.drop_pull(to);
+                place.cursor = Some(keys::after(&key));
+                let is_skipped = peer.pull.is_skipping.is_some() && peer.skip(cx, &mut place, 0);
+                return if is_skipped { self.read_page(cx, to, call, place) } else { self.drop_pull(to) };
             }
             place.cursor = Some(key);
         }
         let protocol = self.finish_reply(cx, to, &mut place, &records, false);
         // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the first.
-        let evicted = cx.evicted.all.clone();
-        cx.send_after_sync(to, protocol, Payload::Page(Page { call, place, from, records, known, evicted }));
+        let (evicted, is_partial) = (cx.evicted.all.clone(), is_provisional(cx, &place));
+        cx.send_after_sync(
+            to,
+            protocol,
+            Payload::Page(Page { call, place, from, records, known, evicted, is_partial }),
+        );
     }
 
     /// Records that a reply is ready and marks its checkpoint. Returns the protocol version to send it in.
@@ -353,7 +397,10 @@ impl Server {
         records: &[(Bytes, Record)],
         is_page_due: bool,
     ) -> Protocol {
-        place.store = cx.identity.epochs.mark(cx.counts.changes);
+        let epochs = &cx.identity.epochs;
+        place.store = epochs
+            .resume_position(place)
+            .map_or(epochs.mark(cx.counts.changes), |resume| epochs.provisional_mark(resume));
         let Some(peer) = self.peers.get_mut(&to) else { return Protocol::V1 };
         (peer.due, peer.is_reading, peer.is_page_due) = (None, false, is_page_due);
         peer.in_flight.sent(cx.now, records);
@@ -362,12 +409,14 @@ impl Server {
 
     /// Returns the peer if it still waits for this read. A pull from another checkpoint makes earlier reads obsolete.
     fn awaiting(&self, to: NodeId, call: u64) -> Option<&Downstream> {
-        self.peers.get(&to).filter(|peer| peer.pull.call == call && peer.is_reading)
+        self.peers.get(&to).filter(|peer| peer.awaits(call))
     }
 
     /// Leaves the pull unanswered. The peer repeats it.
     fn drop_pull(&mut self, to: NodeId) {
-        self.peers.entry(to).and_modify(|peer| (peer.due, peer.is_reading) = (None, false));
+        self.peers
+            .entry(to)
+            .and_modify(|peer| (peer.due, peer.is_reading, peer.has_waited) = (None, false, true));
     }
 
     /// Discards the reply in progress, so that [`serve`](Self::serve) starts it again.
@@ -377,6 +426,23 @@ impl Server {
 }
 
 impl Downstream {
+    fn awaits(&self, call: u64) -> bool {
+        self.pull.call == call && self.is_reading
+    }
+
+    /// Makes `place` provisional, so that it can pass the withheld record of `change`. Returns `false` if the reply should
+    /// end there instead: a resynchronization starts over after a skip, so it first gives the repair one resend interval.
+    fn skip(&self, cx: &Ctx, place: &mut Place, change: u64) -> bool {
+        let epochs = &cx.identity.epochs;
+        let resume = match (epochs.resume_position(place), &place.cursor) {
+            (None, Some(_)) if !self.has_waited => return false,
+            (_, Some(_)) => 0,
+            (resume, None) => resume.unwrap_or(change - 1),
+        };
+        place.store = epochs.provisional_mark(resume);
+        true
+    }
+
     fn is_active(&self, cx: &Ctx) -> bool {
         let timeout = cx.config.pull_wait(u32::MAX) + cx.config.resend_after / 2;
         cx.now <= self.last_pull + timeout
@@ -400,6 +466,10 @@ fn reply_protocol(cx: &Ctx, to: NodeId, boot: Option<u64>) -> Protocol {
 fn first_place(cx: &Ctx, to: NodeId) -> Option<Place> {
     let scope = cx.config.links.get(&to)?.clone();
     Some(Place { store: cx.identity.epochs.mark(0), scope, position: 0, cursor: None })
+}
+
+fn is_provisional(cx: &Ctx, place: &Place) -> bool {
+    cx.identity.epochs.resume_position(place).is_some()
 }
 
 /// Returns a checkpoint's position and cursor.

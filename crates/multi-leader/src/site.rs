@@ -91,7 +91,9 @@ impl Site {
         let new = |mut recovered: Recovered, boot| {
             let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
-            Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
+            let mut node = Node::new(config, &recovered, boot, Time::ZERO)?;
+            node.set_message_bytes_max(transport.body_max());
+            Ok((node, name))
         };
         let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
         let running =
@@ -229,7 +231,8 @@ impl Site {
     ///
     /// # Errors
     ///
-    /// [`Error::Behind`] after `timeout`. Also fails if `peer` is not in [`Config::links`], or the site is overloaded or
+    /// [`Error::Behind`] after `timeout`, also if only a [corrupt](Event::Damaged) or [oversized](Event::Oversized) key
+    /// is missing. Also fails if `peer` is not in [`Config::links`], or the site is overloaded or
     /// stopped.
     #[doc(alias("drain", "barrier", "ready"))]
     pub async fn catch_up_with(&self, peer: impl Into<NodeId>, timeout: Duration) -> Result<(), Error> {
@@ -298,7 +301,8 @@ impl Handle for Site {
     /// Fails while the site loads or rebuilds its indexes, or its storage has not responded for 5 s, because requests
     /// wait meanwhile. The result can be 100 ms old.
     ///
-    /// A site serves without its peers, so their state has no effect. After a restore, wait for
+    /// A site serves without its peers, so their state has no effect. Nor has a key that cannot be replicated: see
+    /// [`Event::Damaged`] and [`Event::Oversized`]. After a restore, wait for
     /// [`catch_up_with`](Site::catch_up_with) too.
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.health()

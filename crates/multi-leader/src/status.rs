@@ -26,7 +26,7 @@ pub struct Lag {
     /// the status is taken, so it does not show that a recent write has arrived.
     ///
     /// An idle link shows up to twice [`Config::idle`](super::Config::idle) plus a round trip. More means that the link is down or too slow,
-    /// or that the peer has a corrupt record ([`Event::Damaged`](super::Event::Damaged)).
+    /// or that a [corrupt](super::Event::Damaged) or [oversized](super::Event::Oversized) key cannot cross it.
     pub time: Duration,
     /// An upper bound on the missing changes at last contact; `None` before any contact and during a full
     /// resynchronization.

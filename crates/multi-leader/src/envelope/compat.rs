@@ -20,9 +20,9 @@ pub(crate) fn encode(Envelope { protocol, payload }: Envelope) -> Message {
         Protocol::V2(header) => Some(Extension { header, ..Extension::default() }),
     };
     match payload {
-        Payload::Pull(Pull { call, place, mut known, hold, policy, wants_ages }) => {
+        Payload::Pull(Pull { call, place, mut known, hold, policy, wants_ages, is_skipping }) => {
             if let Some(extension) = extension {
-                known = Extension { wants_ages, ..extension }.attach(known);
+                known = Extension { wants_ages, is_skipping, ..extension }.attach(known);
             }
             Message::Pull { call, place, known, hold, settles: policy }
         }
@@ -33,9 +33,9 @@ pub(crate) fn encode(Envelope { protocol, payload }: Envelope) -> Message {
             }
             Message::Changes { call, place, behind, records, known }
         }
-        Payload::Page(Page { call, place, from, records, mut known, evicted }) => {
+        Payload::Page(Page { call, place, from, records, mut known, evicted, is_partial }) => {
             if let Some(extension) = extension {
-                known = Extension { evicted, ..extension }.attach(known);
+                known = Extension { evicted, is_partial, ..extension }.attach(known);
             }
             Message::Part { call, place, from, records, known }
         }
@@ -51,10 +51,11 @@ pub(crate) fn decode(mut message: Message) -> Envelope {
         Message::Fetch { .. } | Message::Fetched { .. } => None,
     };
     let is_v1 = extension.is_none();
-    let Extension { header, wants_ages, is_partial, ages, evicted } = extension.unwrap_or_default();
+    let Extension { header, wants_ages, is_partial, ages, evicted, is_skipping } =
+        extension.unwrap_or_default();
     let payload = match message {
         Message::Pull { call, place, known, hold, settles } => {
-            Payload::Pull(Pull { call, place, known, hold, policy: settles, wants_ages })
+            Payload::Pull(Pull { call, place, known, hold, policy: settles, wants_ages, is_skipping })
         }
         Message::Changes { call, place, behind, records, known } => {
             let (known, ages) = (known.filter(|_| !is_partial), if is_v1 { vec![0; HOPS_MAX] } else { ages });
@@ -62,7 +63,7 @@ pub(crate) fn decode(mut message: Message) -> Envelope {
         }
         Message::Part { call, place, from, records, known } => {
             let evicted = if is_v1 { known.clone() } else { evicted };
-            Payload::Page(Page { call, place, from, records, known, evicted })
+            Payload::Page(Page { call, place, from, records, known, evicted, is_partial })
         }
         Message::Fetch { call, keys } => Payload::Fetch { call, keys },
         Message::Fetched { call, records } => Payload::Fetched { call, records },
@@ -75,10 +76,11 @@ pub(crate) fn decode(mut message: Message) -> Envelope {
 struct Extension {
     header: Header,
     wants_ages: bool,
-    /// More changes follow, so the vector holds nothing but these entries.
+    /// In a batch: more changes follow, so the vector holds nothing but these entries. In a page: [`Page::is_partial`].
     is_partial: bool,
     ages: Vec<u64>,
     evicted: VersionVector,
+    is_skipping: Option<bool>,
 }
 
 impl Extension {
@@ -97,6 +99,7 @@ impl Extension {
         roster.iter().for_each(|(store, node)| put(MEMBER, *store, *node));
         (0..).zip(&self.ages).for_each(|(hops, age)| put(AGE, hops, *age));
         evicted.into_iter().for_each(|(index, count)| put(EVICTED, index, count));
+        self.is_skipping.into_iter().for_each(|is_skipping| put(SKIPPING, 0, is_skipping.into()));
         known
     }
 
@@ -109,7 +112,7 @@ impl Extension {
         let actors = known.iter().filter(|(actor, _)| !is_reserved(*actor));
         let plain = VersionVector::from_counts(actors).unwrap_or_default();
         let (mut extension, mut evicted) = (Self::default(), Vec::new());
-        let Self { header, ages, wants_ages, is_partial, .. } = &mut extension;
+        let Self { header, ages, wants_ages, is_partial, is_skipping, .. } = &mut extension;
         for (actor, count) in known.iter().filter(|(actor, _)| is_reserved(*actor)) {
             let (argument, value) = (actor.get() as u64, count.saturating_sub(1));
             match (actor.get() >> 64) as u8 {
@@ -121,6 +124,7 @@ impl Extension {
                 MEMBER => header.roster.push((argument, value)),
                 AGE if argument == ages.len() as u64 => ages.push(value),
                 EVICTED => evicted.push((argument, value)),
+                SKIPPING => *is_skipping = Some(value & 1 != 0),
                 _ => {}
             }
         }
@@ -141,6 +145,7 @@ const DIGEST: u8 = 1;
 const MEMBER: u8 = 2;
 const AGE: u8 = 3;
 const EVICTED: u8 = 4;
+const SKIPPING: u8 = 5;
 
 #[cfg(test)]
 mod tests {
@@ -172,6 +177,7 @@ mod tests {
             records: Vec::new(),
             known,
             evicted,
+            is_partial: false,
         })
     }
 
@@ -183,10 +189,17 @@ mod tests {
             is_partial: false,
             ages: vec![7],
             evicted: vector([(20, 8)]),
+            is_skipping: Some(true),
         };
         let field = |field: u128, argument: u128| 0xff71_756f_7261_7400 << 64 | field << 64 | argument;
-        let fields =
-            [(field(0, 1), 11), (field(1, 3), 5), (field(2, 5), 7), (field(3, 0), 8), (field(4, 1), 9)];
+        let fields = [
+            (field(0, 1), 11),
+            (field(1, 3), 5),
+            (field(2, 5), 7),
+            (field(3, 0), 8),
+            (field(4, 1), 9),
+            (field(5, 0), 2),
+        ];
         let known = [(10, 1), (20, 9)];
         assert_eq!(extension.attach(vector(known)), vector(known.into_iter().chain(fields)));
     }
@@ -209,11 +222,12 @@ mod tests {
             known in vec((any::<u128>(), 1..99u64), 0..12), (boot, witness) in any::<(u64, u64)>(),
             wall in 0..1u64 << 48, digest in 0..=VALUE_MAX, wants_ages in any::<bool>(),
             roster in btree_map(any::<u64>(), 0..=VALUE_MAX, 0..5), ages in vec(0..=VALUE_MAX, 0..5),
+            is_skipping in any::<Option<bool>>(),
         ) {
             let (evicted, known) = (vector(known.iter().copied().step_by(2)), vector(known));
             let header = Header { boot, wall, witness, digest, roster: roster.into_iter().collect() };
             for payload in [
-                Payload::Pull(Pull { call: 1, place: None, known: known.clone(), hold: true, policy: 2, wants_ages }),
+                Payload::Pull(Pull { call: 1, place: None, known: known.clone(), hold: true, policy: 2, wants_ages, is_skipping }),
                 changes(None, ages.clone()),
                 changes(Some(known.clone()), ages),
                 page(known, evicted),

@@ -82,8 +82,14 @@ impl Hosted for Node {
                 )
             }
             Event::Damaged { .. } => {
-                "a corrupt record blocks replication from this site until it is repaired or overwritten"
+                "a corrupt record is not replicated until it is repaired or overwritten; `Event::Damaged` names its key"
                     .to_owned()
+            }
+            Event::Oversized { bytes, limit, .. } => {
+                format!(
+                    "a key is not replicated, because its versions take {bytes} bytes and a message holds {limit}; \
+                     overwrite the key that `Event::Oversized` names"
+                )
             }
             Event::MetadataDamaged { what } => {
                 format!("{what} is corrupt and is being repaired; check the disk")
@@ -97,8 +103,9 @@ impl Hosted for Node {
             Event::Refused { from, reason } => format!("dropped a message from node {from}: {reason}"),
             _ => return None,
         };
-        let is_damage = matches!(event, Event::Damaged { .. } | Event::MetadataDamaged { .. });
-        Some(if is_damage { Alarm::Error(text) } else { Alarm::Warning(text) })
+        let is_error =
+            matches!(event, Event::Damaged { .. } | Event::MetadataDamaged { .. } | Event::Oversized { .. });
+        Some(if is_error { Alarm::Error(text) } else { Alarm::Warning(text) })
     }
 
     fn kind(event: &Event) -> &'static str {
@@ -111,6 +118,7 @@ impl Hosted for Node {
             Event::MetadataDamaged { .. } => "metadata_corrupt",
             Event::Rewound { .. } => "restored",
             Event::Refused { .. } => "message_refused",
+            Event::Oversized { .. } => "record_oversized",
         }
     }
 

@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::{NodeId, Rng, Time};
 use quorate_replication::SimulatedStorage;
 use quorate_replication::multi_leader::{Config, Message, Node, Request, wire};
@@ -14,6 +15,9 @@ use quorate_sim::{Action, DiskPromise, Event, Start, Violation};
 use super::Sites;
 use crate::world::{self, Book, Host};
 
+/// What a site reserves in a message beside its records.
+const HEAD_BYTES: usize = 32 << 10;
+
 /// What all sites of a world share.
 #[derive(Default)]
 pub(super) struct Hardware {
@@ -21,6 +25,8 @@ pub(super) struct Hardware {
     pub(super) bits_per_second: Option<u64>,
     /// The bytes sent over limited links.
     pub(super) bytes_sent: u64,
+    /// The largest record that a message carries, for sites that start from now on.
+    pub(super) record_bytes_max: Option<usize>,
     /// The disk that a site has at its next start.
     disks: BTreeMap<NodeId, SimulatedStorage>,
     /// An injected bug: each start of a site has the same boot ID.
@@ -56,12 +62,28 @@ impl SiteHost {
             previous.storage = disk;
         }
         let rng = if hardware.borrow().reuses_boot { Rng::from_seed(node.get()) } else { rng };
-        let inner = Host::start(Start { node, life, now, previous, rng, wall, allowance }, config, book);
+        let mut inner: Host<Node> =
+            Host::start(Start { node, life, now, previous, rng, wall, allowance }, config, book);
+        if let Some(bytes) = hardware.borrow().record_bytes_max {
+            inner.core.set_message_bytes_max(bytes + HEAD_BYTES);
+        }
         Self { inner, hardware: Rc::clone(hardware), now, idle_at: BTreeMap::new(), departing: None }
     }
 
     fn send(&mut self, to: NodeId, message: Message) -> Action<Self> {
         let mut hardware = self.hardware.borrow_mut();
+        if let Message::Changes { records, .. }
+        | Message::Part { records, .. }
+        | Message::Fetched { records, .. } = &message
+        {
+            for (key, record) in records {
+                let bytes: usize =
+                    record.versions.iter().flat_map(|version| &version.value).map(Bytes::len).sum();
+                if hardware.record_bytes_max.is_some_and(|max| bytes > max) {
+                    return Action::Fail(Violation::new("records fit in a message", format!("{key:?}")));
+                }
+            }
+        }
         let Some(rate) = hardware.bits_per_second else { return Action::Send { to, message } };
         let bytes = wire::encode(&message).len() as u64;
         hardware.bytes_sent += bytes;
@@ -147,6 +169,11 @@ pub(super) fn merge_with(world: &mut Sites, site: u64, peer: u64) {
 
 pub(super) fn run_for(world: &mut Sites, time: Duration) -> Result<(), Violation> {
     world.run_until(world.now() + time)
+}
+
+pub(super) fn restart(world: &mut Sites, site: u64) -> Result<(), Violation> {
+    world.crash(NodeId::new(site))?;
+    world.start(NodeId::new(site))
 }
 
 /// Restarts a site on another disk, and returns the one that it had.

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "driver")]
 mod backups;
+mod bad_records;
 mod bandwidth;
 mod chaos;
 mod corruption;
