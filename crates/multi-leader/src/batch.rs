@@ -15,6 +15,7 @@ use super::error::Error;
 use super::evict::Evictor;
 use super::io::Request;
 use super::jobs::{Job, Jobs};
+use super::prune::prune;
 use super::pull::Puller;
 use super::repair::Repairs;
 use super::serve::Server;
@@ -145,6 +146,9 @@ impl Batch<'_> {
             let state = entry.state;
             if matches!(state, State::Unchanged | State::Corrupt) {
                 continue;
+            }
+            if let Some(before) = entry.unpruned.take().filter(|_| state != State::Evicted) {
+                prune(self.cx, self.server, key, &before, &mut entry.stored);
             }
             entry.store(self.cx, key);
             if let State::Copied(from) = state {

@@ -7,10 +7,14 @@ use quorate_core::NodeId;
 use super::context::Ctx;
 use super::index::{Slot, Stored, write_entry};
 use super::io::{CHANGES, RECORDS, REMOVED};
+use super::prune;
+use super::record::Record;
 
 pub(crate) struct Entry {
     pub(crate) stored: Stored,
     pub(crate) state: State,
+    /// The record as it was read, if its context may need [pruning](prune).
+    pub(crate) unpruned: Option<Record>,
 }
 
 /// How an entry differs from the storage.
@@ -30,13 +34,18 @@ impl Entry {
     pub(crate) fn load(cx: &mut Ctx, key: &Bytes, bytes: Option<Bytes>) -> Self {
         let change = cx.index.get(key).map_or(0, |slot| slot.change);
         match bytes.as_ref().and_then(|bytes| Stored::decode(key, bytes)) {
-            Some(stored) if stored.change == change => Self { stored, state: State::Unchanged },
-            _ if change > 0 => Self { stored: Stored { change, ..Stored::default() }, state: State::Corrupt },
+            Some(stored) if stored.change == change => {
+                let unpruned = prune::is_candidate(&stored.record).then(|| stored.record.clone());
+                Self { stored, state: State::Unchanged, unpruned }
+            }
+            _ if change > 0 => {
+                Self { stored: Stored { change, ..Stored::default() }, state: State::Corrupt, unpruned: None }
+            }
             _ => {
                 if bytes.is_some() {
                     cx.remove_stray(key);
                 }
-                Self { stored: Stored::default(), state: State::Unchanged }
+                Self { stored: Stored::default(), state: State::Unchanged, unpruned: None }
             }
         }
     }
@@ -55,7 +64,7 @@ impl Entry {
 
     /// Writes the record as the newest change, or removes it if it is evicted.
     pub(crate) fn store(&mut self, cx: &mut Ctx, key: &Bytes) {
-        let Self { stored, state } = self;
+        let Self { stored, state, .. } = self;
         let before = if *state == State::Evicted {
             cx.out.remove(RECORDS, key.clone());
             cx.counts.last_evicted = cx.counts.last_evicted.max(stored.change);

@@ -86,7 +86,7 @@ impl Evictor {
 
     /// Evicts the tombstone of this change, unless the key has changed since.
     pub(crate) fn evict(&mut self, cx: &mut Ctx, key: &Bytes, entry: &mut Entry, change: u64) {
-        let Entry { stored, state } = entry;
+        let Entry { stored, state, .. } = entry;
         if stored.change != change || !matches!(state, State::Unchanged | State::Corrupt) {
             return;
         }

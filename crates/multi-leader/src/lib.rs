@@ -30,6 +30,7 @@ mod metadata;
 mod node;
 mod oversized;
 pub mod protocol;
+mod prune;
 mod pull;
 mod record;
 mod recovery;

@@ -58,7 +58,7 @@ pub(crate) struct Counts {
     pub(crate) writes: u64,
     /// Record changes, local or replicated.
     pub(crate) changes: u64,
-    /// The last change whose tombstone was evicted.
+    /// The last change whose tombstone was evicted, or whose context was [pruned](super::prune).
     pub(crate) last_evicted: u64,
     /// Tombstones.
     pub(crate) tombstones: u64,

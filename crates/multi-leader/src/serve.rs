@@ -112,6 +112,14 @@ impl Server {
         self.peers.values().filter(is_served).map(|peer| peer.deletes_after).min().unwrap_or(u64::MAX)
     }
 
+    /// Whether all linked sites have pulled from `change` or later since this site started.
+    pub(crate) fn have_all_pulled(&self, cx: &Ctx, change: u64) -> bool {
+        cx.config
+            .links
+            .keys()
+            .all(|node| self.peers.get(node).is_some_and(|peer| peer.deletes_after >= change))
+    }
+
     /// Notes a key's latest change; zero if it was evicted.
     pub(crate) fn note_change(&mut self, key: &Bytes, change: u64) {
         self.audit.iter_mut().for_each(|audit| audit.set(key, change));

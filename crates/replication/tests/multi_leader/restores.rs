@@ -9,7 +9,7 @@ use quorate_replication::multi_leader::{
 };
 use quorate_sim::Violation;
 
-use super::disks::{Bench, copy, foreign_cluster, open, restored};
+use super::disks::{Bench, RECORDS, copy, entries, foreign_cluster, open, restored};
 use super::host::{ask, merge_with, replace_disk, run_for, site};
 use super::{Sites, Topology, delete, has_event, isolate, put, seeds, sites, stored, values};
 use crate::world::{Book, book};
@@ -180,6 +180,50 @@ fn a_widened_filter_sends_the_keys_that_it_left_out() {
         world.crash(NodeId::new(1))?;
         world.start(NodeId::new(1))?;
         assert_eq!(values(&mut world, &book, 2)?, "eu=1 us=1");
+        Ok(())
+    });
+}
+
+/// Each start writes under a new origin.
+#[test]
+fn a_record_does_not_grow_with_restarts() {
+    for count in [1, 2] {
+        let disks: Vec<_> = (1..=count).map(|store| SimulatedStorage::new(StoreId::new(store))).collect();
+        for boot in 0..365 {
+            let mut bench = Bench::start(&disks, boot);
+            bench.ask(1, put("key", "1")).unwrap();
+            bench.wait(1);
+            for disk in &disks {
+                let bytes = entries(disk, RECORDS)[0].1.len();
+                assert!(bytes < 400, "{bytes} bytes after {boot} restarts");
+            }
+            assert!(!bench.events.iter().any(|event| matches!(event, Event::Comparing { .. })));
+        }
+    }
+}
+
+/// The record no longer names the origin of the value that site 3 holds.
+#[test]
+fn a_value_from_many_restarts_ago_is_replaced() {
+    seeds(0..4).check(|run| {
+        let (book, is_wiped) = (book(), run.swarm.chance("wiped", 500_000));
+        let mut world =
+            sites(run, 3, &book, |site| Topology::Line.links(3, site).conflicts(Conflicts::Keep))?;
+        write(&mut world, 1, &["key"])?;
+        world.crash(NodeId::new(3))?;
+        for _ in 0..40 {
+            world.crash(NodeId::new(1))?;
+            world.start(NodeId::new(1))?;
+            ask(&mut world, 1, put("key", "2"));
+            run_for(&mut world, Duration::from_secs(3))?;
+        }
+        if is_wiped {
+            replace_disk(&mut world, 2, SimulatedStorage::new(StoreId::new(7)))?;
+            run_for(&mut world, PAUSE)?;
+        }
+        assert!(entries(&site(&world, 2).storage, RECORDS)[0].1.len() < 400);
+        world.start(NodeId::new(3))?;
+        assert_eq!(values(&mut world, &book, 3)?, "key=2");
         Ok(())
     });
 }
