@@ -266,7 +266,8 @@ fn a_new_disk_counts_once_all_others_have_confirmed_the_leader() {
     assert_eq!(age(bench.give(message(2, 2, 1, pull(1, Mark::ZERO, None, 0)))), Some(u64::MAX));
     confirm(&mut bench, 4);
     bench.give(message(2, 2, 1, pull(2, first, None, 1)));
-    assert_eq!(age(bench.wait(Duration::from_millis(100))), Some(0));
+    // The confirmations have the pull's clock reading, but came before it.
+    assert_eq!(age(bench.wait(Duration::from_millis(100))), Some(1));
 }
 
 /// A candidate rolls back its own tail and adopts a peer's. Another peer still holds the old tail.

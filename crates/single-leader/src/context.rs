@@ -16,6 +16,7 @@ use super::format::Migration;
 use super::io::{Event, Output, Reply, RequestId, STATE_EPOCH, STATE_GROUP, STATE_SYNC};
 use super::log::Log;
 use super::metadata::{EpochState, Group};
+use super::moment::Moment;
 use super::stored_log::StoredLog;
 use super::sync_state::SyncState;
 use super::transfer::Fetch;
@@ -29,6 +30,8 @@ pub(crate) struct Ctx {
     pub(crate) boot: BootId,
     pub(crate) store: StoreId,
     pub(crate) now: Time,
+    /// How many inputs the node has received.
+    pub(crate) inputs: u64,
     pub(crate) state: EpochState,
     pub(crate) group: Group,
     pub(crate) sync: SyncState,
@@ -102,6 +105,10 @@ pub(crate) enum Purpose {
 }
 
 impl Ctx {
+    pub(crate) fn moment(&self) -> Moment {
+        Moment { time: self.now, inputs: self.inputs }
+    }
+
     pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.config.members.iter().copied().filter(|node| *node != self.config.node).collect()
     }

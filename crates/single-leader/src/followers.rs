@@ -15,6 +15,7 @@ use super::envelope::{Entries, Payload, Pull};
 use super::format::read_segment;
 use super::io::{Event, LOG};
 use super::log::{Log, batch};
+use super::moment::Moment;
 
 /// The nodes that have pulled in this epoch.
 #[derive(Clone, Debug, Default)]
@@ -31,21 +32,21 @@ pub(crate) struct Follower {
     pub(crate) witness: Option<Mark>,
     boot: BootId,
     call: u64,
-    first_pull: Time,
+    first_pull: Moment,
     pub(crate) last_pull: Time,
     pending: Option<PendingPull>,
     /// The ID and time of the last reply.
-    answered: (u64, Time),
+    answered: (u64, Moment),
     /// The latest time at which it is known to have followed this node.
-    confirmed: Option<Time>,
+    confirmed: Option<Moment>,
     reading: Option<ReadId>,
     /// The request that the last batch answered, its position and the time, until the peer has had a reply since.
-    in_flight: Option<(u64, Mark, Time)>,
+    in_flight: Option<(u64, Mark, Moment)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct PendingPull {
-    since: Time,
+    since: Moment,
     /// When an empty reply is due.
     until: Time,
     /// Whether an empty reply is due as soon as this node's leadership at `since` is confirmed.
@@ -80,7 +81,7 @@ impl Followers {
     }
 
     /// How many followers know what they have acknowledged, and have confirmed this node at or after `since`.
-    pub(crate) fn fenced(&self, since: Option<Time>) -> usize {
+    pub(crate) fn fenced(&self, since: Option<Moment>) -> usize {
         self.0.values().filter(|peer| peer.witness.is_some() && peer.confirmed >= since).count()
     }
 
@@ -102,13 +103,13 @@ impl Followers {
 
     /// The latest time at which no later leader can have acknowledged a write: it would have had to fence one of the
     /// nodes that still followed this one. Asynchronous mode gives no such proof, and returns the current time.
-    pub(crate) fn confirmed(&self, cx: &Ctx) -> Option<Time> {
+    pub(crate) fn confirmed(&self, cx: &Ctx) -> Option<Moment> {
         if cx.is_unverified {
             return None;
         }
         let replicas = cx.config.replicas();
         let needed = if replicas == 0 { 0 } else { cx.config.others() - replicas };
-        let Some(rank) = needed.checked_sub(1) else { return Some(cx.now) };
+        let Some(rank) = needed.checked_sub(1) else { return Some(cx.moment()) };
         nth_greatest(
             self.0.values().filter(|peer| peer.witness.is_some()).filter_map(|peer| peer.confirmed),
             rank,
@@ -120,12 +121,12 @@ impl Followers {
     /// A node with new storage must get all that its lost storage acknowledged, even to a later leader. So all other
     /// members must confirm this one. Members with new storage may have been that leader, so the confirmation must
     /// also be later than their first pull.
-    fn confirmed_for(&self, cx: &Ctx, node: NodeId) -> Option<Time> {
+    fn confirmed_for(&self, cx: &Ctx, node: NodeId) -> Option<Moment> {
         let is_new = self.0.get(&node).is_none_or(|peer| peer.witness.is_none());
         if !is_new || cx.config.replicas() == 0 {
             return self.confirmed(cx);
         }
-        let (mut confirmed, mut since) = (cx.now, Time::ZERO);
+        let (mut confirmed, mut since) = (cx.moment(), Moment::default());
         for other in cx.config.members.iter().filter(|other| ![node, cx.config.node].contains(other)) {
             let peer = self.0.get(other)?;
             confirmed = confirmed.min(peer.confirmed?);
@@ -137,7 +138,7 @@ impl Followers {
     }
 
     /// Answers held pulls early, so that the next pulls confirm this node's leadership at `since`.
-    pub(crate) fn confirm(&mut self, cx: &Ctx, since: Time) {
+    pub(crate) fn confirm(&mut self, cx: &Ctx, since: Moment) {
         if !cx.is_leader() || self.confirmed(cx).is_some_and(|at| at >= since) {
             return;
         }
@@ -148,7 +149,7 @@ impl Followers {
 
     /// Records a pull that acknowledges this node's log up to `matched`.
     pub(crate) fn on_pull(&mut self, cx: &Ctx, from: NodeId, boot: BootId, pull: Pull, matched: u64) {
-        let (Pull { call, after, is_caught_up, witness, hold, heard, .. }, now) = (pull, cx.now);
+        let (Pull { call, after, is_caught_up, witness, hold, heard, .. }, now) = (pull, cx.moment());
         let new = || Follower { boot, first_pull: now, answered: (0, now), ..Follower::default() };
         let peer = self.0.entry(from).or_insert_with(new);
         if peer.boot != boot {
@@ -159,7 +160,7 @@ impl Followers {
         }
         if call > peer.call {
             peer.call = call;
-            peer.pending = Some(PendingPull { since: now, until: now + cx.config.idle, is_urgent: !hold });
+            peer.pending = Some(PendingPull { since: now, until: cx.now + cx.config.idle, is_urgent: !hold });
         }
         if let Some((.., sent)) = peer.in_flight.take_if(|(call, ..)| heard >= *call) {
             peer.confirmed = peer.confirmed.max(Some(sent));
@@ -167,7 +168,7 @@ impl Followers {
         if heard == peer.answered.0 && heard > 0 {
             peer.confirmed = Some(peer.answered.1);
         }
-        (peer.after, peer.matched, peer.last_pull) = (after, matched, now);
+        (peer.after, peer.matched, peer.last_pull) = (after, matched, cx.now);
         (peer.is_caught_up, peer.witness) = (is_caught_up, witness);
         if !hold {
             self.confirm(cx, now);
@@ -227,7 +228,7 @@ impl Followers {
         let (last, offset) = (cx.log.durable(), cx.log.offset_at(cx.log.durable()));
         let age = confirmed.map_or(u64::MAX, |at| pending.since.since(at).as_nanos() as u64);
         if !entries.is_empty() {
-            peer.in_flight = Some((call, after, cx.now));
+            peer.in_flight = Some((call, after, cx.moment()));
         }
         peer.reply(cx, to, Payload::Entries(Entries { call, after, entries, last, offset, age }));
     }
@@ -257,7 +258,7 @@ impl Followers {
 
 impl Follower {
     fn reply(&mut self, cx: &mut Ctx, to: NodeId, payload: Payload) {
-        (self.pending, self.answered) = (None, (self.call, cx.now));
+        (self.pending, self.answered) = (None, (self.call, cx.moment()));
         cx.send(to, payload);
     }
 }

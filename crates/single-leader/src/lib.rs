@@ -22,6 +22,7 @@ mod log;
 pub mod manual;
 mod message;
 mod metadata;
+mod moment;
 mod node;
 pub mod protocol;
 mod pull;

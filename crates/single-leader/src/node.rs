@@ -88,6 +88,7 @@ impl Node {
             boot,
             store,
             now,
+            inputs: 0,
             state,
             group: Group { store, ..group },
             sync,
@@ -148,7 +149,7 @@ impl Node {
         let own = Lag {
             entries: leader_last.saturating_sub(last.index),
             bytes: leader_offset.saturating_sub(cx.log.offset_at(last.index)),
-            time: puller.fresh().map_or(Duration::MAX, |fresh| cx.now.since(fresh)),
+            time: puller.fresh().map_or(Duration::MAX, |fresh| cx.now.since(fresh.time)),
         };
         let behind = |matched: u64| Lag {
             entries: last.index.saturating_sub(matched),
@@ -192,7 +193,7 @@ impl Node {
             } else {
                 Ok(())
             }
-        } else if cx.other_leader().is_some() && puller.fresh().is_some_and(is_recent) {
+        } else if cx.other_leader().is_some() && puller.fresh().is_some_and(|at| is_recent(at.time)) {
             Ok(())
         } else {
             Err("this follower has no contact with a leader, or lags behind it")
@@ -386,6 +387,7 @@ impl Core for Node {
 
     fn handle(&mut self, now: Time, input: Input) {
         self.cx.now = self.cx.now.max(now);
+        self.cx.inputs += 1;
         self.is_dirty = true;
         match input {
             Input::Message { from, message } if self.cx.migration.is_none() => self.receive(from, message),

@@ -1,6 +1,7 @@
 //! The follower's side of replication: pulls one batch at a time and reports its position with each request.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
@@ -14,6 +15,7 @@ use super::followers::Followers;
 use super::io::Event;
 use super::log::{Base, Log};
 use super::metadata::Restore;
+use super::moment::Moment;
 use super::records::Records;
 use super::restart::Restart;
 use super::resync::Resync;
@@ -30,9 +32,9 @@ pub(crate) struct Puller {
     open: Option<OpenPull>,
     resync: Resync,
     /// Indexes that the leader reported and this log has not reached, each with the time at which it was current.
-    reports: VecDeque<(u64, Time)>,
+    reports: VecDeque<(u64, Moment)>,
     /// This node holds all writes that were acknowledged before this time.
-    fresh: Option<Time>,
+    fresh: Option<Moment>,
     /// Whether this epoch's leader has replied.
     has_leader: bool,
     /// The leader's last reported index and byte offset.
@@ -41,8 +43,8 @@ pub(crate) struct Puller {
 
 #[derive(Clone, Copy, Debug)]
 struct OpenPull {
-    sent: Time,
-    first_sent: Time,
+    sent: Moment,
+    first_sent: Moment,
     hold: bool,
     /// The index that it acknowledged.
     durable: u64,
@@ -85,7 +87,7 @@ impl Puller {
         self.has_leader && self.leader_at.0 > 0
     }
 
-    pub(crate) fn fresh(&self) -> Option<Time> {
+    pub(crate) fn fresh(&self) -> Option<Moment> {
         self.fresh
     }
 
@@ -94,7 +96,7 @@ impl Puller {
     }
 
     /// Whether the leader has reported no position from `since` or later.
-    pub(crate) fn lacks_report(&self, since: Time) -> bool {
+    pub(crate) fn lacks_report(&self, since: Moment) -> bool {
         self.reports.iter().map(|(_, at)| *at).chain(self.fresh).all(|at| at < since)
     }
 
@@ -116,7 +118,7 @@ impl Puller {
         records: &mut Records,
         followers: &mut Followers,
         restart: &Restart,
-        awaited: Option<Time>,
+        awaited: Option<Moment>,
     ) {
         if let Some(source) = self.resync.source().filter(|source| cx.upstream() != Some(*source)) {
             self.abandon_staging(cx, source);
@@ -137,10 +139,15 @@ impl Puller {
         let durable = if cx.is_staging { 0 } else { cx.log.durable() };
         if is_due {
             self.call += 1;
-            let first_sent = self.open.map_or(cx.now, |open| open.first_sent);
+            let first_sent = self.open.map_or(cx.moment(), |open| open.first_sent);
             let resends =
                 self.open.filter(|open| open.hold == hold).map_or(0, |open| open.resends.saturating_add(1));
-            self.send(cx, restart, upstream, OpenPull { sent: cx.now, first_sent, hold, durable, resends });
+            self.send(
+                cx,
+                restart,
+                upstream,
+                OpenPull { sent: cx.moment(), first_sent, hold, durable, resends },
+            );
         } else if let Some(open) = self.open.filter(|open| open.durable < durable) {
             self.send(cx, restart, upstream, OpenPull { durable, ..open });
         }
@@ -200,8 +207,10 @@ impl Puller {
             return;
         }
         // The log up to `last` holds all that any leader had acknowledged at this time.
-        let confirmed = sent.as_nanos().checked_sub(age).map(Time::from_nanos);
-        if cx.sync == (SyncState::New { through: None }) && restart.trusts_leader(cx, confirmed) {
+        let confirmed = sent.checked_sub(Duration::from_nanos(age));
+        if cx.sync == (SyncState::New { through: None })
+            && restart.trusts_leader(cx, confirmed.map(|at| at.time))
+        {
             cx.set_sync_state(SyncState::New { through: Some(last) });
         }
         if self.reports.len() < REPORTS_MAX {
@@ -297,7 +306,7 @@ impl Puller {
 
 impl OpenPull {
     fn resend_at(self, cx: &Ctx) -> Time {
-        self.sent + cx.config.backoff(self.resends)
+        self.sent.time + cx.config.backoff(self.resends)
     }
 }
 

@@ -15,6 +15,7 @@ use super::error::Error;
 use super::followers::Followers;
 use super::format::is_intact;
 use super::io::{CHECKSUMS, Freshness, RECORDS, Reply, RequestId};
+use super::moment::Moment;
 use super::repair::Repairs;
 use super::sync_state::SyncState;
 use super::tentative::{Need, Tentative, Visibility};
@@ -27,7 +28,7 @@ pub(crate) struct Reads {
     /// Reads to check once the node has caught up.
     due: BTreeSet<RequestId>,
     /// Reads that wait for the leader's position at or after a time.
-    for_leader: BTreeSet<(Time, RequestId)>,
+    for_leader: BTreeSet<(Moment, RequestId)>,
     /// Reads that wait for the log to reach an index, or to continue in a later epoch than `epoch`.
     for_entries: BTreeSet<(u64, RequestId)>,
     epoch: Epoch,
@@ -44,7 +45,7 @@ struct Query {
     deadline: Time,
     after: Option<Mark>,
     /// The read must include the writes acknowledged before this time.
-    since: Option<Time>,
+    since: Option<Moment>,
     /// Whether the read must return nothing that can still be lost.
     is_strict: bool,
     /// A promotion of the current leader, which only confirms its leadership.
@@ -66,11 +67,8 @@ enum Stage {
 }
 
 impl Query {
-    fn new(keys: Vec<Bytes>, Freshness { after, within }: Freshness, now: Time, deadline: Time) -> Self {
-        let before = |staleness: Duration| {
-            let staleness = u64::try_from(staleness.as_nanos()).unwrap_or(u64::MAX);
-            Time::from_nanos(now.as_nanos().saturating_sub(staleness))
-        };
+    fn new(keys: Vec<Bytes>, Freshness { after, within }: Freshness, now: Moment, deadline: Time) -> Self {
+        let before = |staleness| now.checked_sub(staleness).unwrap_or_default();
         let (since, is_strict) = (within.map(before), within.is_some_and(|within| within.is_zero()));
         Self { keys, deadline, after, since, is_strict, is_promotion: false, stage: Stage::Waiting }
     }
@@ -123,7 +121,7 @@ impl Reads {
     }
 
     /// Marks as due the reads that this log position or freshness satisfies.
-    fn wake(&mut self, last: Mark, fresh: Option<Time>) {
+    fn wake(&mut self, last: Mark, fresh: Option<Moment>) {
         let is_new_epoch = std::mem::replace(&mut self.epoch, last.epoch) != last.epoch;
         while let Some((_, id)) =
             self.for_entries.first().filter(|(index, _)| is_new_epoch || *index <= last.index).copied()
@@ -183,12 +181,12 @@ impl Reads {
         if keys.iter().any(|key| key.len() > Key::BYTES_MAX) {
             return cx.reply(id, Err(Error::Invalid { field: "key", reason: "exceeds 4,096 bytes" }));
         }
-        self.insert(id, Query::new(keys, freshness, cx.now, deadline));
+        self.insert(id, Query::new(keys, freshness, cx.moment(), deadline));
     }
 
     /// Answers a promotion of the current leader with a linearizable read of no keys.
     pub(crate) fn confirm_leadership(&mut self, cx: &Ctx, id: RequestId, deadline: Time) {
-        let query = Query::new(Vec::new(), Freshness::within(Duration::ZERO), cx.now, deadline);
+        let query = Query::new(Vec::new(), Freshness::within(Duration::ZERO), cx.moment(), deadline);
         self.insert(id, Query { is_promotion: true, ..query });
     }
 
@@ -199,14 +197,14 @@ impl Reads {
     }
 
     /// The latest time for which a read needs the leader's position.
-    pub(crate) fn awaited(&self) -> Option<Time> {
+    pub(crate) fn awaited(&self) -> Option<Moment> {
         self.for_leader.last().map(|(since, _)| *since)
     }
 
     /// Starts the reads for which this node is fresh enough, and answers those that are complete.
     ///
     /// A follower holds all writes that were acknowledged before `pulled`.
-    pub(crate) fn advance(&mut self, cx: &mut Ctx, followers: &Followers, pulled: Option<Time>) {
+    pub(crate) fn advance(&mut self, cx: &mut Ctx, followers: &Followers, pulled: Option<Moment>) {
         if cx.is_caught_up() {
             let fresh = if cx.is_leader() { followers.confirmed(cx) } else { pulled };
             self.wake(cx.log.last(), fresh);
@@ -234,7 +232,7 @@ impl Reads {
     }
 
     /// Reads the records if this node is fresh enough, and otherwise queues the read for what it lacks.
-    fn start(&mut self, cx: &mut Ctx, followers: &Followers, id: RequestId, fresh: Option<Time>) {
+    fn start(&mut self, cx: &mut Ctx, followers: &Followers, id: RequestId, fresh: Option<Moment>) {
         let Some(query @ Query { stage: Stage::Waiting, .. }) = self.queries.get_mut(&id) else { return };
         let missing = query.after.filter(|mark| !cx.log.contains(*mark));
         let since = query.since.filter(|since| Some(*since) > fresh);

@@ -16,6 +16,8 @@ mod migration;
 #[cfg(feature = "driver")]
 mod procedures;
 mod promotions;
+#[cfg(feature = "driver")]
+mod reads;
 #[cfg(feature = "redb")]
 mod redb_files;
 #[cfg(feature = "driver")]

@@ -22,7 +22,7 @@ impl Redundancy for Node {
     }
 
     fn is_current(&self, _: NodeId, since: Time) -> bool {
-        self.cx.is_leader() || self.puller.fresh() >= Some(since)
+        self.cx.is_leader() || self.puller.fresh().is_some_and(|fresh| fresh.time > since)
     }
 
     fn spare(&self, working: &BTreeSet<NodeId>) -> Result<usize, String> {
