@@ -1,7 +1,9 @@
 //! Promotion to leader.
 //!
-//! A lossless promotion begins with a pre-vote, and starts a new epoch only if it can succeed. If it then stalls, the
-//! old leader, the failed candidate and the other nodes each try a lossless promotion, in that order.
+//! A lossless promotion begins with a pre-vote, and starts a new epoch only if it can succeed. The group takes no
+//! writes while a candidate fetches entries, so the node first catches up with a leader that still serves it. If the
+//! promotion then stalls, the old leader, the failed candidate and the other nodes each try a lossless promotion, in that
+//! order.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +16,8 @@ use super::error::Error;
 use super::followers::Followers;
 use super::io::{Promotion, RequestId};
 use super::metadata::Restore;
+use super::moment::Moment;
+use super::pull::Puller;
 use super::restart::Restart;
 use super::sync_state::SyncState;
 
@@ -39,6 +43,9 @@ pub(crate) struct PreVote {
     call: u64,
     ask_at: Time,
     replies: BTreeMap<NodeId, (Time, Position)>,
+    began: Moment,
+    /// The end of the leader's log at its first reply.
+    target: Option<Mark>,
 }
 
 /// A promotion that begins, or has begun, an epoch.
@@ -142,8 +149,9 @@ impl Election {
     fn begin_pre_vote(&mut self, cx: &Ctx, request: Option<RequestId>, deadline: Time) {
         self.last_call += 1;
         let (until, call) = (cx.now + (deadline - cx.now) / 2, self.last_call);
+        let (began, replies) = (cx.moment(), BTreeMap::new());
         self.pre_vote =
-            Some(PreVote { request, deadline, until, call, ask_at: cx.now, replies: BTreeMap::new() });
+            Some(PreVote { request, deadline, until, call, ask_at: cx.now, replies, began, target: None });
     }
 
     /// Starts a pre-vote if the last promotion seems to have failed.
@@ -160,15 +168,21 @@ impl Election {
     }
 
     /// Probes the peers, and returns the candidacy once it can succeed.
-    pub(crate) fn advance_pre_vote(&mut self, cx: &mut Ctx, restart: &Restart) -> Option<Candidacy> {
+    pub(crate) fn advance_pre_vote(
+        &mut self,
+        cx: &mut Ctx,
+        restart: &Restart,
+        puller: &Puller,
+    ) -> Option<Candidacy> {
         self.check_timeout(cx);
         let pre_vote = self.pre_vote.as_mut()?;
         // The sender of an old reply may have failed since.
         pre_vote.replies.retain(|_, (at, _)| cx.now <= *at + cx.config.backoff(0));
+        let caught_up = pre_vote.await_catch_up(cx, puller);
         let PreVote { request, deadline, until, call, ask_at, .. } = *pre_vote;
         // Without a request, the node needs a peer to confirm that there is no leader.
         let needed = fence_size(cx, restart).max(usize::from(request.is_none())).min(cx.config.others());
-        let Err(error) = pre_vote.tally(cx, needed) else {
+        let Err(error) = pre_vote.tally(cx, needed).and(caught_up) else {
             self.pre_vote = None;
             return Some(self.candidacy(cx, request, deadline, needed));
         };
@@ -188,6 +202,9 @@ impl Election {
             (self.pre_vote, self.timeout) = (None, None);
         } else {
             pre_vote.replies.insert(from, (cx.now, position));
+            if position.is_led && cx.other_leader() == Some(from) {
+                pre_vote.target.get_or_insert(position.last);
+            }
         }
     }
 
@@ -279,6 +296,36 @@ impl Election {
 }
 
 impl PreVote {
+    /// Fails while this node is more than one batch behind a leader that may be working. Extends the pre-vote if the leader
+    /// does send entries.
+    fn await_catch_up(&mut self, cx: &Ctx, puller: &Puller) -> Result<(), Error> {
+        let bytes = puller.lag_bytes(cx);
+        let is_far = bytes > cx.config.batch_bytes_max as u64 || cx.is_resyncing() || cx.sync.is_installing();
+        // The leader's last report may be from before a partition.
+        let target = self.target.or_else(|| self.replies.values().map(|(_, peer)| peer.last).max());
+        let is_outdated =
+            target.is_some_and(|target| target > cx.log.last() && target.index > puller.leader_at().0);
+        if self.request.is_none() || cx.other_leader().is_none() || !(is_far || is_outdated) {
+            return Ok(());
+        }
+        let (began, timeout) = (self.began.time, cx.config.election_timeout());
+        let silent_at = match puller.reported() {
+            Some(reported) if reported >= self.began => {
+                self.until =
+                    self.until.max(Time::ZERO + self.deadline.since(Time::ZERO + cx.config.backoff(1)));
+                reported.time + timeout
+            }
+            // The leader answers probes, so the next resend of the pull should reach it.
+            _ if self.target.is_some() => self.until.min(began + timeout),
+            // A batch in flight can delay the answer to a probe.
+            reported => {
+                let in_flight = reported.filter(|_| is_far).map_or(began, |reported| reported.time + timeout);
+                self.until.min(in_flight.max(began + cx.config.backoff(0)))
+            }
+        };
+        if cx.now < silent_at { Err(Error::Behind { bytes }) } else { Ok(()) }
+    }
+
     /// Checks that a promotion would succeed with the peers that have replied.
     fn tally(&self, cx: &Ctx, needed: usize) -> Result<(), Error> {
         if !can_lead(cx) {

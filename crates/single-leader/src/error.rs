@@ -143,6 +143,17 @@ pub enum Error {
         /// The field of [`Config`](super::Config): `acknowledge` or `members`.
         field: &'static str,
     },
+    /// The leader is working, and this node did not catch up with it in time for a lossless promotion. The leader is
+    /// unchanged, and the node goes on catching up.
+    #[error(
+        "promotion rejected: this node is still catching up, {bytes} bytes of log behind the leader; the leader is \
+         unchanged, so retry or use a longer timeout"
+    )]
+    #[non_exhaustive]
+    Behind {
+        /// [`Lag::bytes`](super::Lag::bytes) at the timeout.
+        bytes: u64,
+    },
 }
 
 impl Error {

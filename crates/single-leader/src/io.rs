@@ -152,7 +152,8 @@ pub enum Promotion {
     /// Keeps acknowledged writes. The node fences [enough peers](Acknowledge::fenced) and catches up from the most
     /// advanced one. If the old leader is among them, nothing is lost in any mode.
     ///
-    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed.
+    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed. A node that
+    /// lags behind a working leader first catches up, which can take most of the timeout. The leader takes writes meanwhile.
     Lossless,
     /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
     ///

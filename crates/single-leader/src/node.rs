@@ -145,10 +145,10 @@ impl Node {
     /// Returns the node's current status.
     pub fn status(&self) -> Status {
         let Self { cx, followers, puller, .. } = self;
-        let (last, leads, (leader_last, leader_offset)) = (cx.log.last(), cx.is_leader(), puller.leader_at());
+        let (last, leads, (leader_last, _)) = (cx.log.last(), cx.is_leader(), puller.leader_at());
         let own = Lag {
             entries: leader_last.saturating_sub(last.index),
-            bytes: leader_offset.saturating_sub(cx.log.offset_at(last.index)),
+            bytes: puller.lag_bytes(cx),
             time: puller.fresh().map_or(Duration::MAX, |fresh| cx.now.since(fresh.time)),
         };
         let behind = |matched: u64| Lag {
@@ -331,7 +331,7 @@ impl Node {
         self.finish_catch_up();
         self.restart.advance(&mut self.cx, &mut self.handshakes, self.held.overrides());
         self.handshakes.adopt_settings(&mut self.cx, self.puller.leader_at().0);
-        if let Some(candidacy) = self.election.advance_pre_vote(&mut self.cx, &self.restart) {
+        if let Some(candidacy) = self.election.advance_pre_vote(&mut self.cx, &self.restart, &self.puller) {
             self.become_candidate(candidacy);
         }
         if let Some(won) = campaign(&mut self.cx, &self.followers) {

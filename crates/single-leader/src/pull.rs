@@ -39,6 +39,8 @@ pub(crate) struct Puller {
     has_leader: bool,
     /// The leader's last reported index and byte offset.
     leader_at: (u64, u64),
+    /// When the leader last reported them.
+    reported: Option<Moment>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +95,15 @@ impl Puller {
 
     pub(crate) fn leader_at(&self) -> (u64, u64) {
         self.leader_at
+    }
+
+    pub(crate) fn reported(&self) -> Option<Moment> {
+        self.reported
+    }
+
+    /// The size of the entries that the leader has reported and this log lacks.
+    pub(crate) fn lag_bytes(&self, cx: &Ctx) -> u64 {
+        self.leader_at.1.saturating_sub(cx.log.offset_at(cx.log.last().index))
     }
 
     /// Whether the leader has reported no position from `since` or later.
@@ -201,7 +212,7 @@ impl Puller {
             }
         }
         self.discard_open();
-        (self.heard, self.leader_at) = (call, (last, offset));
+        (self.heard, self.leader_at, self.reported) = (call, (last, offset), Some(cx.moment()));
         restart.extend_probation(cx, last);
         if cx.is_staging {
             return;

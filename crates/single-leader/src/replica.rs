@@ -196,9 +196,9 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`] or [`Error::Filling`], the leader is
-    /// unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group temporarily has no
-    /// leader. A lossless promotion is [`Error::Invalid`] while this node has [reserved its stop](Replicated::reserve_stop).
+    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`], [`Error::Behind`] or [`Error::Filling`], the
+    /// leader is unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group
+    /// temporarily has no leader. A lossless promotion is [`Error::Invalid`] while this node has [reserved its stop](Replicated::reserve_stop).
     #[doc(alias = "failover")]
     pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
         if promotion == Promotion::Lossless && self.host.stop_checks.may_stop() {

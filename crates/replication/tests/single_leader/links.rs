@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId};
-use quorate_replication::single_leader::{Acknowledge, Config, Replica};
+use quorate_replication::single_leader::{Acknowledge, Config, Error, Promotion, Replica};
 use quorate_transport::{Faults, Faulty, LinkQueue, MemoryNetwork};
 use tokio::time::Instant;
 
@@ -66,5 +66,78 @@ async fn a_state_transfer_is_sent_once() {
             tokio::time::timeout(Duration::from_secs(100), follower.until(|status| status.is_full));
         caught_up.await.expect("the transfer ends").expect("the node runs");
         assert_sent_once(since, faults);
+    }
+}
+
+/// Three nodes on links of 50 Mbit/s. Node 3 has just returned, and is 40 MB behind.
+async fn with_a_lagging_follower(network: &MemoryNetwork, log_bytes_max: u64) -> Vec<Replica> {
+    let (mut faults, mut nodes) = (Faults::default(), Vec::new());
+    (faults.bandwidth, faults.delay) = (Some(6_250_000), Duration::from_millis(2));
+    for node in 1..=3 {
+        nodes.push(
+            start(network, faults, Config { log_bytes_max, ..Config::new(node, 1..=3).founded_by(1) }).await,
+        );
+    }
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    network.isolate(NodeId::new(3));
+    let value = bytes::Bytes::from(vec![0; VALUE_BYTES]);
+    for key in 0..80 {
+        nodes[0].put(key.to_string(), value.clone()).await.expect("it is acknowledged in time");
+    }
+    network.mend_all();
+    nodes
+}
+
+/// With the short log, the follower needs a state transfer.
+#[tokio::test(start_paused = true)]
+async fn a_lagging_follower_catches_up_before_it_deposes_the_leader() {
+    for log_bytes_max in [64 << 20, 2 << 20] {
+        let network = MemoryNetwork::new(ClusterId::new(1));
+        let nodes = with_a_lagging_follower(&network, log_bytes_max).await;
+        let write = async {
+            let (mut written, mut longest) = (Instant::now(), Duration::ZERO);
+            loop {
+                let is_old = nodes[0].put("key", "value").await.is_ok();
+                let is_new = !is_old && nodes[2].put("key", "value").await.is_ok();
+                if is_old || is_new {
+                    longest = longest.max(std::mem::replace(&mut written, Instant::now()).elapsed());
+                }
+                if is_new {
+                    return longest;
+                }
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let (candidate, timeout) = (nodes[2].within(Duration::from_secs(30)), Duration::from_secs(40));
+        let (promoted, longest) =
+            tokio::join!(candidate.promote(Promotion::Lossless), tokio::time::timeout(timeout, write));
+        promoted.unwrap();
+        assert!(longest.unwrap() < Duration::from_millis(300), "no writes for a long time");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_cannot_catch_up_in_time_leaves_the_leader_alone() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let nodes = with_a_lagging_follower(&network, 64 << 20).await;
+    let epoch = nodes[0].status().epoch;
+    let error = nodes[2].promote(Promotion::Lossless).await.unwrap_err();
+    assert!(matches!(error, Error::Behind { .. }), "{error}");
+    assert_eq!(nodes[0].put("key", "value").await.unwrap().epoch, epoch);
+    nodes[2].promote(Promotion::Lossless).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lagging_follower_is_promoted_if_the_leader_dies() {
+    for dies_after in [0, 2] {
+        let network = MemoryNetwork::new(ClusterId::new(1));
+        let nodes = with_a_lagging_follower(&network, 64 << 20).await;
+        let candidate = nodes[2].within(Duration::from_secs(12));
+        let (promoted, _) = tokio::join!(candidate.promote(Promotion::Lossless), async {
+            tokio::time::sleep(Duration::from_secs(dies_after)).await;
+            nodes[0].shutdown().await
+        });
+        promoted.unwrap();
+        assert!(nodes[2].get("79").await.unwrap().is_some());
     }
 }
