@@ -75,6 +75,8 @@ pub(crate) enum Hello {
         acknowledged: Mark,
         leader: Option<NodeId>,
         settings: Settings,
+        /// Whether the sender understands [`Fetched::corrupt`]. False for releases 0.1.1 and 0.1.2.
+        accepts_corrupt: bool,
     },
 }
 
@@ -111,6 +113,8 @@ pub(crate) struct Fetched {
     pub(crate) call: u64,
     pub(crate) through: u64,
     pub(crate) records: Vec<(Bytes, Option<Bytes>)>,
+    /// The keys of the page whose records the sender cannot read, in order. They are not in `records`.
+    pub(crate) corrupt: Vec<Bytes>,
     pub(crate) next: Option<Bytes>,
 }
 

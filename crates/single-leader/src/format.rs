@@ -22,6 +22,12 @@ pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
     [Write::Record { key: Key::new(RECORDS, key), record }, checksum]
 }
 
+/// The writes that make a key corrupt, because the source of a transfer could not read it: a checksum without a record.
+pub(crate) fn corrupt_writes(key: Bytes) -> [Write; 2] {
+    let checksum = checksum_write(key.clone(), Some(&[]));
+    [Write::Record { key: Key::new(RECORDS, key), record: None }, checksum]
+}
+
 /// Whether a record, or its absence, matches the stored checksum.
 pub(crate) fn is_intact(key: &[u8], record: Option<&Bytes>, checksum: Option<&Bytes>) -> bool {
     let expected = record.map(|record| Location::record(RECORDS, key).trailer(record));
@@ -33,6 +39,16 @@ pub(crate) fn staged_write(key: Bytes, value: Option<&[u8]>) -> Write {
     let body = [value.unwrap_or_default(), &[u8::from(value.is_some())]].concat();
     let record = Some(Location::record(STAGED, &key).protect(&body));
     Write::Record { key: Key::new(STAGED, key), record }
+}
+
+/// Stages [`corrupt_writes`], as the checksum that they store. Release 0.1.2 takes it for a corrupt change.
+pub(crate) fn staged_corrupt_write(key: Bytes) -> Write {
+    let record = Some(Location::record(RECORDS, &key).protect(&[]));
+    Write::Record { key: Key::new(STAGED, key), record }
+}
+
+pub(crate) fn is_staged_corrupt(key: &[u8], stored: &Bytes) -> bool {
+    is_intact(key, Some(&Bytes::new()), Some(stored))
 }
 
 /// Returns `None` if the change is corrupt.

@@ -24,6 +24,8 @@ struct Peer {
     ask_at: Time,
     /// Its settings, if it reports them.
     settings: Option<Settings>,
+    /// Whether that incarnation can be sent a page with corrupt keys.
+    accepts_corrupt: bool,
     /// Its newest entry when it answered the handshake.
     last: Mark,
     /// The last entry that it has acknowledged to this node as the leader of the current epoch.
@@ -73,12 +75,25 @@ impl Handshakes {
             acknowledged: self.peers.get(&to).map_or(Mark::ZERO, |peer| peer.acknowledged),
             leader: cx.state.leader,
             settings: Settings::of(&cx.config),
+            accepts_corrupt: true,
         }
     }
 
-    pub(crate) fn complete(&mut self, from: NodeId, boot: BootId, last: Mark, settings: Option<Settings>) {
+    pub(crate) fn complete(
+        &mut self,
+        from: NodeId,
+        boot: BootId,
+        last: Mark,
+        settings: Option<Settings>,
+        accepts_corrupt: bool,
+    ) {
         let peer = self.peers.entry(from).or_default();
         (peer.answered, peer.settings, peer.last) = (Some(boot), settings, last);
+        peer.accepts_corrupt = accepts_corrupt;
+    }
+
+    pub(crate) fn accepts_corrupt(&self, node: NodeId, boot: BootId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.answered == Some(boot) && peer.accepts_corrupt)
     }
 
     /// How many peers have answered since this node started.

@@ -214,7 +214,8 @@ pub enum Event {
         /// The cause.
         reason: &'static str,
     },
-    /// A record failed its checksum. The node requests a peer's copy. If no peer has one, put or delete the key.
+    /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's copy when the key
+    /// is read. If no peer has one, put or delete the key.
     #[non_exhaustive]
     Corrupt {
         /// The record's key.

@@ -10,7 +10,9 @@ use quorate_storage::{KeyspaceId, Scanned};
 
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch};
-use super::format::{read_staged, record_writes, staged_write};
+use super::format::{
+    corrupt_writes, is_staged_corrupt, read_staged, record_writes, staged_corrupt_write, staged_write,
+};
 use super::io::{CHECKSUMS, Event, RECORDS, STAGED};
 use super::repair::Repairs;
 use super::sync_state::SyncState;
@@ -56,6 +58,16 @@ impl Records {
         cx.out.extend(record_writes(key, record));
     }
 
+    /// Stores that the source of the current transfer could not read a key. Reads of it fail until it is repaired.
+    pub(crate) fn write_corrupt(cx: &mut Ctx, key: Bytes) {
+        if cx.is_staging {
+            cx.out.write(staged_corrupt_write(key.clone()));
+        } else {
+            cx.out.extend(corrupt_writes(key.clone()));
+        }
+        cx.event(Event::Corrupt { key });
+    }
+
     /// Reads the next page to erase or to move. Sets a transfer's `is_open` once the staging area is empty.
     pub(crate) fn install(&mut self, cx: &mut Ctx, is_open: Option<&mut bool>) {
         let keyspace = match (&cx.sync, is_open) {
@@ -81,6 +93,7 @@ impl Records {
             if keyspace == STAGED && cx.sync.is_installing() && !touched.contains(&key) {
                 match read_staged(&key, &stored) {
                     Some(record) => cx.out.extend(record_writes(key, record)),
+                    None if is_staged_corrupt(&key, &stored) => cx.out.extend(corrupt_writes(key)),
                     None => result = fail_installation(cx, key),
                 }
             }

@@ -245,6 +245,9 @@ impl Resync {
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
             records.write(cx, copy(key), record.map(copy));
         }
+        for key in page.corrupt.into_iter().filter(|key| !touched.contains(key)) {
+            Records::write_corrupt(cx, Bytes::copy_from_slice(&key));
+        }
         // The progress of a refetch is not stored: its few keys are fetched again after a crash.
         if matches!(cx.sync, SyncState::Transferring { .. } | SyncState::Replaying { .. }) {
             cx.write_sync_state();

@@ -2,13 +2,14 @@
 //!
 //! A page is resent only when it is known to be lost. A repeated request gets a small [`Payload::Probe`] on the page's
 //! lane, and a request that follows the answer to that shows the loss.
+//!
+//! A page with a corrupt record waits for the repair, but not for long. It then names the key as corrupt.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
+use quorate_core::{NodeId, Time};
 use quorate_storage::Scanned;
-use quorate_storage::internal::keys::after;
 use quorate_storage::internal::outbox::{Read, ReadResult, next_page};
 use quorate_storage::io::ReadId;
 
@@ -30,6 +31,8 @@ enum Page {
     InFlight,
     /// A repeated request is served again.
     Settled,
+    /// The page has had a corrupt record since this time. A repeated request reads it again.
+    Corrupt(Time),
 }
 
 /// Records that are being read for a peer.
@@ -40,26 +43,50 @@ pub(crate) struct Fetch {
     through: u64,
     /// The requested keys; empty for a scan.
     keys: Vec<Bytes>,
+    /// When the page was first found to have a corrupt record.
+    corrupt_since: Option<Time>,
+    /// Whether the peer understands [`Fetched::corrupt`].
+    accepts_corrupt: bool,
     /// The result of the preceding read.
     checksums: Option<ReadResult>,
 }
 
-/// A page and the start of the next one, or the corrupt keys in it.
-type Verified = Result<(Vec<(Bytes, Option<Bytes>)>, Option<Bytes>), BTreeSet<Bytes>>;
+/// The contents of a [`Fetched`].
+#[derive(Default)]
+struct Verified {
+    records: Vec<(Bytes, Option<Bytes>)>,
+    corrupt: Vec<Bytes>,
+    next: Option<Bytes>,
+}
+
+impl Verified {
+    fn push(&mut self, key: Bytes, record: Option<Bytes>, is_intact: bool) {
+        if is_intact { self.records.push((key, record)) } else { self.corrupt.push(key) }
+    }
+}
 
 impl Transfers {
     pub(crate) fn forget(&mut self, node: NodeId) {
         self.0.remove(&node);
     }
 
-    pub(crate) fn on_fetch(&mut self, cx: &mut Ctx, to: NodeId, call: u64, wanted: Wanted) {
-        match self.0.get(&to).copied() {
+    pub(crate) fn on_fetch(
+        &mut self,
+        cx: &mut Ctx,
+        to: NodeId,
+        call: u64,
+        wanted: Wanted,
+        accepts_corrupt: bool,
+    ) {
+        let corrupt_since = match self.0.get(&to).copied() {
             Some((latest, Page::InFlight)) if latest == call => {
                 return cx.send_after_sync(to, Payload::Probe { call });
             }
             Some((latest, page)) if latest > call || (latest, page) == (call, Page::Reading) => return,
-            _ => _ = self.0.insert(to, (call, Page::Reading)),
-        }
+            Some((latest, Page::Corrupt(since))) if latest == call => Some(since),
+            _ => None,
+        };
+        self.0.insert(to, (call, Page::Reading));
         let (from, keys) = match wanted {
             Wanted::From(from) => (Some(from), Vec::new()),
             Wanted::Keys(keys) => (None, keys.into_iter().take(FETCH_KEYS_MAX).collect()),
@@ -70,7 +97,15 @@ impl Transfers {
         });
         // No write comes between the two reads.
         cx.read(Purpose::Checksums, checksums, cx.config.batch_bytes_max);
-        let fetch = Fetch { to, call, through: cx.log.last().index, keys, checksums: None };
+        let fetch = Fetch {
+            to,
+            call,
+            through: cx.log.last().index,
+            keys,
+            corrupt_since,
+            accepts_corrupt,
+            checksums: None,
+        };
         cx.read(Purpose::Fetch(Box::new(fetch)), records, cx.config.batch_bytes_max);
     }
 
@@ -87,25 +122,26 @@ impl Transfers {
         fetch: Fetch,
         records: ReadResult,
     ) {
-        let Fetch { to, call, through, keys, checksums } = fetch;
+        let Fetch { to, call, through, keys, corrupt_since, accepts_corrupt, checksums } = fetch;
         let Some((_, page)) = self.0.get_mut(&to).filter(|latest| **latest == (call, Page::Reading)) else {
             return;
         };
-        let verified = match (records, checksums) {
+        let Verified { records, corrupt, next } = match (records, checksums) {
             (ReadResult::Records(records), Some(ReadResult::Records(checksums))) => {
                 verify_keys(keys, records, &checksums)
             }
             (ReadResult::Page(records), Some(ReadResult::Page(checksums))) => {
                 verify_scan(records, checksums, cx.config.batch_bytes_max)
             }
-            _ => Err(BTreeSet::new()),
+            _ => return *page = Page::Settled,
         };
-        *page = if verified.is_ok() { Page::InFlight } else { Page::Settled };
-        match verified {
-            Ok((records, next)) => {
-                cx.send_after_sync(to, Payload::Fetched(Fetched { call, through, records, next }))
-            }
-            Err(keys) => keys.into_iter().for_each(|key| repairs.report(cx, key)),
+        corrupt.iter().for_each(|key| repairs.report(cx, key.clone()));
+        let since = corrupt_since.unwrap_or(cx.now);
+        if corrupt.is_empty() || accepts_corrupt && cx.now >= since + cx.config.backoff(1) {
+            *page = Page::InFlight;
+            cx.send_after_sync(to, Payload::Fetched(Fetched { call, through, records, corrupt, next }));
+        } else {
+            *page = Page::Corrupt(since);
         }
     }
 
@@ -119,38 +155,36 @@ impl Transfers {
 
 /// The keys that did not fit are requested again.
 fn verify_keys(keys: Vec<Bytes>, records: Vec<Option<Bytes>>, checksums: &[Option<Bytes>]) -> Verified {
-    let page: Vec<_> = keys.into_iter().zip(records).take(checksums.len()).collect();
-    let pairs = page.iter().zip(checksums);
-    let corrupt =
-        pairs.filter(|((key, record), checksum)| !is_intact(key, record.as_ref(), checksum.as_ref()));
-    let corrupt: BTreeSet<Bytes> = corrupt.map(|((key, _), _)| key.clone()).collect();
-    if corrupt.is_empty() { Ok((page, None)) } else { Err(corrupt) }
+    let mut page = Verified::default();
+    for ((key, record), checksum) in keys.into_iter().zip(records).zip(checksums) {
+        let is_intact = is_intact(&key, record.as_ref(), checksum.as_ref());
+        page.push(key, record, is_intact);
+    }
+    page
 }
 
 /// The page ends where the first of the two scans does, or at `bytes_max` on the wire.
 fn verify_scan(records: Scanned, checksums: Scanned, bytes_max: usize) -> Verified {
-    let mut next = next_page(&records).into_iter().chain(next_page(&checksums)).min();
-    let is_covered = |(key, _): &(Bytes, Bytes)| next.as_ref().is_none_or(|next| key < next);
-    let mut checksums: BTreeMap<Bytes, Bytes> = checksums.records.into_iter().filter(is_covered).collect();
-    let mut page: Vec<_> = records.records.into_iter().filter(is_covered).collect();
-    let corrupt =
-        page.iter().filter(|(key, value)| !is_intact(key, Some(value), checksums.remove(key).as_ref()));
-    let mut corrupt: BTreeSet<Bytes> = corrupt.map(|(key, _)| key.clone()).collect();
-    corrupt.extend(checksums.into_keys());
-    if !corrupt.is_empty() {
-        return Err(corrupt);
+    let next = next_page(&records).into_iter().chain(next_page(&checksums)).min();
+    let mut pairs: BTreeMap<Bytes, (Option<Bytes>, Option<Bytes>)> =
+        records.records.into_iter().map(|(key, record)| (key, (Some(record), None))).collect();
+    for (key, checksum) in checksums.records {
+        pairs.entry(key).or_default().1 = Some(checksum);
     }
-    let mut bytes = 0;
-    let fits = |(key, value): &&(Bytes, Bytes)| {
-        bytes += 8 + key.len() + value.len();
-        bytes <= bytes_max
-    };
-    let count = page.iter().take_while(fits).count().max(1);
-    if count < page.len() {
-        page.truncate(count);
-        next = page.last().map(|(key, _)| after(key));
+    let (mut page, mut bytes) = (Verified::default(), 0);
+    for (key, (record, checksum)) in
+        pairs.into_iter().filter(|(key, _)| next.as_ref().is_none_or(|next| key < next))
+    {
+        let is_intact = is_intact(&key, record.as_ref(), checksum.as_ref());
+        // A corrupt key is listed twice.
+        let size = 8 + key.len() + record.as_ref().filter(|_| is_intact).map_or(8 + key.len(), Bytes::len);
+        if bytes > 0 && bytes + size > bytes_max {
+            return Verified { next: Some(key), ..page };
+        }
+        bytes += size;
+        page.push(key, record, is_intact);
     }
-    Ok((page.into_iter().map(|(key, value)| (key, Some(value))).collect(), next))
+    Verified { next, ..page }
 }
 
 /// How many keys one request lists.

@@ -1,11 +1,11 @@
 //! Flipped bits in records, log entries and metadata.
 
-use quorate_core::{BootId, Time};
-use quorate_replication::single_leader::{Config, Error, Event, Node, RECORDS, Recovered};
+use quorate_core::{BootId, NodeId, Time};
+use quorate_replication::single_leader::{Config, Error, Event, Node, Promotion, RECORDS, Recovered};
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
 
 use super::disks::{CHECKSUMS, LOG, contents, empty, filled, flipped, scan};
-use super::group::{Group, settle};
+use super::group::{Group, map, settle};
 use crate::leaders_driver::Warnings;
 
 /// Flips the last bit of the record of `balance`, or the first bit of its key.
@@ -51,11 +51,61 @@ async fn state_transfer_copies_no_corrupt_record() {
         if nodes == 2 {
             // No intact copy is left, so the application has to decide.
             assert!(group.records(2).is_empty());
+            assert_eq!(group.node(2).get("balance").await, Err(Error::Corrupt));
             assert!(group.saw(1, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
             let _ = tokio::join!(group.node(1).put("balance", "100"), group.node(1).delete("calance"));
         }
         group.assert_all(&[("balance", "100")]).await;
     }
+}
+
+/// Node 3 has the only intact copy. Node 2 is empty, or is behind the log and stages the transfer.
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_passes_a_corrupt_record_beside_a_dead_node() {
+    for (is_empty, in_key) in [(true, false), (true, true), (false, false), (false, true)] {
+        let config = |node| Config { log_bytes_max: 1024, ..Config::new(node, 1..=3) };
+        let mut group = Group::new(config).bootstrap(100).await;
+        group.node(1).put("balance", "50").await.unwrap();
+        settle().await;
+        group.node(2).shutdown().await;
+        for (key, value) in [("balance", "100"), ("other", "1")].repeat(20) {
+            group.node(1).put(key, value).await.unwrap();
+        }
+        group.node(3).shutdown().await;
+        flip(group.disk(1), RECORDS, in_key);
+        group.start(2, if is_empty { empty(7) } else { group.disk(2) }).await;
+        settle().await;
+        assert_eq!(group.records(2), map(&[("other", "1")]));
+        assert!(group.saw(2, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
+        // A node with empty storage counts only once all others have confirmed the leader.
+        if !is_empty {
+            group.node(1).put("other", "1").await.unwrap();
+            assert_eq!(group.node(2).get("balance").await, Err(Error::Corrupt));
+        }
+        group.start(3, group.disk(3)).await;
+        for node in [1, 2] {
+            settle().await;
+            let _ = group.node(node).read(["balance", "calance"]).await;
+        }
+        group.assert_all(&[("balance", "100"), ("other", "1")]).await;
+    }
+}
+
+/// The old leader rolls back a write of the key that is corrupt on the new one.
+#[tokio::test(start_paused = true)]
+async fn a_rollback_passes_a_corrupt_record() {
+    let group = Group::of(2).await;
+    group.node(1).put("balance", "100").await.unwrap();
+    group.network.isolate(NodeId::new(1));
+    group.node(1).put("balance", "lost").await.unwrap_err();
+    group.node(2).promote(Promotion::Lossless).await.unwrap();
+    flip(group.disk(2), RECORDS, false);
+    group.network.mend_all();
+    settle().await;
+    group.node(2).put("other", "1").await.unwrap();
+    assert_eq!(group.node(1).get("balance").await, Err(Error::Corrupt));
+    group.node(2).put("balance", "200").await.unwrap();
+    group.assert_all(&[("balance", "200"), ("other", "1")]).await;
 }
 
 #[tokio::test(start_paused = true)]

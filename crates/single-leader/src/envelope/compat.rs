@@ -3,6 +3,8 @@
 //! That format has no handshake. The request travels as a [`Body::Canvass`] whose ID has the top bit set, which release
 //! 0.1.0 answers like any other. A [`Hello::V2`] travels as the only record of a [`Body::Fetched`] with that ID. Later
 //! versions may append fields to the record.
+//!
+//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice without a value.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId};
@@ -32,7 +34,8 @@ pub(crate) fn encode(envelope: Envelope) -> Message {
         }
         Payload::NoMatch { call, first, base } => Body::Off { call, first, base },
         Payload::Fetch { call, wanted } => Body::Fetch { call, wanted },
-        Payload::Fetched(Fetched { call, through, records, next }) => {
+        Payload::Fetched(Fetched { call, through, mut records, corrupt, next }) => {
+            records.extend(corrupt.into_iter().flat_map(|key| [(key.clone(), None), (key, None)]));
             Body::Fetched { call, through, records, next }
         }
     };
@@ -65,8 +68,11 @@ pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, Wi
         }
         Body::Off { call, first, base } => Payload::NoMatch { call, first, base },
         Body::Fetch { call, wanted } => Payload::Fetch { call, wanted },
-        Body::Fetched { call, through, records, next } => {
-            Payload::Fetched(Fetched { call, through, records, next })
+        Body::Fetched { call, through, mut records, next } => {
+            let pairs = records.rchunks_exact(2).take_while(|pair| pair[0] == pair[1] && pair[0].1.is_none());
+            let first = records.len() - 2 * pairs.count();
+            let corrupt = records.drain(first..).step_by(2).map(|(key, _)| key).collect();
+            Payload::Fetched(Fetched { call, through, records, corrupt, next })
         }
     };
     Ok(Envelope { history, store, boot, epoch, payload })
@@ -75,13 +81,14 @@ pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, Wi
 fn encode_hello(call: u64, hello: Hello) -> Body {
     match hello {
         Hello::V1 { last } => Body::Canvassed { call, last, witness: None, is_led: false },
-        Hello::V2 { last, acknowledged, leader, settings } => {
+        Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt } => {
             let mut out = BytesMut::new();
             put_mark(&mut out, last);
             put_mark(&mut out, acknowledged);
             out.put_u8(u8::from(leader.is_some()));
             leader.iter().for_each(|leader| out.put_u64_le(leader.get()));
             settings.put(&mut out);
+            out.put_u8(accepts_corrupt.into());
             Body::Fetched { call, through: 0, records: vec![(Bytes::new(), Some(out.freeze()))], next: None }
         }
     }
@@ -91,7 +98,9 @@ fn decode_hello(record: Bytes) -> Result<Hello, WireError> {
     let mut reader = Reader::new(record);
     let (last, acknowledged) = (read_mark(&mut reader)?, read_mark(&mut reader)?);
     let leader = reader.flag("leader")?.then(|| reader.u64().map(NodeId::new)).transpose()?;
-    Ok(Hello::V2 { last, acknowledged, leader, settings: Settings::read(&mut reader)? })
+    let settings = Settings::read(&mut reader)?;
+    let accepts_corrupt = !reader.is_empty() && reader.flag("corrupt keys")?;
+    Ok(Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt })
 }
 
 /// Other request IDs start at [`first_call`](super::first_call), below this bit.
@@ -114,7 +123,13 @@ mod tests {
 
     fn hello() -> Hello {
         let settings = Settings::of(&Config::new(1, [1, 2]).acknowledge(Acknowledge::Synchronous));
-        Hello::V2 { last: LAST, acknowledged: Mark::ZERO, leader: Some(NodeId::new(2)), settings }
+        Hello::V2 {
+            last: LAST,
+            acknowledged: Mark::ZERO,
+            leader: Some(NodeId::new(2)),
+            settings,
+            accepts_corrupt: true,
+        }
     }
 
     fn record(hello: Hello) -> Vec<u8> {
@@ -133,7 +148,14 @@ mod tests {
                 Payload::Hello(id, Hello::V1 { last: LAST }),
                 Payload::Position { call, position },
                 Payload::Hello(id, hello()),
-                Payload::Fetched(Fetched { call, through: 0, records: Vec::new(), next: None }),
+                Payload::Fetched(Fetched { call, through: 0, records: Vec::new(), corrupt: Vec::new(), next: None }),
+                Payload::Fetched(Fetched {
+                    call,
+                    through: 0,
+                    records: vec![("b".into(), None), ("d".into(), None)],
+                    corrupt: vec!["a".into(), "c".into()],
+                    next: None,
+                }),
             ] {
                 prop_assert_eq!(decode(encode(envelope(payload.clone())), boot), Ok(envelope(payload)));
             }
@@ -153,7 +175,10 @@ mod tests {
             let mut bytes = record(hello());
             prop_assert_eq!(decode_hello([&bytes[..], b"later"].concat().into()), Ok(hello()));
             let at = at.index(bytes.len());
-            prop_assert!(decode_hello(bytes[..at].to_vec().into()).is_err());
+            // Releases 0.1.1 and 0.1.2 end before the last byte.
+            let cut = decode_hello(bytes[..at].to_vec().into());
+            let is_earlier = matches!(cut, Ok(Hello::V2 { accepts_corrupt: false, .. }));
+            prop_assert_eq!((cut.is_ok(), is_earlier), (at + 1 == bytes.len(), at + 1 == bytes.len()));
             bytes[at] = byte;
             if let Ok(hello) = decode_hello(bytes.into()) {
                 prop_assert_eq!(decode_hello(record(hello.clone()).into()), Ok(hello));

@@ -105,7 +105,13 @@ impl Node {
                 let logs_agree =
                     self.followers.contains(from) || cx.role == Role::Follower && self.puller.is_matched();
                 if logs_agree && cx.may_serve(from) && cx.is_caught_up() {
-                    self.transfers.on_fetch(cx, from, call, wanted);
+                    self.transfers.on_fetch(
+                        cx,
+                        from,
+                        call,
+                        wanted,
+                        self.handshakes.accepts_corrupt(from, boot),
+                    );
                 }
             }
             Payload::Fetched(page) => {
@@ -154,9 +160,9 @@ impl Node {
     }
 
     fn on_hello(&mut self, from: NodeId, boot: BootId, hello: Hello) {
-        let (last, settings) = match hello {
-            Hello::V1 { last } => (last, None),
-            Hello::V2 { last, acknowledged, leader, settings } => {
+        let (last, settings, accepts_corrupt) = match hello {
+            Hello::V1 { last } => (last, None, false),
+            Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt } => {
                 leader.into_iter().for_each(|leader| self.learn_leader(leader));
                 self.check_acknowledged(acknowledged);
                 let is_leader = self.cx.state.leader == Some(from);
@@ -165,10 +171,10 @@ impl Node {
                 {
                     self.cx.event(Event::Mismatch { node: from, field });
                 }
-                (last, Some(settings))
+                (last, Some(settings), accepts_corrupt)
             }
         };
-        self.handshakes.complete(from, boot, last, settings);
+        self.handshakes.complete(from, boot, last, settings, accepts_corrupt);
         self.restart.peer_holds(last);
         self.check_own_entry(last);
     }
