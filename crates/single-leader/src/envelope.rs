@@ -75,8 +75,8 @@ pub(crate) enum Hello {
         acknowledged: Mark,
         leader: Option<NodeId>,
         settings: Settings,
-        /// Whether the sender understands [`Fetched::corrupt`]. False for releases 0.1.1 and 0.1.2.
-        accepts_corrupt: bool,
+        /// Whether the sender understands [`Fetched::corrupt`] and [`Entries::confirmed_call`]. False for releases 0.1.1 and 0.1.2.
+        has_extensions: bool,
     },
 }
 
@@ -106,6 +106,8 @@ pub(crate) struct Entries {
     pub(crate) last: u64,
     pub(crate) offset: u64,
     pub(crate) age: u64,
+    /// An earlier pull after whose arrival the sender's leadership was confirmed. `age` is then `u64::MAX`.
+    pub(crate) confirmed_call: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

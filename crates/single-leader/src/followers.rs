@@ -39,6 +39,10 @@ pub(crate) struct Follower {
     answered: (u64, Moment),
     /// The latest time at which it is known to have followed this node.
     confirmed: Option<Moment>,
+    /// The ID and arrival of the oldest pull whose reads still wait for this node's leadership to be confirmed.
+    unconfirmed: Option<(u64, Moment)>,
+    /// Whether it runs a release that does not understand [`Entries::confirmed_call`].
+    needs_age: bool,
     reading: Option<ReadId>,
     /// The request that the last batch answered, its position and the time, until the peer has had a reply since.
     in_flight: Option<(u64, Mark, Moment)>,
@@ -148,7 +152,15 @@ impl Followers {
     }
 
     /// Records a pull that acknowledges this node's log up to `matched`.
-    pub(crate) fn on_pull(&mut self, cx: &Ctx, from: NodeId, boot: BootId, pull: Pull, matched: u64) {
+    pub(crate) fn on_pull(
+        &mut self,
+        cx: &Ctx,
+        from: NodeId,
+        boot: BootId,
+        pull: Pull,
+        matched: u64,
+        needs_age: bool,
+    ) {
         let (Pull { call, after, is_caught_up, witness, hold, heard, .. }, now) = (pull, cx.moment());
         let new = || Follower { boot, first_pull: now, answered: (0, now), ..Follower::default() };
         let peer = self.0.entry(from).or_insert_with(new);
@@ -161,6 +173,7 @@ impl Followers {
         if call > peer.call {
             peer.call = call;
             peer.pending = Some(PendingPull { since: now, until: cx.now + cx.config.idle, is_urgent: !hold });
+            peer.unconfirmed = peer.unconfirmed.or(Some((call, now))).filter(|_| !hold);
         }
         if let Some((.., sent)) = peer.in_flight.take_if(|(call, ..)| heard >= *call) {
             peer.confirmed = peer.confirmed.max(Some(sent));
@@ -169,7 +182,7 @@ impl Followers {
             peer.confirmed = Some(peer.answered.1);
         }
         (peer.after, peer.matched, peer.last_pull) = (after, matched, cx.now);
-        (peer.is_caught_up, peer.witness) = (is_caught_up, witness);
+        (peer.is_caught_up, peer.witness, peer.needs_age) = (is_caught_up, witness, needs_age);
         if !hold {
             self.confirm(cx, now);
         }
@@ -226,11 +239,24 @@ impl Followers {
         let Some(peer) = self.0.get_mut(&to) else { return };
         let Follower { call, after, pending: Some(pending), .. } = *peer else { return };
         let (last, offset) = (cx.log.durable(), cx.log.offset_at(cx.log.durable()));
-        let age = confirmed.map_or(u64::MAX, |at| pending.since.since(at).as_nanos() as u64);
+        let mut age = confirmed.map_or(u64::MAX, |at| pending.since.since(at).as_nanos() as u64);
+        let mut confirmed_call = None;
+        if age == 0 {
+            peer.unconfirmed = None;
+        } else if pending.is_urgent && !peer.needs_age {
+            // A read waits for this reply, and an age is too short if this node's clock has stopped.
+            age = u64::MAX;
+            confirmed_call = peer.unconfirmed.take_if(|(_, at)| Some(*at) <= confirmed).map(|(call, _)| call);
+            peer.unconfirmed.get_or_insert((call, pending.since));
+        }
         if !entries.is_empty() {
             peer.in_flight = Some((call, after, cx.moment()));
         }
-        peer.reply(cx, to, Payload::Entries(Entries { call, after, entries, last, offset, age }));
+        peer.reply(
+            cx,
+            to,
+            Payload::Entries(Entries { call, after, entries, last, offset, age, confirmed_call }),
+        );
     }
 
     pub(crate) fn entries_read(&mut self, cx: &mut Ctx, id: ReadId, to: NodeId, after: Mark, page: &Scanned) {

@@ -24,8 +24,8 @@ struct Peer {
     ask_at: Time,
     /// Its settings, if it reports them.
     settings: Option<Settings>,
-    /// Whether that incarnation can be sent a page with corrupt keys.
-    accepts_corrupt: bool,
+    /// What that incarnation has announced in its [`Hello`].
+    has_extensions: bool,
     /// Its newest entry when it answered the handshake.
     last: Mark,
     /// The last entry that it has acknowledged to this node as the leader of the current epoch.
@@ -75,7 +75,7 @@ impl Handshakes {
             acknowledged: self.peers.get(&to).map_or(Mark::ZERO, |peer| peer.acknowledged),
             leader: cx.state.leader,
             settings: Settings::of(&cx.config),
-            accepts_corrupt: true,
+            has_extensions: true,
         }
     }
 
@@ -85,15 +85,16 @@ impl Handshakes {
         boot: BootId,
         last: Mark,
         settings: Option<Settings>,
-        accepts_corrupt: bool,
+        has_extensions: bool,
     ) {
         let peer = self.peers.entry(from).or_default();
         (peer.answered, peer.settings, peer.last) = (Some(boot), settings, last);
-        peer.accepts_corrupt = accepts_corrupt;
+        peer.has_extensions = has_extensions;
     }
 
-    pub(crate) fn accepts_corrupt(&self, node: NodeId, boot: BootId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.answered == Some(boot) && peer.accepts_corrupt)
+    /// Returns `None` until this incarnation of the peer has answered.
+    pub(crate) fn has_extensions(&self, node: NodeId, boot: BootId) -> Option<bool> {
+        self.peers.get(&node).filter(|peer| peer.answered == Some(boot)).map(|peer| peer.has_extensions)
     }
 
     /// How many peers have answered since this node started.

@@ -33,6 +33,8 @@ pub(crate) struct Puller {
     resync: Resync,
     /// Indexes that the leader reported and this log has not reached, each with the time at which it was current.
     reports: VecDeque<(u64, Moment)>,
+    /// The ID and sending of the first pull after each waiting read, until the leader is confirmed after that pull.
+    unconfirmed: VecDeque<(u64, Moment)>,
     /// This node holds all writes that were acknowledged before this time.
     fresh: Option<Moment>,
     /// Whether this epoch's leader has replied.
@@ -141,7 +143,7 @@ impl Puller {
             return;
         }
         let Some(upstream) = cx.upstream().filter(|_| self.resync.is_open()) else { return };
-        let hold = awaited.is_none_or(|since| !self.lacks_report(since));
+        let hold = cx.is_staging || awaited.is_none_or(|since| !self.lacks_report(since));
         let is_due = match self.open {
             None => self.has_room(cx),
             Some(open) => cx.now >= open.resend_at(cx) || open.hold && !hold,
@@ -150,6 +152,10 @@ impl Puller {
         let durable = if cx.is_staging { 0 } else { cx.log.durable() };
         if is_due {
             self.call += 1;
+            let is_first = self.unconfirmed.back().map(|(_, sent)| *sent) < awaited;
+            if !hold && is_first && self.unconfirmed.len() < REPORTS_MAX {
+                self.unconfirmed.push_back((self.call, cx.moment()));
+            }
             let first_sent = self.open.map_or(cx.moment(), |open| open.first_sent);
             let resends =
                 self.open.filter(|open| open.hold == hold).map_or(0, |open| open.resends.saturating_add(1));
@@ -194,7 +200,9 @@ impl Puller {
         from: NodeId,
         batch: Entries,
     ) {
-        let (Entries { call, entries, last, offset, age, .. }, Some(open)) = (batch, self.open) else {
+        let (Entries { call, entries, last, offset, age, confirmed_call, .. }, Some(open)) =
+            (batch, self.open)
+        else {
             return;
         };
         let sent = if call == self.call { open.sent } else { open.first_sent };
@@ -218,7 +226,10 @@ impl Puller {
             return;
         }
         // The log up to `last` holds all that any leader had acknowledged at this time.
-        let confirmed = sent.checked_sub(Duration::from_nanos(age));
+        let confirmed_call = if age == 0 { Some(call) } else { confirmed_call };
+        let count = self.unconfirmed.partition_point(|(call, _)| Some(*call) <= confirmed_call);
+        let earlier = self.unconfirmed.drain(..count).next_back().map(|(_, sent)| sent);
+        let confirmed = sent.checked_sub(Duration::from_nanos(age)).max(earlier);
         if cx.sync == (SyncState::New { through: None })
             && restart.trusts_leader(cx, confirmed.map(|at| at.time))
         {

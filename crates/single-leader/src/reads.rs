@@ -112,6 +112,7 @@ impl Reads {
     pub(crate) fn restart(&mut self) {
         self.queries.values_mut().for_each(|query| query.stage = Stage::Waiting);
         self.due = self.queries.keys().copied().collect();
+        self.for_leader.extend(self.queries.iter().filter_map(|(id, query)| Some((query.since?, *id))));
         self.for_followers.clear();
         self.for_sync.clear();
     }
@@ -192,6 +193,8 @@ impl Reads {
 
     fn insert(&mut self, id: RequestId, query: Query) {
         self.deadlines.insert((query.deadline, id));
+        // Also while the node catches up: only the pulls that a read waits for are confirmed without a clock.
+        self.for_leader.extend(query.since.map(|since| (since, id)));
         self.queries.insert(id, query);
         self.due.insert(id);
     }

@@ -1,6 +1,7 @@
 //! Single-leader replication in simulation, and what its failovers lose.
 
 mod chaos;
+mod clocks;
 #[cfg(feature = "driver")]
 mod corruption;
 mod disks;

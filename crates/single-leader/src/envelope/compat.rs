@@ -4,7 +4,9 @@
 //! 0.1.0 answers like any other. A [`Hello::V2`] travels as the only record of a [`Body::Fetched`] with that ID. Later
 //! versions may append fields to the record.
 //!
-//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice without a value.
+//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice without a value. An
+//! [`Entries::confirmed_call`] travels as an age of 2^63 plus its distance from the reply's ID, which earlier releases take
+//! for no confirmation.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId};
@@ -29,7 +31,8 @@ pub(crate) fn encode(envelope: Envelope) -> Message {
         Payload::Pull(Pull { call, after, durable, is_caught_up, witness, hold, heard }) => {
             Body::Pull { call, after, durable, is_full: is_caught_up, witness, hold, heard }
         }
-        Payload::Entries(Entries { call, after, entries, last, offset, age }) => {
+        Payload::Entries(Entries { call, after, entries, last, offset, age, confirmed_call }) => {
+            let age = confirmed_call.map_or(age, |confirmed| CONFIRMED_CALL | call.saturating_sub(confirmed));
             Body::Entries { call, after, entries, last, offset, age }
         }
         Payload::NoMatch { call, first, base } => Body::Off { call, first, base },
@@ -64,7 +67,10 @@ pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, Wi
             Payload::Pull(Pull { call, after, durable, is_caught_up: is_full, witness, hold, heard })
         }
         Body::Entries { call, after, entries, last, offset, age } => {
-            Payload::Entries(Entries { call, after, entries, last, offset, age })
+            let confirmed_call =
+                call.checked_sub(age ^ CONFIRMED_CALL).filter(|_| age >> 62 == CONFIRMED_CALL >> 62);
+            let age = if confirmed_call.is_some() { u64::MAX } else { age };
+            Payload::Entries(Entries { call, after, entries, last, offset, age, confirmed_call })
         }
         Body::Off { call, first, base } => Payload::NoMatch { call, first, base },
         Body::Fetch { call, wanted } => Payload::Fetch { call, wanted },
@@ -81,14 +87,14 @@ pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, Wi
 fn encode_hello(call: u64, hello: Hello) -> Body {
     match hello {
         Hello::V1 { last } => Body::Canvassed { call, last, witness: None, is_led: false },
-        Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt } => {
+        Hello::V2 { last, acknowledged, leader, settings, has_extensions } => {
             let mut out = BytesMut::new();
             put_mark(&mut out, last);
             put_mark(&mut out, acknowledged);
             out.put_u8(u8::from(leader.is_some()));
             leader.iter().for_each(|leader| out.put_u64_le(leader.get()));
             settings.put(&mut out);
-            out.put_u8(accepts_corrupt.into());
+            out.put_u8(has_extensions.into());
             Body::Fetched { call, through: 0, records: vec![(Bytes::new(), Some(out.freeze()))], next: None }
         }
     }
@@ -99,12 +105,13 @@ fn decode_hello(record: Bytes) -> Result<Hello, WireError> {
     let (last, acknowledged) = (read_mark(&mut reader)?, read_mark(&mut reader)?);
     let leader = reader.flag("leader")?.then(|| reader.u64().map(NodeId::new)).transpose()?;
     let settings = Settings::read(&mut reader)?;
-    let accepts_corrupt = !reader.is_empty() && reader.flag("corrupt keys")?;
-    Ok(Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt })
+    let has_extensions = !reader.is_empty() && reader.flag("extensions")?;
+    Ok(Hello::V2 { last, acknowledged, leader, settings, has_extensions })
 }
 
 /// Other request IDs start at [`first_call`](super::first_call), below this bit.
 const HANDSHAKE: u64 = 1 << 63;
+const CONFIRMED_CALL: u64 = 1 << 63;
 
 #[cfg(test)]
 mod tests {
@@ -128,7 +135,7 @@ mod tests {
             acknowledged: Mark::ZERO,
             leader: Some(NodeId::new(2)),
             settings,
-            accepts_corrupt: true,
+            has_extensions: true,
         }
     }
 
@@ -142,9 +149,12 @@ mod tests {
         fn payloads_that_share_a_wire_message_stay_distinct(boot in any::<u64>(), call in 0..HANDSHAKE) {
             let (boot, position) = (BootId::new(boot), Position { last: LAST, witness: None, is_led: false });
             let id = HandshakeId::of(boot);
+            let entries = Entries { call, after: LAST, entries: Vec::new(), last: 5, offset: 9, age: u64::MAX, confirmed_call: None };
             for payload in [
                 Payload::Handshake(id),
                 Payload::Probe { call },
+                Payload::Entries(Entries { confirmed_call: call.checked_sub(3), ..entries.clone() }),
+                Payload::Entries(entries),
                 Payload::Hello(id, Hello::V1 { last: LAST }),
                 Payload::Position { call, position },
                 Payload::Hello(id, hello()),
@@ -177,7 +187,7 @@ mod tests {
             let at = at.index(bytes.len());
             // Releases 0.1.1 and 0.1.2 end before the last byte.
             let cut = decode_hello(bytes[..at].to_vec().into());
-            let is_earlier = matches!(cut, Ok(Hello::V2 { accepts_corrupt: false, .. }));
+            let is_earlier = matches!(cut, Ok(Hello::V2 { has_extensions: false, .. }));
             prop_assert_eq!((cut.is_ok(), is_earlier), (at + 1 == bytes.len(), at + 1 == bytes.len()));
             bytes[at] = byte;
             if let Ok(hello) = decode_hello(bytes.into()) {

@@ -110,7 +110,7 @@ impl Node {
                         from,
                         call,
                         wanted,
-                        self.handshakes.accepts_corrupt(from, boot),
+                        self.handshakes.has_extensions(from, boot) == Some(true),
                     );
                 }
             }
@@ -156,13 +156,14 @@ impl Node {
         if std::mem::take(&mut cx.group.is_unfollowed) {
             cx.write_group();
         }
-        self.followers.on_pull(cx, from, boot, pull, matched);
+        let needs_age = self.handshakes.has_extensions(from, boot) == Some(false);
+        self.followers.on_pull(cx, from, boot, pull, matched, needs_age);
     }
 
     fn on_hello(&mut self, from: NodeId, boot: BootId, hello: Hello) {
-        let (last, settings, accepts_corrupt) = match hello {
+        let (last, settings, has_extensions) = match hello {
             Hello::V1 { last } => (last, None, false),
-            Hello::V2 { last, acknowledged, leader, settings, accepts_corrupt } => {
+            Hello::V2 { last, acknowledged, leader, settings, has_extensions } => {
                 leader.into_iter().for_each(|leader| self.learn_leader(leader));
                 self.check_acknowledged(acknowledged);
                 let is_leader = self.cx.state.leader == Some(from);
@@ -171,10 +172,10 @@ impl Node {
                 {
                     self.cx.event(Event::Mismatch { node: from, field });
                 }
-                (last, Some(settings), accepts_corrupt)
+                (last, Some(settings), has_extensions)
             }
         };
-        self.handshakes.complete(from, boot, last, settings, accepts_corrupt);
+        self.handshakes.complete(from, boot, last, settings, has_extensions);
         self.restart.peer_holds(last);
         self.check_own_entry(last);
     }
