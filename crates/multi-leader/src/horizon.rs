@@ -45,7 +45,7 @@ impl Stability {
         }
         let arrived = puller.arrived(HOPS_MAX - 1);
         // A put made up to `drift_max` later can have an earlier timestamp.
-        if let Some((change, _)) = self.next.take_if(|(_, at)| arrived >= Some(*at + cx.config.drift_max)) {
+        if let Some((change, _)) = self.next.take_if(|(_, at)| arrived > Some(*at + cx.config.drift_max)) {
             self.stable = change;
         }
         self.next.get_or_insert((cx.counts.changes, cx.now));
