@@ -1,6 +1,8 @@
 //! The seeded simulation: clients at all sites, crashes, network faults, slow links, wrong clocks, bit flips and an
 //! operator who makes mistakes.
 
+mod extremes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use quorate_replication::multi_leader::{
 };
 use quorate_sim::{ClockPromise, DiskPromise, Faults, Promise, Run, Seeds, Swarm, Violation};
 
+use self::extremes::Extremes;
 use super::host::{Hardware, ask, merge_with, run_for, site};
 use super::operator::Operator;
 use super::{Sites, Topology, delete, put, seeds, sites, view, written};
@@ -23,6 +26,15 @@ type View = BTreeMap<Bytes, Seen>;
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn sites_converge_under_faults() {
     seeds(0..200).check(|run| chaos(run, |_, _| {}));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn sites_converge_with_small_caps_wrong_dates_and_damage_beside_a_dead_site() {
+    seeds(0..100).check(|run| {
+        let extremes = Extremes::draw(&mut run.swarm);
+        chaos_with(run, Some(extremes), |_, _| {})
+    });
 }
 
 #[test]
@@ -81,6 +93,14 @@ fn caught(plant: fn(&Book<Node>, &mut Hardware)) {
 }
 
 fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<(), Violation> {
+    chaos_with(run, None, plant)
+}
+
+fn chaos_with(
+    run: &mut Run,
+    mut extremes: Option<Extremes>,
+    plant: impl Fn(&Book<Node>, &mut Hardware),
+) -> Result<(), Violation> {
     let (book, swarm) = (book(), &mut run.swarm);
     let configs = draw_configs(swarm);
     let (count, config) = (configs.len() as u64, configs[0].clone());
@@ -96,6 +116,7 @@ fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<()
     let mut world = sites(run, count, &book, move |site| configs[site as usize - 1].clone())?;
     let hardware = std::rc::Rc::clone(&site(&world, 1).hardware);
     plant(&book, &mut hardware.borrow_mut());
+    extremes.iter_mut().try_for_each(|extremes| extremes.begin(&mut world, count))?;
     if operator.strangers {
         // Only sites that have met can tell another cluster's site from a new one.
         run_for(&mut world, STEP)?;
@@ -103,7 +124,9 @@ fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<()
     hardware.borrow_mut().bits_per_second = (rate > 0).then_some(rate * 1000);
     world.unleash(faults);
     for step in 0..STEPS {
-        clients.step(&mut world, &book, step, operator.stranger.as_ref().map(|(at, _)| *at));
+        let stranger = operator.stranger.as_ref().map(|(at, _)| *at);
+        clients.step(&mut world, &book, step, stranger);
+        extremes.iter_mut().try_for_each(|extremes| extremes.step(&mut world, count, stranger))?;
         run_for(&mut world, STEP)?;
         operator.step(&mut world)?;
     }
@@ -111,7 +134,13 @@ fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<()
     world.heal()?;
     hardware.borrow_mut().bits_per_second = None;
 
-    let view = settle(&mut world, &book, &operator, count, config.idle)?;
+    let mut view = settle(&mut world, &book, &operator, count, config.idle)?;
+    if let Some(extremes) = extremes.as_mut().filter(|_| count > 2) {
+        extremes.damage_beside_a_dead_site(&mut world, &book, count, config.idle)?;
+        operator.flips = true;
+        view = settle(&mut world, &book, &operator, count, config.idle)?;
+    }
+    let jumps = jumps || extremes.is_some_and(|extremes| extremes.days > 0);
     check_reads(&book, &view, config.conflicts)?;
     let is_ordered = matches!(config.conflicts, Conflicts::LastWriter) && !jumps;
     check_writes(&book, &view, &site(&world, 1).core.known(&Scope::everything()), &operator, is_ordered)
@@ -217,6 +246,13 @@ fn settle(
                 // Wiped sites that met only each other can form a cluster of their own.
                 Event::Refused { from, .. } if operator.wipes => merge_with(world, at.get(), from.get()),
                 Event::Damaged { key } => _ = keys.insert(key.clone()),
+                Event::Oversized { key, .. } => {
+                    ask(
+                        world,
+                        at.get(),
+                        Request::Write { key: key.clone(), value: Some(ANEW.into()), seen: None },
+                    );
+                }
                 _ => {}
             }
         }

@@ -9,7 +9,7 @@ use quorate_core::{NodeId, Rng};
 use quorate_replication::single_leader::{
     Acknowledge, Change, Config, Error, Event, Freshness, Node, Promotion, RECORDS, Reply, Request, Status,
 };
-use quorate_replication::{SimulatedStorage, Storage, Work};
+use quorate_replication::{SimulatedStorage, Storage, Work, Write};
 use quorate_sim::{Faults, Node as _, Promise, Run, Violation, World};
 
 use super::host::{Job, Mounts, Server, can_start};
@@ -35,13 +35,22 @@ struct Operator {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn operator_errors_and_bit_flips_neither_lose_nor_invent_data() {
-    seeds(0..400).check(scenario);
+    seeds(0..400).check(|run| scenario(run, false));
 }
 
-fn scenario(run: &mut Run) -> Outcome {
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn damage_beside_a_dead_node_blocks_no_other_key() {
+    seeds(0..100).check(|run| scenario(run, true));
+}
+
+fn scenario(run: &mut Run, has_dead_node: bool) -> Outcome {
     let swarm = &mut run.swarm;
     let nodes = swarm.pick("nodes", &[3u64, 2, 3, 4]);
-    let replicas = swarm.pick("replicas", &[1usize, 1, 2]).min(nodes as usize - 1);
+    let nodes = if has_dead_node { nodes.max(3) } else { nodes };
+    // Writes must not need the dead node.
+    let followers = nodes as usize - 1 - usize::from(has_dead_node);
+    let replicas = swarm.pick("replicas", &[1usize, 1, 2]).min(followers);
     let (log, tail) = (swarm.pick("log", &[64 << 20, 1024]), swarm.pick("tail", &[4 << 20, 0]));
     let (mend, rate) = (swarm.pick("mend", &[16_384, 0]), swarm.pick("bandwidth", &[0, 100_000, 10_000]));
     let kinds =
@@ -62,7 +71,11 @@ fn scenario(run: &mut Run) -> Outcome {
     let mut operator =
         Operator { world, book, mounts, faults, rng, nodes, writes: 0, is_reckless: false, foreign: None };
     operator.converge()?;
-    operator.make(mistake)?;
+    if has_dead_node {
+        operator.damage_beside_a_dead_node()?
+    } else {
+        operator.make(mistake)?
+    }
     operator.converge()?;
     operator.check()
 }
@@ -158,6 +171,67 @@ impl Operator {
             }
         }
         Ok(())
+    }
+
+    /// The leader has corrupt records, a follower has missed writes, and another is dead. The clocks are days apart.
+    fn damage_beside_a_dead_node(&mut self) -> Outcome {
+        for node in 1..=self.nodes {
+            let ahead = Duration::from_secs(86_400 * self.rng.range(0..400));
+            self.world.jump(NodeId::new(node), ahead, 0);
+        }
+        self.world.unleash(self.faults.clone());
+        self.load(10)?;
+        self.converge()?;
+        self.run(2_000)?;
+        self.converge()?;
+        let leader = self.statuses().iter().find(|status| status.leads).map_or(1, |status| status.node.get());
+        let lagging = leader % self.nodes + 1;
+        let dead = lagging % self.nodes + 1;
+        self.world.crash(NodeId::new(lagging))?;
+        for _ in 0..20 {
+            self.write();
+            self.run(50)?;
+        }
+        self.run(1_000)?;
+        self.world.crash(NodeId::new(dead))?;
+        let mut keys = Vec::new();
+        for _ in 0..self.rng.range(1..4) {
+            let mut items = disks::contents(&self.disk(leader));
+            items.retain(|item| matches!(item, Write::Record { key, .. } if key.keyspace == RECORDS));
+            keys.extend(disks::flip(&self.disk(leader), &items[self.rng.index(items.len())], &mut self.rng));
+        }
+        self.world.start(NodeId::new(lagging))?;
+        let lagging = NodeId::new(lagging);
+        self.world.demand("a corrupt record blocks no follower", Duration::from_secs(20), |world| {
+            let status = |node| world.node(node).map(|server: &Server| server.host.core.status());
+            status(lagging)
+                .zip(status(NodeId::new(leader)))
+                .is_some_and(|(own, leader)| own.is_full && own.last == leader.last)
+        })?;
+        let written = acknowledged(&self.book).len();
+        self.write();
+        self.run(1_500)?;
+        if acknowledged(&self.book).len() == written {
+            return Err(Violation::new("a corrupt record blocks no write", format!("node {leader}")));
+        }
+        self.world.start(NodeId::new(dead))?;
+        self.converge()?;
+        self.repair(&keys)
+    }
+
+    /// Reads the keys at all nodes until they are repaired.
+    fn repair(&mut self, keys: &[Bytes]) -> Outcome {
+        for _ in 0..20 {
+            let replies = self.book.borrow().replies.len();
+            for node in 1..=self.nodes {
+                self.ask(node, Request::Read { keys: keys.to_vec(), freshness: Freshness::ANY });
+            }
+            self.run(1_600)?;
+            if self.book.borrow().replies[replies..].iter().all(|(_, _, reply, _)| reply.is_ok()) {
+                return Ok(());
+            }
+        }
+        Err(Violation::new("corrupt records are repaired", format!("{keys:?}")))
     }
 
     /// Rewrites the corrupt keys of a leader that has the only copy, which a state transfer waits for.
