@@ -55,7 +55,7 @@ struct Downstream {
     is_resyncing: bool,
     /// During a resynchronization, pages alternate with the changes of the keys already sent.
     is_page_due: bool,
-    /// Whether a pull from this checkpoint was dropped because of a withheld record.
+    /// Whether a pull of this resynchronization was dropped because of a withheld record.
     has_waited: bool,
     in_flight: InFlight,
 }
@@ -147,9 +147,11 @@ impl Server {
                 Repeat::Probe => return probe(cx, from, boot, pull),
                 Repeat::Answer => {}
             }
-            if progress(&peer.pull.place) == progress(&pull.place) {
-                (has_waited, in_flight) = (peer.has_waited, peer.in_flight.lost());
+            let is_repeated = progress(&peer.pull.place) == progress(&pull.place);
+            if is_repeated {
+                in_flight = peer.in_flight.lost();
             }
+            has_waited = peer.has_waited && (is_repeated || progress(&pull.place).1.is_some());
             is_page_due = peer.is_page_due;
         }
         let (position, cursor) = progress(&pull.place);
@@ -189,8 +191,10 @@ impl Server {
         let (call, last, last_evicted) = (peer.pull.call, cx.counts.changes, cx.counts.last_evicted);
         let known = cx.known(&place.scope);
         let is_withholding = || repairs.affects(&place.scope) || self.oversized.affects(&place.scope);
-        if let Some(resume) = cx.identity.epochs.resume_position(&place).filter(|_| !is_withholding()) {
-            (place.store, place.position, place.cursor) = (cx.identity.epochs.mark(last), resume, None);
+        if let Some(resume) =
+            cx.identity.epochs.resume_position(&place).filter(|_| place.cursor.is_none() && !is_withholding())
+        {
+            (place.store, place.position) = (cx.identity.epochs.mark(last), resume);
         }
         // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat forever.
         let can_learn = !is_provisional(cx, &place) && peer.pull.is_skipping != Some(true);
@@ -439,7 +443,7 @@ impl Downstream {
     }
 
     /// Makes `place` provisional, so that it can pass the withheld record of `change`. Returns `false` if the reply should
-    /// end there instead: a resynchronization starts over after a skip, so it first gives the repair one resend interval.
+    /// end there instead: a resynchronization is repeated after a skip, so it waits once for a repair.
     fn skip(&self, cx: &Ctx, place: &mut Place, change: u64) -> bool {
         let epochs = &cx.identity.epochs;
         let resume = match (epochs.resume_position(place), &place.cursor) {

@@ -31,10 +31,12 @@ fn sites_converge_under_faults() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn sites_converge_with_small_caps_wrong_dates_and_damage_beside_a_dead_site() {
-    seeds(0..100).check(|run| {
-        let extremes = Extremes::draw(&mut run.swarm);
-        chaos_with(run, Some(extremes), |_, _| {})
-    });
+    seeds(0..100).check(extreme_chaos);
+}
+
+#[test]
+fn a_resynchronization_does_not_wait_at_each_of_many_corrupt_records() {
+    Seeds::exactly(83..84, "cargo test").check(extreme_chaos);
 }
 
 #[test]
@@ -94,6 +96,11 @@ fn caught(plant: fn(&Book<Node>, &mut Hardware)) {
 
 fn chaos(run: &mut Run, plant: impl Fn(&Book<Node>, &mut Hardware)) -> Result<(), Violation> {
     chaos_with(run, None, plant)
+}
+
+fn extreme_chaos(run: &mut Run) -> Result<(), Violation> {
+    let extremes = Extremes::draw(&mut run.swarm);
+    chaos_with(run, Some(extremes), |_, _| {})
 }
 
 fn chaos_with(
