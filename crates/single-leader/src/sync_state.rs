@@ -92,8 +92,8 @@ impl SyncState {
             }
             Self::Refetching { keys, next, through } => {
                 // The page holds a prefix of the requested keys.
-                let last = page.records.last().map(|(key, _)| key).max(page.corrupt.last());
-                let resume = last.map(|key| after(key)).or(next.take());
+                let last = page.records.last().map(|(key, _)| after(key));
+                let resume = last.max(page.corrupt.last().map(after)).or(next.take());
                 *next = resume.filter(|resume| keys.range(resume.clone()..).next().is_some());
                 *through = page.through.max(*through);
             }

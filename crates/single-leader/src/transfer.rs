@@ -20,9 +20,13 @@ use super::io::{CHECKSUMS, RECORDS};
 use super::message::Wanted;
 use super::repair::Repairs;
 
-/// The ID and state of each peer's latest request for records.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Transfers(BTreeMap<NodeId, (u64, Page)>);
+pub(crate) struct Transfers {
+    /// The ID and state of each peer's latest request for records.
+    requests: BTreeMap<NodeId, (u64, Page)>,
+    /// Until then, pages do not wait for repairs, because one has just waited in vain.
+    no_wait_until: Time,
+}
 
 /// The state of a peer's request for records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +71,7 @@ impl Verified {
 
 impl Transfers {
     pub(crate) fn forget(&mut self, node: NodeId) {
-        self.0.remove(&node);
+        self.requests.remove(&node);
     }
 
     pub(crate) fn on_fetch(
@@ -78,7 +82,7 @@ impl Transfers {
         wanted: Wanted,
         accepts_corrupt: bool,
     ) {
-        let corrupt_since = match self.0.get(&to).copied() {
+        let corrupt_since = match self.requests.get(&to).copied() {
             Some((latest, Page::InFlight)) if latest == call => {
                 return cx.send_after_sync(to, Payload::Probe { call });
             }
@@ -86,7 +90,7 @@ impl Transfers {
             Some((latest, Page::Corrupt(since))) if latest == call => Some(since),
             _ => None,
         };
-        self.0.insert(to, (call, Page::Reading));
+        self.requests.insert(to, (call, Page::Reading));
         let (from, keys) = match wanted {
             Wanted::From(from) => (Some(from), Vec::new()),
             Wanted::Keys(keys) => (None, keys.into_iter().take(FETCH_KEYS_MAX).collect()),
@@ -123,7 +127,8 @@ impl Transfers {
         records: ReadResult,
     ) {
         let Fetch { to, call, through, keys, corrupt_since, accepts_corrupt, checksums } = fetch;
-        let Some((_, page)) = self.0.get_mut(&to).filter(|latest| **latest == (call, Page::Reading)) else {
+        let Some((_, page)) = self.requests.get_mut(&to).filter(|latest| **latest == (call, Page::Reading))
+        else {
             return;
         };
         let Verified { records, corrupt, next } = match (records, checksums) {
@@ -137,7 +142,11 @@ impl Transfers {
         };
         corrupt.iter().for_each(|key| repairs.report(cx, key.clone()));
         let since = corrupt_since.unwrap_or(cx.now);
-        if corrupt.is_empty() || accepts_corrupt && cx.now >= since + cx.config.backoff(1) {
+        let has_waited = cx.now >= since + cx.config.backoff(1) || cx.now < self.no_wait_until;
+        if corrupt.is_empty() || accepts_corrupt && has_waited {
+            if !corrupt.is_empty() {
+                self.no_wait_until = cx.now + cx.config.election_timeout();
+            }
             *page = Page::InFlight;
             cx.send_after_sync(to, Payload::Fetched(Fetched { call, through, records, corrupt, next }));
         } else {
@@ -147,7 +156,9 @@ impl Transfers {
 
     /// The probe followed the page, so the page has arrived or is lost.
     pub(crate) fn probe_answered(&mut self, from: NodeId, call: u64) {
-        if let Some((_, page)) = self.0.get_mut(&from).filter(|latest| **latest == (call, Page::InFlight)) {
+        if let Some((_, page)) =
+            self.requests.get_mut(&from).filter(|latest| **latest == (call, Page::InFlight))
+        {
             *page = Page::Settled;
         }
     }

@@ -91,6 +91,21 @@ async fn a_state_transfer_passes_a_corrupt_record_beside_a_dead_node() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_does_not_wait_at_each_of_many_corrupt_records() {
+    let config = |node| Config { log_bytes_max: 0, batch_bytes_max: 1024, ..Config::new(node, 1..=2) };
+    let mut group = Group::new(config).bootstrap(100).await;
+    for key in 0..50 {
+        group.node(1).put(key.to_string(), "value").await.unwrap();
+        let (key, record) = (Key::new(RECORDS, key.to_string()), Some(vec![0; 1000].into()));
+        group.disk(1).write(&[Write::Record { key, record }]).unwrap();
+    }
+    group.node(1).put("other", "1").await.unwrap();
+    group.start(2, empty(7)).await;
+    settle().await;
+    assert_eq!(group.node(2).get("other").await, Ok(Some("1".into())));
+}
+
 /// The old leader rolls back a write of the key that is corrupt on the new one.
 #[tokio::test(start_paused = true)]
 async fn a_rollback_passes_a_corrupt_record() {
