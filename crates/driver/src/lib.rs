@@ -12,6 +12,9 @@ mod inbox;
 #[cfg(feature = "transport")]
 #[cfg_attr(docsrs, doc(cfg(feature = "transport")))]
 pub mod network;
+#[cfg(feature = "transport")]
+#[doc(hidden)]
+pub mod seed;
 pub mod simulation;
 mod storage;
 

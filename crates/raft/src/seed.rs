@@ -7,6 +7,3 @@ mod doubt;
 pub use self::config::{Autopilot, Seed};
 pub use self::decision::{Action, Decision, Reason};
 pub use self::doubt::Doubt;
-
-/// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
-pub(crate) const ADDRESSES_MAX: usize = 31;

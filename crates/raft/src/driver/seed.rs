@@ -6,7 +6,6 @@ mod finding;
 mod introduction;
 mod leader;
 mod managing;
-mod search;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

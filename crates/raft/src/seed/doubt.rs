@@ -1,7 +1,5 @@
 use quorate_core::NodeId;
 
-use super::ADDRESSES_MAX;
-
 /// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps trying.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -34,9 +32,7 @@ pub enum Doubt {
         size: usize,
     },
     /// The list is so long that a resolver may have cut it.
-    #[error(
-        "the seed has more than {ADDRESSES_MAX} addresses; form the cluster with fewer, and then add the rest"
-    )]
+    #[error("the seed has more than 31 addresses; form the cluster with fewer, and then add the rest")]
     TooMany,
     /// Another process expects another size.
     #[error("node {node} expects a cluster of {size}; give all processes the same size")]

@@ -1,17 +1,21 @@
 //! The half of the task that finds a cluster or forms one, and then reports to its leader.
+//!
+//! The first election needs the vote of each listed process, which gives it only to a candidate with the same list. Two
+//! elections share a voter, because each list has its own node and the name only gains addresses. That voter's later
+//! list still has the first winner, which refuses its vote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use quorate_core::wire::Error as WireError;
 use quorate_core::{Fingerprint, NodeId};
-use quorate_transport::{AddressError, CallError, Lane, Message, Refusal, StatusCode};
+use quorate_driver::seed::{self, Answer, Findings, Listed, Obstacle};
+use quorate_transport::{CallError, Lane, Message, StatusCode};
 use tokio::time::{Instant, sleep};
 
 use super::introduction::Introduction;
-use super::search::{Answer, Findings, Listed};
 use super::{Board, LEADER_SEARCH, SeedRequest, Task};
 use crate::engine::{Event, Formation, Overview, Status};
 use crate::links::RAFT_PROTOCOL;
@@ -71,27 +75,20 @@ impl<S: StateMachine> Task<S> {
     /// A member that the seed does not list may still be where it was.
     async fn try_recorded_address(&self, recorded: Option<String>) {
         let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
-        if let Answer::Itself = self.meet(&address).await {
+        if let Answer::Itself = self.meet(address.clone()).await {
             let board = &mut *self.shared.lock();
             (board.own.address, board.has_moved) = (address, false);
         }
     }
 
-    async fn search(&self, listed: &mut Listed) -> Findings {
-        let (mut addresses, mut unresolved) = (Vec::new(), None);
-        for answer in join_all(self.seed.addresses.iter().map(|seed| self.transport.resolve_seed(seed))).await
-        {
-            answer
-                .map_or_else(|error| unresolved = Some(error.to_string()), |answer| addresses.extend(answer));
-        }
-        listed.update(addresses, unresolved.is_none(), self.seed.stale_max);
-        let answers = join_all(listed.addresses().map(|address| self.meet(address))).await;
-        let findings = Findings { unresolved, answers: listed.addresses().cloned().zip(answers).collect() };
+    async fn search(&self, listed: &mut Listed) -> Findings<Introduction> {
+        let (names, stale_max) = (&self.seed.addresses, self.seed.stale_max);
+        let findings = listed.search(&*self.transport, names, stale_max, |address| self.meet(address)).await;
         let leader = {
             let own = &mut self.shared.lock().own;
             // A transport that listens on all interfaces advertises no address.
             if own.address.is_empty() {
-                own.address = findings.own_addresses().next().cloned().unwrap_or_default();
+                own.address = findings.own_address().cloned().unwrap_or_default();
             }
             findings
                 .nodes()
@@ -101,23 +98,21 @@ impl<S: StateMachine> Task<S> {
         // The seed may not list the leader yet.
         if let Some((leader, address)) = leader {
             if leader != self.config.node && findings.nodes().all(|(node, _)| node != leader) {
-                self.meet(&address).await;
+                self.meet(address).await;
             }
         }
         findings
     }
 
-    async fn meet(&self, address: &str) -> Answer {
-        let node = match self.transport.dial(address).await {
-            Ok(node) => node,
-            Err(AddressError::Refused { refusal: Refusal::Itself, .. }) => return Answer::Itself,
-            Err(error) => return Answer::Silent(error.to_string()),
+    async fn meet(&self, address: String) -> Answer<Introduction> {
+        let introduce = |node| async move {
+            let answer = self.introduce(node).await;
+            if !self.shared.lock().heard.contains_key(&node) {
+                self.transport.suspend_peer(node);
+            }
+            answer
         };
-        let answer = self.introduce(node).await;
-        if !self.shared.lock().heard.contains_key(&node) {
-            self.transport.suspend_peer(node);
-        }
-        answer.map_or_else(|error| Answer::Silent(error.to_string()), |theirs| Answer::Node(node, theirs))
+        seed::meet(&*self.transport, &address, introduce).await
     }
 
     async fn introduce(&self, to: NodeId) -> Result<Introduction, CallError> {
@@ -137,7 +132,12 @@ impl<S: StateMachine> Task<S> {
     }
 
     /// Tells the engine with whom it may form a cluster, and returns why the node waits.
-    fn conclude(&self, findings: &Findings, overview: &Overview, is_listening: bool) -> Option<Doubt> {
+    fn conclude(
+        &self,
+        findings: &Findings<Introduction>,
+        overview: &Overview,
+        is_listening: bool,
+    ) -> Option<Doubt> {
         let Board { own, foreign, is_leaving, .. } = &mut *self.shared.lock();
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
@@ -145,16 +145,19 @@ impl<S: StateMachine> Task<S> {
             true => Doubt::NotListed,
             false => Doubt::NotAdded(member),
         };
+        let member = findings.nodes().find(|(_, theirs)| theirs.instance.is_some()).map(|(node, _)| node);
         let (formation, doubt) = if overview.status.last.index > 0 {
             let stranger = findings.nodes().find(|(_, theirs)| !own.is_related(theirs));
             let is_out = overview.status.availability == Availability::NotMember;
             let doubt = stranger.map(|(node, _)| Doubt::ForeignCluster(node));
             let beside = Formation::Beside(foreign.keys().copied().collect());
-            (beside, doubt.or(findings.member().filter(|_| is_out).map(not_added)))
+            (beside, doubt.or(member.filter(|_| is_out).map(not_added)))
+        } else if let Some(member) = member {
+            (Formation::Never, Some(not_added(member)))
         } else {
-            match findings.initial_members(&self.seed, self.config.node, own) {
-                Err(Doubt::NotAdded(member)) => (Formation::Never, Some(not_added(member))),
-                Err(doubt) => {
+            match findings.initial_members(self.config.node, own, self.seed.may_bootstrap) {
+                Err(obstacle) => {
+                    let doubt = doubt(obstacle, self.seed.size);
                     // A name may list only the processes that are running.
                     let answered = BTreeSet::from_iter(findings.nodes().map(|(node, _)| node)).len();
                     if matches!(doubt, Doubt::ClusterMissing(_)) && 1 + answered >= self.seed.size {
@@ -181,6 +184,20 @@ impl<S: StateMachine> Task<S> {
             self.send(SeedRequest::Emit(Event::Waiting(doubt)));
         }
         is_new
+    }
+}
+
+fn doubt(obstacle: Obstacle, size: usize) -> Doubt {
+    match obstacle {
+        Obstacle::Unresolved(cause) => Doubt::Unresolved(cause),
+        Obstacle::Unreachable(address, cause) => Doubt::Unreachable { address, cause },
+        Obstacle::ClusterMissing(node) => Doubt::ClusterMissing(node),
+        Obstacle::BootstrapOff => Doubt::BootstrapOff,
+        Obstacle::NotListed => Doubt::NotListed,
+        Obstacle::TooMany => Doubt::TooMany,
+        Obstacle::OtherSize(node, size) => Doubt::OtherSize { node, size },
+        Obstacle::TooFew(found) => Doubt::TooFew { found, size },
+        Obstacle::OtherView(node) => Doubt::OtherView(node),
     }
 }
 

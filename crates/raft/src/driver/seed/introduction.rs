@@ -78,6 +78,20 @@ impl Introduction {
     }
 }
 
+impl quorate_driver::seed::Introduction for Introduction {
+    fn size(&self) -> usize {
+        self.size.into()
+    }
+
+    fn address(&self) -> &str {
+        &self.address
+    }
+
+    fn has_seen_cluster(&self) -> bool {
+        self.has_seen_cluster
+    }
+}
+
 const VERSION: u8 = 1;
 
 #[cfg(test)]

@@ -1,0 +1,187 @@
+//! Finds the processes behind a seed, and decides whether they may form a new cluster. Raft and the quorum store share
+//! it. It is not part of the public API.
+//!
+//! Each listed process must answer and be empty. The caller must then make sure that all of them have found the same
+//! members, because a name can gain addresses between two searches.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use quorate_core::NodeId;
+use quorate_transport::{AddressError, Refusal, Transport};
+use tokio::time::Instant;
+
+/// What a process says about itself.
+pub trait Introduction {
+    /// How many processes it expects in a new cluster.
+    fn size(&self) -> usize;
+    /// Its address. Empty until it knows that.
+    fn address(&self) -> &str;
+    /// Whether it knows that a cluster has existed.
+    fn has_seen_cluster(&self) -> bool;
+}
+
+/// What is at one address.
+#[derive(Clone, Debug)]
+pub enum Answer<I> {
+    /// This process.
+    Itself,
+    /// Another process.
+    Node(NodeId, I),
+    /// Nothing has answered, for this reason.
+    Silent(String),
+}
+
+/// Why no cluster may form yet.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Obstacle {
+    /// A name has no answer, for this reason.
+    Unresolved(String),
+    /// An address has not answered, for the reason that follows it.
+    Unreachable(String, String),
+    /// This node has seen a cluster.
+    ClusterMissing(NodeId),
+    /// This process may not form a cluster.
+    BootstrapOff,
+    /// No listed address leads to this process.
+    NotListed,
+    /// A resolver may have cut the list.
+    TooMany,
+    /// This node expects a cluster of this other size.
+    OtherSize(NodeId, usize),
+    /// Only this many processes have answered.
+    TooFew(usize),
+    /// This node is not ready to form the same cluster.
+    OtherView(NodeId),
+}
+
+/// The addresses that the seed has had recently, each with the time at which it was last listed.
+#[derive(Debug, Default)]
+pub struct Listed(BTreeMap<String, Instant>);
+
+impl Listed {
+    /// Resolves the names, and meets the process at each address that they have had within `stale_max`.
+    pub async fn search<I, F: Future<Output = Answer<I>>>(
+        &mut self,
+        transport: &dyn Transport,
+        names: &[String],
+        stale_max: Duration,
+        meet: impl Fn(String) -> F,
+    ) -> Findings<I> {
+        let (mut addresses, mut unresolved) = (Vec::new(), None);
+        for answer in join_all(names.iter().map(|name| transport.resolve_seed(name))).await {
+            answer
+                .map_or_else(|error| unresolved = Some(error.to_string()), |answer| addresses.extend(answer));
+        }
+        self.update(addresses, unresolved.is_none(), stale_max);
+        let answers = join_all(self.0.keys().cloned().map(meet)).await;
+        Findings { unresolved, answers: self.0.keys().cloned().zip(answers).collect() }
+    }
+
+    /// Adds the addresses of a lookup. Only a complete one can show that an address is gone.
+    fn update(&mut self, addresses: Vec<String>, is_complete: bool, stale_max: Duration) {
+        let now = Instant::now();
+        self.0.extend(addresses.into_iter().take(LISTED_MAX).map(|address| (address, now)));
+        let age_max = if self.0.len() > 2 * LISTED_MAX { Duration::ZERO } else { stale_max };
+        if is_complete || age_max.is_zero() {
+            self.0.retain(|_, listed| now - *listed <= age_max);
+        }
+    }
+}
+
+/// Connects to an address, and has `introduce` ask the node there.
+pub async fn meet<I, E: ToString, F: Future<Output = Result<I, E>>>(
+    transport: &dyn Transport,
+    address: &str,
+    introduce: impl FnOnce(NodeId) -> F,
+) -> Answer<I> {
+    match transport.dial(address).await {
+        Ok(node) if node == transport.local().node => Answer::Itself,
+        Ok(node) => match introduce(node).await {
+            Ok(theirs) => Answer::Node(node, theirs),
+            Err(error) => Answer::Silent(error.to_string()),
+        },
+        Err(AddressError::Refused { refusal: Refusal::Itself, .. }) => Answer::Itself,
+        Err(error) => Answer::Silent(error.to_string()),
+    }
+}
+
+/// The result of one search.
+#[derive(Debug)]
+pub struct Findings<I> {
+    unresolved: Option<String>,
+    answers: BTreeMap<String, Answer<I>>,
+}
+
+impl<I: Introduction> Findings<I> {
+    /// The other processes that have answered.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &I)> {
+        self.answers.values().filter_map(|answer| match answer {
+            Answer::Node(node, introduction) => Some((*node, introduction)),
+            _ => None,
+        })
+    }
+
+    /// The first listed address that leads to this process.
+    pub fn own_address(&self) -> Option<&String> {
+        self.answers.iter().find(|(_, answer)| matches!(answer, Answer::Itself)).map(|(address, _)| address)
+    }
+
+    /// The nodes and addresses with which the empty node `id` may form a cluster.
+    pub fn initial_members(
+        &self,
+        id: NodeId,
+        own: &I,
+        may_bootstrap: bool,
+    ) -> Result<BTreeMap<NodeId, String>, Obstacle> {
+        if let Some(obstacle) =
+            self.unresolved.clone().map(Obstacle::Unresolved).or_else(|| self.unreachable())
+        {
+            return Err(obstacle);
+        }
+        let all = || self.nodes().chain([(id, own)]);
+        let members = BTreeMap::from_iter(all().map(|(node, it)| (node, it.address().to_owned())));
+        let other_size = self.nodes().find(|(_, theirs)| theirs.size() != own.size());
+        let unlisted = self.nodes().find(|(_, theirs)| theirs.address().is_empty());
+        Err(if let Some((node, _)) = all().find(|(_, it)| it.has_seen_cluster()) {
+            Obstacle::ClusterMissing(node)
+        } else if !may_bootstrap {
+            Obstacle::BootstrapOff
+        } else if self.own_address().is_none() {
+            Obstacle::NotListed
+        } else if self.answers.len() > ADDRESSES_MAX {
+            Obstacle::TooMany
+        } else if let Some((node, theirs)) = other_size {
+            Obstacle::OtherSize(node, theirs.size())
+        } else if members.len() < own.size() {
+            Obstacle::TooFew(members.len())
+        } else if let Some((node, _)) = unlisted {
+            Obstacle::OtherView(node)
+        } else {
+            return Ok(members);
+        })
+    }
+
+    /// A process that listens on one IP version only takes the same of the others, whose names may have both.
+    fn unreachable(&self) -> Option<Obstacle> {
+        let is_ipv4 = |address: &str| address.parse().ok().map(|address: SocketAddr| address.is_ipv4());
+        let is_used = |family: bool| {
+            let mut answered = self.answers.iter().filter(|(_, answer)| !matches!(answer, Answer::Silent(_)));
+            answered.clone().next().is_none()
+                || answered.any(|(address, _)| is_ipv4(address) != Some(!family))
+        };
+        self.answers.iter().find_map(|(address, answer)| match answer {
+            Answer::Silent(cause) if is_ipv4(address).is_none_or(is_used) => {
+                Some(Obstacle::Unreachable(address.clone(), cause.clone()))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
+pub const ADDRESSES_MAX: usize = 31;
+/// The most addresses that one lookup adds.
+const LISTED_MAX: usize = 128;
