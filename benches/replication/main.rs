@@ -1,7 +1,8 @@
-//! Replication: quorum and single-leader throughput, tail latency with stalled replicas, and set reconciliation versus
-//! negentropy. `cargo bench -p quorate-benches --bench replication -- memory` runs the rows whose name contains `memory`.
+//! Replication: quorum and single-leader throughput, tail latency with stalled replicas, the cost of growth, and set
+//! reconciliation versus negentropy. `cargo bench -p quorate-benches --bench replication -- memory` runs the rows whose name contains `memory`.
 
 mod cluster;
+mod growth;
 mod leader;
 mod reconcile;
 mod tail;
@@ -13,6 +14,9 @@ fn main() {
     let runtime = runtime();
     throughput::rows(&runtime);
     leader::rows(&runtime);
+    if selected("replication/growth") {
+        growth::rows(&runtime);
+    }
     if selected("replication/tail") {
         tail::rows();
     }

@@ -94,7 +94,7 @@ impl AntiEntropy {
         let own = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
         self.order.push_back(own.clone());
         self.changed.insert(own, Versions { before, after });
-        if self.changed.len() > CHANGED_MAX {
+        if self.changed.len() > cx.cap(CHANGED_MAX) {
             self.apply_changes(cx, 2);
         }
     }

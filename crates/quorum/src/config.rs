@@ -1,5 +1,7 @@
 //! The settings of a node.
 
+#[cfg(all(feature = "driver", feature = "procedures"))]
+mod seed;
 #[cfg(feature = "serde")]
 mod serial;
 
@@ -10,6 +12,8 @@ use quorate_core::{Checkable, InvalidConfig, NodeId};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::config::{Broken, Rule, first_broken};
 
+#[cfg(all(feature = "driver", feature = "procedures"))]
+pub use self::seed::Seed;
 use crate::keyspace::{Keyspace, Manner};
 use crate::view::{Strategy, View, ZonedRendezvous};
 
@@ -131,13 +135,20 @@ impl Config {
         }
     }
 
+    /// Creates the configuration of a node that finds its cluster with `Builder::seed`. Pass a
+    /// [`Member`](crate::Member) to give it a host and a zone. A new cluster keeps three replicas, unless all its nodes
+    /// set another `view.replicas`.
+    pub fn for_node(member: impl Into<crate::Member>) -> Self {
+        let member = member.into();
+        Self::new(member.node, View::new(3, [member]))
+    }
+
     /// Creates the configuration of a cluster that starts with this node alone, and keeps three replicas once it has grown.
     ///
-    /// On new storage, it bootstraps that cluster. Give all other nodes the same and `Builder::seeds`, which makes them
-    /// join instead.
+    /// On new storage, it bootstraps that cluster, also after a lost disk. For a cluster that will have more nodes, use
+    /// [`for_node`](Self::for_node) and `Builder::seed`.
     pub fn single_node(member: impl Into<crate::Member>) -> Self {
-        let member = member.into();
-        Self { start: Start::Found, ..Self::new(member.node, View::new(3, [member])) }
+        Self { start: Start::Found, ..Self::for_node(member) }
     }
 
     /// Adds a keyspace.

@@ -14,7 +14,7 @@ use quorate_storage::{Key, KeyspaceId};
 
 use self::losses::Losses;
 use self::metadata::{Leftovers, Standing};
-pub(super) use self::outbox::{Deferred, Outbox};
+pub(super) use self::outbox::{Asker, Deferred, Outbox};
 use super::envelope::{Envelope, Payload, compat};
 use super::layout::Layout;
 use super::membership::message::Control;
@@ -53,9 +53,20 @@ pub(super) struct Ctx {
     pub(super) counts: Progress,
     /// The pages that state transfer and the storage scan have handled.
     pub(super) pages: u64,
+    /// A bound on the internal caps, which simulations lower.
+    pub(super) cap_max: usize,
 }
 
 impl Ctx {
+    pub(super) fn cap(&self, usual: usize) -> usize {
+        usual.min(self.cap_max)
+    }
+
+    /// The size of a page of the local storage.
+    pub(super) fn page_bytes(&self) -> usize {
+        (self.config.fill_bytes_max as usize).min(PAGE_BYTES_MAX)
+    }
+
     pub(super) fn zone(&self) -> Zone {
         self.view.member(self.config.node).map_or(Zone::default(), |member| member.zone)
     }
@@ -223,3 +234,6 @@ impl Ctx {
         checked.is_ok()
     }
 }
+
+/// Keeps a page, and the digests of its records, within one message.
+pub(super) const PAGE_BYTES_MAX: usize = 512 << 10;

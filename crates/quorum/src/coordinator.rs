@@ -70,6 +70,8 @@ pub(crate) enum Effect {
     HandOff(PartialWrite),
     /// Replace this node's damaged record.
     Rebuild { key: Key, record: Option<Bytes> },
+    /// The other replicas did not provide a record for that.
+    RebuildFailed(Key),
 }
 
 impl Coordinator {
@@ -176,6 +178,10 @@ impl Coordinator {
         let Some(at) = asked.filter(|_| reply.call.attempt == pending.attempt) else {
             return self.put(pending);
         };
+        // An acceptor that has lost its record since may have been rebuilt without this round.
+        if pending.manner == Manner::Consensus && cx.now > pending.deadline {
+            return self.give_up(cx, pending);
+        }
         match answer {
             Answer::Refused(refusal) => return self.refused(cx, pending, at, refusal),
             // A value from a broken clock does not stand in for the write.
@@ -312,6 +318,11 @@ impl Coordinator {
     pub(crate) fn restart_all(&mut self, cx: &mut Ctx) {
         for number in self.numbers(|_| true) {
             let Some(mut pending) = self.take(number) else { continue };
+            // Its level counts the old replicas. Record repair starts another.
+            if pending.is_rebuild() {
+                self.give_up(cx, pending);
+                continue;
+            }
             pending.owners = cx.owners(&pending.key);
             pending.round.tally.forget_owners();
             self.restart(cx, pending);
@@ -344,7 +355,12 @@ impl Coordinator {
                 };
                 cx.outbox.push(Output::Reply { id, result });
             }
-            Origin::Background(_) => self.background = self.background.saturating_sub(1),
+            Origin::Background(task) => {
+                self.background = self.background.saturating_sub(1);
+                if task == Background::Rebuild && result.is_err() {
+                    self.effects.push_back(Effect::RebuildFailed(pending.key.clone()));
+                }
+            }
         }
         self.release(cx, &pending);
     }

@@ -13,6 +13,7 @@ use quorate_storage::io::Urgency;
 use crate::layout::Entry;
 use crate::membership::message::Control;
 use crate::peers::{Addresses, Mark, Support};
+use crate::state_transfer::message::Exchange;
 use crate::{Body, Epoch};
 
 /// A payload with its sender's identity. The fields are those of [`Message`](crate::Message).
@@ -37,6 +38,8 @@ pub(crate) enum Payload {
     Listed(Listed),
     /// From [`Version::V3`] on.
     Control(Box<Control>),
+    /// From [`Version::V4`] on.
+    Exchange(Box<Exchange>),
 }
 
 /// A peer's protocol version, with what the version adds to a [`Hello`].
@@ -47,8 +50,10 @@ pub(crate) enum Version {
     V1,
     /// Release 0.1.1: the handshake, pings and key listings.
     V2,
-    /// Agreement on views, and procedures.
+    /// Release 0.1.2: agreement on views, and procedures.
     V3(Provenance),
+    /// State transfer and handover by digests.
+    V4(Provenance),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -129,11 +134,17 @@ impl From<Control> for Payload {
     }
 }
 
+impl From<Exchange> for Payload {
+    fn from(exchange: Exchange) -> Self {
+        Self::Exchange(Box::new(exchange))
+    }
+}
+
 impl Version {
     pub(crate) fn provenance(self) -> Option<Provenance> {
         match self {
             Self::V1 | Self::V2 => None,
-            Self::V3(provenance) => Some(provenance),
+            Self::V3(provenance) | Self::V4(provenance) => Some(provenance),
         }
     }
 }

@@ -163,7 +163,7 @@ pub enum Refusal {
     #[error("the request cannot be decoded or contradicts the stored record")]
     Malformed,
     /// The replica's copy of the record is corrupt.
-    #[error("the replica's copy of the record is corrupt; retry, and replace its storage if this persists")]
+    #[error("the replica's copy of the record is corrupt; retry, and call `repair` if this persists")]
     Damaged,
     /// The causal context refers to writes that this replica never made.
     #[error("the context refers to writes that the replica never made; read the key to get a new context")]

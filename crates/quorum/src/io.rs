@@ -226,11 +226,15 @@ pub enum Event {
     },
     /// A stored record is corrupt, or this node timestamped it while its clock was wrong. The node fetches it from the
     /// other replicas.
-    ///
-    /// A consensus record cannot be repaired this way, because only this node knew its Paxos promises. Replace the
-    /// node's storage.
     Damaged {
         /// Its key.
+        key: Key,
+    },
+    /// State transfer found a whole quorum of a key's replicas corrupt or unreachable. The key keeps the newest intact
+    /// value, so its latest write may be lost. Check it, and write it again.
+    #[non_exhaustive]
+    Lost {
+        /// The key.
         key: Key,
     },
     /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked. The key's values remain siblings.

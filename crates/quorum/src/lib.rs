@@ -38,8 +38,10 @@ mod peers;
 mod record_repair;
 mod replica;
 mod scan;
+mod schedule;
 mod state_transfer;
 mod storage_scan;
+mod sweep;
 mod tombstone_purge;
 
 // Their shared state, their composition and its async API.
@@ -62,6 +64,8 @@ mod staleness;
 mod tally;
 mod version;
 
+#[cfg(all(feature = "driver", feature = "procedures"))]
+pub use config::Seed;
 pub use config::{Config, Start};
 pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.

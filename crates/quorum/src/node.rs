@@ -25,7 +25,8 @@ use super::procedure::Procedures;
 use super::replica::{Job, Replica};
 use super::scan::Scans;
 use super::state_transfer::{StateTransfer, TransferSource};
-use super::storage_scan::{Maintenance, StorageScan};
+use super::storage_scan::{Maintenance, Offers, StorageScan};
+use super::sweep::Sweep;
 use crate::{Epoch, Input, Output, Progress, View};
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
@@ -48,7 +49,9 @@ pub struct Node {
     transfer: StateTransfer,
     transfer_source: TransferSource,
     storage_scan: StorageScan,
+    offers: Offers,
     maintenance: Maintenance,
+    sweep: Sweep,
     scans: Scans,
     #[cfg(feature = "procedures")]
     procedures: Procedures,
@@ -83,7 +86,8 @@ pub struct Status {
     pub lacks: Vec<NodeId>,
     /// The number of requests waiting for a storage read or sync.
     pub requests: usize,
-    /// The number of tombstones awaiting purge, among keys whose first replica is this node.
+    /// The number of tombstones awaiting purge, among keys whose first replica is this node. It counts about a million
+    /// at most; further ones are purged too.
     pub tombstones: usize,
 }
 
@@ -99,7 +103,7 @@ impl Node {
             operations: self.coordinator.len(),
             lacks: self.lacks(false),
             requests: self.replica.waiting() + self.cx.outbox.deferred_len(),
-            tombstones: self.maintenance.tombstones.len(),
+            tombstones: self.maintenance.tombstones.schedule.len(),
         }
     }
 
@@ -107,7 +111,7 @@ impl Node {
     pub fn progress(&self) -> Progress {
         Progress {
             repairs_queued: self.maintenance.anti_entropy.push.len(),
-            damaged: self.maintenance.repair.len(),
+            damaged: self.maintenance.repair.schedule.len(),
             is_cleaning: self.cx.standing.leftovers != Leftovers::Nothing,
             mismatches: self.peers.mismatches(),
             #[cfg(feature = "procedures")]
@@ -132,6 +136,12 @@ impl Node {
         self.cx.standing.is_full && !self.peers.is_starting()
     }
 
+    /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the public API.
+    #[doc(hidden)]
+    pub fn lower_caps(&mut self, max: usize) {
+        self.cx.cap_max = max.max(1);
+    }
+
     fn lacks(&self, merges: bool) -> Vec<NodeId> {
         let mut lacks = self.transfer.unfinished_sources(&self.cx, merges);
         lacks.extend(self.membership.agreement.silent(&self.cx));
@@ -151,12 +161,13 @@ impl Node {
         self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
         self.complete_views();
         self.handoff.wake(&mut self.cx, &mut self.peers);
-        let step = self.storage_scan.wake(&mut self.cx, &mut self.replica, &mut self.maintenance);
+        let step =
+            self.storage_scan.wake(&mut self.cx, &self.peers, &mut self.replica, &mut self.maintenance);
         self.after_scan(step);
-        if self.maintenance.tombstones.wake(&mut self.cx, &mut self.coordinator) {
-            self.restart_scan();
-        }
-        self.maintenance.repair.wake(&mut self.cx, &mut self.coordinator);
+        let Maintenance { tombstones, repair, .. } = &mut self.maintenance;
+        tombstones.wake(&mut self.cx, &mut self.coordinator);
+        repair.wake(&mut self.cx, &mut self.coordinator);
+        self.sweep.wake(&mut self.cx, tombstones, repair);
         self.maintenance.anti_entropy.wake(&mut self.cx);
         while let Some((to, key)) = self.maintenance.anti_entropy.push.next(self.cx.now) {
             self.submit(key, Job::Push { to });
@@ -209,7 +220,11 @@ impl Node {
     pub(crate) fn unfit(&self) -> Option<&'static str> {
         let peers = self.cx.peers();
         if self.cx.view.member(self.cx.config.node).is_none() {
-            Some("the node is not a member")
+            Some("the node is not a member; if it was removed, shut it down or call `add_node` for it")
+        } else if self.peers.claimant(&self.cx).is_some() {
+            Some(
+                "the node has formed a new cluster, but another lists it as a member; restart it with a seed, on empty storage",
+            )
         } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
             Some("the node's cluster, view or placement differs from that of all other members")
         } else if !self.cx.standing.is_full {
@@ -312,8 +327,9 @@ impl Core for Node {
             self.transfer.deadline().filter(|_| self.may_pull()),
             self.storage_scan.deadline(),
             self.maintenance.anti_entropy.deadline(&self.cx),
-            self.maintenance.tombstones.deadline(),
-            self.maintenance.repair.deadline(),
+            self.maintenance.tombstones.schedule.deadline(),
+            self.maintenance.repair.schedule.deadline(),
+            self.sweep.deadline(&self.cx, &self.maintenance.tombstones, &self.maintenance.repair),
             #[cfg(feature = "scan")]
             self.scans.deadline(),
             #[cfg(feature = "procedures")]

@@ -67,6 +67,8 @@ struct Link {
     is_related: bool,
     /// Whether the peer caught up without this node's records.
     has_forsaken: bool,
+    /// Whether the peer is of another cluster, whose roster has this node's ID.
+    claims_node: bool,
 }
 
 /// How far a peer vouches for a view that it sends.
@@ -133,6 +135,19 @@ impl Peers {
         self.links
             .get(&peer)
             .is_some_and(|link| link.state != State::Unknown && link.version.provenance().is_none())
+    }
+
+    /// Whether a peer is known to take part in state transfer and handover by digests.
+    pub(crate) fn exchanges_digests(&self, peer: NodeId) -> bool {
+        self.links.get(&peer).is_some_and(|link| matches!(link.version, Version::V4(_)))
+    }
+
+    /// A node whose cluster knows this node's ID by other storage, while this node is alone on new storage. It has then
+    /// lost its disk, and bootstrapped a cluster by mistake.
+    pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
+        let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
+        let claimant = is_alone.then(|| self.links.iter().find(|(_, link)| link.claims_node)).flatten()?;
+        (!self.marks.has_run_before || cx.layout.used().is_empty()).then_some(*claimant.0)
     }
 
     pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
@@ -301,7 +316,7 @@ impl Peers {
             stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
             support: self.support(cx),
-            version: Version::V3(Provenance {
+            version: Version::V4(Provenance {
                 has_plan: cx.plan.is_some(),
                 is_configured: is_new && cx.plan.is_none(),
             }),
@@ -331,6 +346,7 @@ impl Peers {
         };
         (link.epoch, link.version, link.has_forsaken) = (epoch, theirs.version, theirs.has_forsaken);
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
+        link.claims_node = conflict == Some("cluster") && theirs.registered.is_some();
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;

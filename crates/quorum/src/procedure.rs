@@ -9,6 +9,7 @@ pub(crate) mod types;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, Outcome, Time};
+use quorate_storage::Key;
 
 pub use self::types::{
     Completed, MemberChange, NewMember, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress,
@@ -36,6 +37,8 @@ struct Run {
     token: u64,
     reports: BTreeMap<NodeId, Report>,
     heard: BTreeMap<NodeId, Time>,
+    /// The keys that may have lost their latest write.
+    lost: BTreeSet<Key>,
     started: Time,
     progressed: Time,
     poll_at: Time,
@@ -112,6 +115,7 @@ impl Procedures {
             return;
         };
         run.heard.insert(from, cx.now);
+        run.lost.extend(report.lost.iter().cloned());
         if run.reports.insert(from, report.clone()).is_none_or(|earlier| {
             earlier != Report { lacks: earlier.lacks.clone(), ..report } && run.waiting_for.contains(&from)
         }) {
@@ -136,6 +140,7 @@ impl Run {
             token: cx.rng.next_u64(),
             reports: BTreeMap::new(),
             heard: BTreeMap::new(),
+            lost: BTreeSet::new(),
             started: cx.now,
             progressed: cx.now,
             poll_at: cx.now,
@@ -155,6 +160,8 @@ impl Run {
     ) -> Result<Option<Completed>, ProcedureError> {
         self.poll_at = cx.now + cx.config.resend_after;
         if std::mem::replace(&mut self.epoch, cx.epoch) != cx.epoch {
+            // What was reported before a change began concerns an earlier one.
+            self.lost.retain(|_| cx.view.next.is_none());
             (self.token, self.reports, self.progressed) = (cx.rng.next_u64(), BTreeMap::new(), cx.now);
         }
         let mut nodes = BTreeSet::from_iter(cx.view.nodes());
@@ -166,7 +173,10 @@ impl Run {
             Procedure::Repair => self.repair(cx, peers)?,
         };
         (self.phase, self.waiting_for) = match step {
-            Step::Done(unreachable) => return Ok(Some(Completed { view: cx.view.clone(), unreachable })),
+            Step::Done(unreachable) => {
+                let lost_keys = self.lost.iter().cloned().collect();
+                return Ok(Some(Completed { view: cx.view.clone(), unreachable, lost_keys }));
+            }
             Step::Wait(phase, nodes) => (phase, BTreeSet::from_iter(nodes).into_iter().collect()),
         };
         if cx.now.since(self.progressed) >= cx.config.resend_after.saturating_mul(STALL) {
@@ -189,8 +199,14 @@ impl Run {
         }
         let absent = self.absent(cx, peers, cx.view.nodes())?;
         let behind = self.behind(cx.view.nodes(), |report| report.is_caught_up);
-        let unrepaired = self.behind(cx.view.nodes(), |report| report.is_repaired);
+        let unrepaired =
+            self.behind(cx.view.nodes(), |report| report.is_repaired || !report.unrepairable.is_empty());
         Ok(if unrepaired.is_empty() {
+            let keys =
+                BTreeSet::from_iter(self.reports.values().flat_map(|report| report.unrepairable.clone()));
+            if !keys.is_empty() {
+                return Err(ProcedureError::Damaged { keys: keys.into_iter().collect() });
+            }
             Step::Done(Vec::new())
         } else if !absent.is_empty() || !behind.is_empty() {
             Step::Wait(Phase::Connecting, [absent, behind].concat())

@@ -308,5 +308,16 @@ pub(crate) fn digest(record: Option<&Bytes>) -> u128 {
     record.map_or(0, |bytes| xxh3_128(bytes).max(1))
 }
 
+/// The digest by which state transfer and handover compare an intact record. A copy of an acceptor's state has that of its
+/// original.
+pub(crate) fn copy_digest(bytes: &Bytes, manner: Manner) -> u128 {
+    match (manner == Manner::Consensus).then(|| Record::decode_checked(bytes, manner)) {
+        Some(Ok(Record::Consensus(acceptor))) if acceptor.is_copy => {
+            digest(Some(&Record::Consensus(Acceptor { is_copy: false, ..acceptor }).encode()))
+        }
+        _ => digest(Some(bytes)),
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,52 +1,104 @@
 //! Refetches records that are corrupt, or that this node timestamped while its clock was wrong.
 //!
-//! Acceptor state cannot be refetched, because no other node knows its promises. The node needs new storage and state
-//! transfer.
+//! An operation may still count an acknowledgement or a promise of the lost record, and have yet to reach the other
+//! replicas. The repair therefore waits until such operations have timed out, or until the epoch changes.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use quorate_core::Time;
 use quorate_storage::Key;
 
 use super::context::Ctx;
 use super::coordinator::{Background, Coordinator};
-use crate::{Event, Manner};
+use super::membership::message::Report;
+use super::schedule::Schedule;
+use crate::Event;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordRepair {
     /// The damaged records, and when to refetch each.
-    due: BTreeMap<Key, Time>,
+    pub(super) schedule: Schedule,
+    /// Those of them whose last refetch failed.
+    failed: BTreeSet<Key>,
 }
 
 impl RecordRepair {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.due.values().min().copied()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.due.len()
-    }
-
     pub(super) fn report(&mut self, cx: &mut Ctx, key: &Key) {
+        self.add(cx, key, cx.cap(DAMAGED_MAX));
+    }
+
+    /// Takes a record from the sweep, which [waits](Self::is_busy) while there are too many.
+    pub(super) fn swept(&mut self, cx: &mut Ctx, key: &Key) {
+        self.add(cx, key, usize::MAX);
+    }
+
+    fn add(&mut self, cx: &mut Ctx, key: &Key, limit: usize) {
         cx.event(Event::Damaged { key: key.clone() });
-        if cx.manner_of(key.keyspace) != Some(Manner::Consensus) && self.due.len() < DAMAGED_MAX {
-            // Wait out the operations that may still count an acknowledgement of the lost record.
-            self.due.entry(key.clone()).or_insert(cx.now + cx.config.operation_max);
+        if !self.schedule.contains(key) {
+            self.postpone(cx, key, limit);
         }
     }
 
+    fn postpone(&mut self, cx: &Ctx, key: &Key, limit: usize) {
+        // The margin covers a coordinator whose clock runs slower.
+        let time: Time = cx.now + cx.config.operation_max + cx.config.operation_max / 4;
+        if !self.schedule.insert(key, time, limit) {
+            self.failed.remove(key);
+            self.schedule.sweep_by(time);
+        }
+    }
+
+    pub(super) fn is_busy(&self, cx: &Ctx) -> bool {
+        self.schedule.len() > cx.cap(DAMAGED_MAX)
+    }
+
     pub(super) fn repaired(&mut self, key: &Key) {
-        self.due.remove(key);
+        self.schedule.remove(key);
+        self.failed.remove(key);
+    }
+
+    pub(super) fn failed(&mut self, key: Key) {
+        if self.schedule.contains(&key) {
+            self.failed.insert(key);
+        }
+    }
+
+    /// No operation counts the acknowledgements of an earlier epoch, so the wait is over.
+    pub(super) fn epoch_changed(&mut self, cx: &Ctx) {
+        self.retry(cx, self.schedule.keys().cloned().collect());
+    }
+
+    /// Checks all records, and repeats the refetches that have failed.
+    pub(super) fn verify(&mut self, cx: &Ctx) {
+        let failed = std::mem::take(&mut self.failed);
+        self.retry(cx, failed);
+        self.schedule.sweep_by(cx.now);
+    }
+
+    fn retry(&mut self, cx: &Ctx, keys: BTreeSet<Key>) {
+        keys.iter().for_each(|key| _ = self.schedule.insert(key, cx.now, usize::MAX));
+    }
+
+    /// Whether no record is known or suspected to be damaged.
+    pub(super) fn is_clean(&self) -> bool {
+        self.schedule.len() == 0 && self.schedule.sweep_at.is_none()
+    }
+
+    /// Some of the damaged records, once the refetch has failed for all of them.
+    pub(super) fn unrepairable(&self) -> Vec<Key> {
+        let count = if self.failed.len() < self.schedule.len() { 0 } else { Report::KEYS_MAX };
+        self.failed.iter().take(count).cloned().collect()
     }
 
     pub(super) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) {
-        let now = cx.now;
-        for (key, due) in self.due.iter_mut().filter(|(_, due)| **due <= now) {
-            *due = now + cx.config.operation_max;
-            coordinator.run_background(cx, key.clone(), Background::Rebuild);
+        while let Some((_, key)) = self.schedule.next(cx.now) {
+            if !coordinator.run_background(cx, key.clone(), Background::Rebuild) {
+                return self.schedule.pause(cx.now);
+            }
+            // A successful refetch cancels this retry.
+            self.postpone(cx, &key, cx.cap(DAMAGED_MAX));
         }
     }
 }
 
-/// Further damaged records are found again when they are read.
 const DAMAGED_MAX: usize = 1024;

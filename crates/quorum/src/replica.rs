@@ -18,9 +18,9 @@ use self::arrivals::Arrivals;
 pub(super) use self::counters::Counters;
 use self::held::{Change, Held};
 use super::context::metadata::Leftovers;
-use super::context::{Ctx, Deferred};
+use super::context::{Asker, Ctx, Deferred};
 use super::message::Request;
-use super::record::{Record, Stored, Traits};
+use super::record::{Record, Stored, Traits, copy_digest};
 use crate::{Answer, Ask, CallId, Epoch, Event, Manner, Output, Refusal};
 
 /// A record is read once and stays in memory until its changes are durable. Jobs on one key run in order, and a reply
@@ -42,7 +42,7 @@ pub(super) trait Observer {
     fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits);
     /// A loaded record is corrupt or has a wrong timestamp.
     fn damaged(&mut self, cx: &mut Ctx, key: &Key);
-    /// A [`Job::Rebuild`] has ended.
+    /// The record is no longer damaged.
     fn repaired(&mut self, key: &Key);
     /// Another node proposes on this consensus key.
     fn contended(&mut self, key: &Key);
@@ -96,8 +96,10 @@ enum Slot {
 pub(super) enum Job {
     /// Answer a coordinator.
     Request { from: NodeId, call: CallId, ask: Ask },
-    /// Merge a record from state transfer.
-    Transferred { transfer: u64, record: Bytes },
+    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it.
+    Transferred { transfer: u64, record: Bytes, replaces: bool },
+    /// Find out whether the record has this digest.
+    Compare { asker: Asker, digest: u128 },
     /// Replace a damaged record with that of the other replicas.
     Rebuild { record: Option<Bytes> },
     /// Read the record for a stale replica.
@@ -241,7 +243,10 @@ impl Replica {
             let refusal = match &job {
                 // It may repeat a request for a dot that was just refused. The record would pass for a success.
                 Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.minted.refusal(call),
-                Job::Request { ask: Ask::Read, .. } | Job::Push { .. } | Job::Remove => None,
+                Job::Request { ask: Ask::Read, .. }
+                | Job::Push { .. }
+                | Job::Compare { .. }
+                | Job::Remove => None,
                 Job::Request { .. } | Job::Transferred { .. } | Job::Rebuild { .. } => moved,
             };
             match refusal {
@@ -262,8 +267,17 @@ impl Replica {
             let _ = held.read();
             return observer.push(cx, to, key, held.record.as_ref().zip(held.bytes.as_ref()), held.sequence);
         }
+        if let Job::Compare { asker, digest } = job {
+            let intact = held.bytes.as_ref().zip(held.manner).filter(|_| !held.is_damaged);
+            let is_same = intact.is_some_and(|(bytes, manner)| copy_digest(bytes, manner) == digest);
+            let lacking = (!is_same).then(|| key.clone());
+            return cx.outbox.defer(held.sequence, Deferred::Compared { asker, lacking });
+        }
         let answer = match self.apply(cx, observer, key, held, &job) {
             Ok((answer, Some(change))) => {
+                if held.is_damaged {
+                    observer.repaired(key);
+                }
                 let before = held.traits();
                 *held = self.store(cx, key, change);
                 observer.changed(cx, key, before, held.traits());
@@ -311,9 +325,13 @@ impl Replica {
                 }
                 self.answer(cx, batch, from, call, answer);
             }
-            Job::Transferred { transfer, .. } => cx.outbox.defer(batch, Deferred::Transferred { transfer }),
+            Job::Transferred { transfer, record, replaces } => {
+                let refused =
+                    (matches!(answer, Answer::Refused(_)) && !replaces).then(|| (key.clone(), record));
+                cx.outbox.defer(batch, Deferred::Transferred { transfer, refused });
+            }
             Job::Rebuild { .. } => observer.repaired(key),
-            Job::Push { .. } | Job::Remove => {}
+            Job::Push { .. } | Job::Compare { .. } | Job::Remove => {}
         }
     }
 

@@ -6,9 +6,14 @@
 //!
 //! It also pulls from all other members that answer, because a write at level ONE may be on just one. A forsaken
 //! member answers with what it has, so only a silent one costs data.
+//!
+//! The first replica of a key sends its record, and the others send digests.
 
 mod checkpoint;
 mod merge;
+pub(super) mod message;
+mod receiver;
+mod set_aside;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,14 +26,16 @@ use quorate_storage::io::Urgency;
 
 pub(super) use self::checkpoint::Checkpoint;
 use self::merge::{Merges, refresh_time};
+use self::message::Page;
+use self::receiver::{Cursor, Transfer};
 pub(super) use self::source::{TransferSource, takes_incomplete};
 use super::context::metadata::Standing;
 use super::context::{Ctx, Deferred};
 use super::io::{STATE_FILLING, STATE_STANDING};
-use super::membership::message::Control;
+use super::membership::message::{Control, Report};
 use super::peers::Peers;
-use super::record::Record;
-use crate::{Body, Epoch, Event, Message, Zone};
+use super::replica::Job;
+use crate::{Body, Epoch, Event, Zone};
 
 /// The receiving side of state transfer.
 #[derive(Clone, Debug)]
@@ -38,6 +45,24 @@ pub(super) struct StateTransfer {
     recovered: Option<Checkpoint>,
     merges: Merges,
     last_id: u64,
+    pub(super) lost: Lost,
+}
+
+/// Some keys that may have lost their latest write, each with the view epoch of its transfer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Lost(BTreeMap<Key, u64>);
+
+impl Lost {
+    fn keep(&mut self, cx: &Ctx, keys: &BTreeSet<Key>) {
+        self.0.retain(|_, epoch| *epoch == cx.view.epoch);
+        let room = Report::KEYS_MAX.saturating_sub(self.0.len());
+        self.0.extend(keys.iter().take(room).map(|key| (key.clone(), cx.view.epoch)));
+    }
+
+    /// Those of the current view, and of the change that has led to it.
+    pub(super) fn recent(&self, cx: &Ctx) -> Vec<Key> {
+        self.0.iter().filter(|(_, epoch)| **epoch + 1 >= cx.view.epoch).map(|(key, _)| key.clone()).collect()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,43 +74,16 @@ pub(super) enum Mode {
     Merge,
 }
 
-#[derive(Clone, Debug)]
-struct Transfer {
-    id: u64,
-    mode: Mode,
-    /// There is nothing to pull: the others only confirm that they know this node by no other store.
-    is_bootstrap: bool,
-    sources: BTreeMap<NodeId, Cursor>,
-    /// How many silent sources may be skipped.
-    spare: usize,
-    /// The same for the sources in this node's zone, if the zone has quorums of its own.
-    local: Option<(Zone, usize)>,
-    /// The source of the pull in flight.
-    pulling: Option<NodeId>,
-    /// The number of received records that are not durable yet.
-    storing: usize,
-    pull_at: Time,
-    checkpoint_at: Time,
-    /// Records from the far future that only one source has sent, and that were not stored.
-    doubted: BTreeMap<Key, NodeId>,
-    is_done: bool,
-}
-
-/// The position reached at one source.
-#[derive(Clone, Debug, Default)]
-struct Cursor {
-    /// An index into the configured keyspaces.
-    keyspace: usize,
-    from: Bytes,
-    /// The number of consecutive unanswered pulls.
-    silences: u32,
-    is_done: bool,
-}
-
 impl StateTransfer {
     pub(super) fn new(cx: &Ctx, recovered: Option<Checkpoint>) -> Self {
         // Answers to an earlier process incarnation must not match.
-        Self { active: None, recovered, merges: Merges::default(), last_id: cx.boot.get() }
+        Self {
+            active: None,
+            recovered,
+            merges: Merges::default(),
+            last_id: cx.boot.get(),
+            lost: Default::default(),
+        }
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -137,7 +135,13 @@ impl StateTransfer {
         let spare = (replicas / 2).saturating_sub(is_lost.into());
         let local =
             local_replicas(cx).map(|(zone, count)| (zone, (count / 2).saturating_sub(is_lost.into())));
-        self.active = Some(Transfer { is_bootstrap, spare, local, ..self.new_transfer(cx, mode, sources) });
+        self.active = Some(Transfer {
+            is_bootstrap,
+            is_change: !is_lost,
+            spare,
+            local,
+            ..self.new_transfer(cx, mode, sources)
+        });
         if !is_bootstrap {
             register(cx);
         }
@@ -149,14 +153,17 @@ impl StateTransfer {
             id: self.last_id,
             mode,
             is_bootstrap: false,
+            is_change: false,
             sources,
             spare: 0,
             local: None,
             pulling: None,
+            jobs: Vec::new(),
             storing: 0,
             pull_at: cx.now,
             checkpoint_at: cx.now + CHECKPOINT_INTERVAL,
-            doubted: BTreeMap::new(),
+            set_aside: Default::default(),
+            lost: BTreeSet::new(),
             is_done: false,
         }
     }
@@ -171,8 +178,8 @@ impl StateTransfer {
     pub(super) fn bootstrap_confirmed(&mut self, cx: &Ctx, by: NodeId) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.is_bootstrap) else { return };
         // Only the first confirmation wakes the transfer, or two nodes would ask each other without a pause.
-        if let Some(cursor) = transfer.sources.get_mut(&by).filter(|cursor| !cursor.is_done) {
-            (cursor.is_done, transfer.pull_at) = (true, cx.now);
+        if let Some(cursor) = transfer.sources.get_mut(&by).filter(|cursor| !cursor.is_done()) {
+            (cursor.is_at_end, transfer.pull_at) = (true, cx.now);
         }
     }
 
@@ -195,6 +202,10 @@ impl StateTransfer {
             if transfer.mode == Mode::Probe {
                 return true;
             }
+            if !transfer.conclude(cx, peers) {
+                return false;
+            }
+            self.lost.keep(cx, &transfer.lost);
             let forsaken = cx.forsaken_for(cx.config.node);
             for (node, _) in transfer.unfinished().filter(|(node, _)| forsaken.contains(node)) {
                 if cx.is_member() && !cx.standing.is_full {
@@ -209,29 +220,46 @@ impl StateTransfer {
             transfer.pull_at = cx.now + cx.config.resend_after;
             register(cx);
         } else {
-            transfer.pull(cx, silent);
+            transfer.pull(cx, peers, silent);
         }
         false
     }
 
-    /// Handles a [`Body::Pulled`], and returns the records to store.
-    pub(super) fn page_received(
-        &mut self,
-        cx: &mut Ctx,
-        from: NodeId,
-        message: Message,
-    ) -> Vec<(Bytes, Bytes)> {
-        // A page is accepted even if it is overdue, because a slow link would deliver no page in time.
-        let transfer = self.active.as_mut().filter(|transfer| message.epoch == cx.epoch && !transfer.is_done);
-        transfer.and_then(|transfer| transfer.accept_page(cx, from, message.body)).unwrap_or_default()
+    /// A page is accepted even if it is overdue, because a slow link would deliver no page in time.
+    pub(super) fn page_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: Epoch, page: Page) {
+        if let Some(transfer) = self.active.as_mut().filter(|transfer| epoch == cx.epoch && !transfer.is_done)
+        {
+            transfer.accept_page(cx, from, page);
+        }
     }
 
-    /// A received record is durable. It may belong to an earlier transfer.
-    pub(super) fn record_stored(&mut self, cx: &mut Ctx, id: u64) {
+    /// Takes the work for the replica.
+    pub(super) fn take_jobs(&mut self) -> Vec<(Key, Job)> {
+        self.active.as_mut().map(|transfer| std::mem::take(&mut transfer.jobs)).unwrap_or_default()
+    }
+
+    /// A received record is durable, or was refused.
+    pub(super) fn record_stored(&mut self, cx: &mut Ctx, id: u64, refused: Option<(Key, Bytes)>) {
+        self.job_finished(cx, id, |transfer, cx| {
+            refused.into_iter().for_each(|(key, record)| transfer.refused(cx, key, record));
+        });
+    }
+
+    /// A source's digest was compared with the durable record.
+    pub(super) fn compared(&mut self, cx: &mut Ctx, id: u64, source: NodeId, lacking: Option<Key>) {
+        self.job_finished(cx, id, |transfer, _| lacking.iter().for_each(|key| transfer.lacks(source, key)));
+    }
+
+    /// The job may belong to an earlier transfer.
+    fn job_finished(&mut self, cx: &mut Ctx, id: u64, note_result: impl FnOnce(&mut Transfer, &mut Ctx)) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
+        note_result(transfer, cx);
         transfer.storing = transfer.storing.saturating_sub(1);
-        let is_due = transfer.mode == Mode::Pull && cx.now >= transfer.checkpoint_at;
-        if transfer.storing == 0 && is_due && transfer.doubted.is_empty() {
+        let is_due = transfer.storing == 0 && transfer.mode == Mode::Pull && cx.now >= transfer.checkpoint_at;
+        if is_due
+            && transfer.set_aside.is_empty()
+            && transfer.sources.values().all(|it| it.lacking.is_empty())
+        {
             transfer.checkpoint_at = cx.now + CHECKPOINT_INTERVAL;
             cx.outbox.write_state(STATE_FILLING, &Checkpoint::new(cx, &transfer.sources).encode());
         }
@@ -246,85 +274,6 @@ impl StateTransfer {
         cx.standing = caught_up(cx);
         cx.event(Event::Filled { epoch: cx.standing.filled });
         cx.standing.filled == cx.view.epoch
-    }
-}
-
-impl Transfer {
-    fn unfinished(&self) -> impl Iterator<Item = (&NodeId, &Cursor)> {
-        self.sources.iter().filter(|(_, cursor)| !cursor.is_done)
-    }
-
-    /// Whether it has pulled from all sources that answer, and may do without the others.
-    fn has_enough(&self, cx: &Ctx, peers: &Peers) -> bool {
-        let forsaken = cx.forsaken_for(cx.config.node);
-        // A forsaken source may have sent incomplete records, so it uses up a spare even if it has answered.
-        let is_missing = |(node, cursor): &(&NodeId, &Cursor)| {
-            !cursor.is_done || forsaken.contains(node) || peers.is_forsaken(**node)
-        };
-        let missing = || self.sources.iter().filter(is_missing).filter_map(|(node, _)| cx.view.member(*node));
-        let has_local = |(zone, spare)| missing().filter(|member| member.zone == zone).count() <= spare;
-        let is_accepted = (missing().count() <= self.spare && self.local.is_none_or(has_local))
-            || self.unfinished().all(|(node, _)| forsaken.contains(node));
-        let are_silent = self.unfinished().all(|(_, cursor)| cursor.silences >= SILENCES_MAX);
-        is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || are_silent)
-    }
-
-    /// Pulls from the first unfinished source, or from the one after a silent source.
-    fn pull(&mut self, cx: &mut Ctx, silent: Option<NodeId>) {
-        let next = self.unfinished().find(|(node, _)| Some(**node) > silent);
-        let Some((&node, cursor)) = next.or_else(|| self.unfinished().next()) else { return };
-        if silent.is_some() {
-            register(cx);
-        }
-        if let Some(&keyspace) = cx.config.keyspaces.keys().nth(cursor.keyspace) {
-            let (from, bytes_max) = (cursor.from.clone(), cx.config.fill_bytes_max);
-            cx.send(node, Body::Pull { fill: self.id, keyspace, from, bytes_max }, Urgency::Bulk);
-        }
-        self.pulling = Some(node);
-        self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_TIMEOUT);
-    }
-
-    fn accept_page(&mut self, cx: &mut Ctx, from: NodeId, page: Body) -> Option<Vec<(Bytes, Bytes)>> {
-        let Body::Pulled { fill, keyspace, from: first, mut records, next } = page else { return None };
-        let cursor = self.sources.get_mut(&from).filter(|cursor| fill == self.id && !cursor.is_done)?;
-        let is_expected =
-            cx.config.keyspaces.keys().nth(cursor.keyspace) == Some(&keyspace) && cursor.from == first;
-        if !is_expected || next.as_ref().is_some_and(|next| *next <= first) {
-            return None;
-        }
-        if !records.iter().all(|(key, _)| cx.owns(&Key::new(keyspace, key.clone())).0) {
-            cx.refuse(from, "state transfer is blocked: the sender has a different `Config::strategy`");
-            return None;
-        }
-        self.pulling = None;
-        if self.mode == Mode::Probe {
-            (cursor.is_done, self.pull_at) = (true, cx.now);
-            return None;
-        }
-        let index = cursor.keyspace + usize::from(next.is_none());
-        let is_done = index >= cx.config.keyspaces.len();
-        *cursor = Cursor { keyspace: index, from: next.unwrap_or_default(), silences: 0, is_done };
-        self.pull_at = cx.throttle(records.iter().map(|(key, record)| key.len() + record.len()).sum());
-        cx.counts.transferred += records.len() as u64;
-        cx.pages += 1;
-        records.retain(|(key, record)| {
-            // A timestamp from the far future would hide later writes. It needs a second source.
-            let is_future = Record::stamp(record).is_some_and(|stamp| cx.is_implausible(stamp.hybrid.time()));
-            let is_doubted = is_future
-                && cx.view.replicas > 1
-                && self.doubted.len() < DOUBTED_MAX
-                && *self.doubted.entry(Key::new(keyspace, Bytes::copy_from_slice(key))).or_insert(from)
-                    == from;
-            if is_doubted {
-                cx.refuse(
-                    from,
-                    "state transfer skipped a record from the far future; check the sender's clock",
-                );
-            }
-            !is_doubted
-        });
-        self.storing += records.len();
-        Some(records)
     }
 }
 
@@ -359,10 +308,4 @@ fn caught_up(cx: &Ctx) -> Standing {
     Standing { is_full, is_founding: false, filled: cx.view.epoch - u64::from(lacks_next), ..cx.standing }
 }
 
-/// Beyond this many doubted records, further ones are stored.
-const DOUBTED_MAX: usize = 1 << 16;
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-/// How many resend intervals a pull may take before another source is tried.
-const PULL_TIMEOUT: u32 = 5;
-/// How many consecutive pulls a source must leave unanswered before it may be skipped.
-const SILENCES_MAX: u32 = 3;

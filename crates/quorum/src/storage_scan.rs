@@ -4,20 +4,23 @@
 //! their tombstones may have been purged meanwhile. It also builds the anti-entropy summaries and the tombstone queue.
 
 mod handover;
+mod offers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Time;
+use quorate_core::{NodeId, Time};
 use quorate_storage::internal::keys::after;
-use quorate_storage::{Key, Scanned};
+use quorate_storage::{Key, KeyspaceId, Scanned};
 
 use self::handover::{Handover, is_recent};
+pub(super) use self::offers::Offers;
 use super::anti_entropy::AntiEntropy;
 use super::context::Ctx;
 use super::context::metadata::Leftovers;
 use super::message::Reply;
+use super::peers::Peers;
 use super::record::{Record, Stored, Traits};
 use super::record_repair::RecordRepair;
 use super::replica::Replica;
@@ -68,17 +71,20 @@ enum Erasure {
 
 impl Maintenance {
     pub(super) fn new(cx: &Ctx) -> Self {
-        let (tombstones, repair) = Default::default();
-        Self { anti_entropy: AntiEntropy::new(cx.store), tombstones, repair }
+        Self {
+            anti_entropy: AntiEntropy::new(cx.store),
+            tombstones: TombstonePurge::new(cx),
+            repair: RecordRepair::default(),
+        }
     }
 
     /// `age` is how long a tombstone is known to have existed.
     fn index(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits, age: Duration) {
         self.anti_entropy.changed(cx, key, before.version, after.version);
         if after.tombstone.is_some() {
-            self.tombstones.schedule(cx, key, age);
+            self.tombstones.add(cx, key, age);
         } else if before.tombstone.is_some() {
-            self.tombstones.cancel(key);
+            self.tombstones.schedule.remove(key);
         }
     }
 
@@ -118,7 +124,7 @@ impl StorageScan {
         if self.from.is_none() {
             maintenance.anti_entropy.enable();
         }
-        maintenance.tombstones = TombstonePurge::default();
+        maintenance.tombstones = TombstonePurge::new(cx);
     }
 
     /// Indexes a written record, unless the scan has yet to reach it.
@@ -140,6 +146,7 @@ impl StorageScan {
     pub(super) fn wake(
         &mut self,
         cx: &mut Ctx,
+        peers: &Peers,
         replica: &mut Replica,
         maintenance: &mut Maintenance,
     ) -> Step {
@@ -147,13 +154,12 @@ impl StorageScan {
             return Step::Continue;
         }
         if !self.handover.is_empty() {
-            for key in self.handover.resend(cx) {
+            for key in self.handover.resend(cx, peers) {
                 self.erase(cx, replica, maintenance, key);
             }
             return self.finish_page(cx, maintenance);
         }
-        self.reading =
-            self.from.clone().map(|from| cx.outbox.scan(from, cx.config.fill_bytes_max as usize).0);
+        self.reading = self.from.clone().map(|from| cx.outbox.scan(from, cx.page_bytes()).0);
         Step::Continue
     }
 
@@ -172,12 +178,8 @@ impl StorageScan {
             (self.from, self.erasure) = (Some(from), Erasure::Blocked);
             return Step::Blocked;
         }
-        let mut later = cx.config.keyspaces.keys().filter(|keyspace| **keyspace > from.keyspace);
-        let next = match page.records.last() {
-            Some((last, _)) if !page.ended => Some(Key::new(from.keyspace, after(last))),
-            _ => later.next().map(|keyspace| Key::new(*keyspace, Bytes::new())),
-        };
-        self.resume_at = cx.throttle(page.records.iter().map(|(key, record)| key.len() + record.len()).sum());
+        let (next, resume_at) = next_page(cx, from.keyspace, &page);
+        self.resume_at = resume_at;
         for (key, record) in page.records {
             let key = Key::new(from.keyspace, key);
             let stored = Stored::decode((&key).into(), record);
@@ -215,6 +217,23 @@ impl StorageScan {
         self.finish_page(cx, maintenance)
     }
 
+    /// Handles the answer to an offer of the handover.
+    pub(super) fn offer_answered(
+        &mut self,
+        cx: &mut Ctx,
+        replica: &mut Replica,
+        maintenance: &mut Maintenance,
+        (from, number): (NodeId, u64),
+        lacking: Vec<Key>,
+    ) -> Step {
+        let confirmed = self.handover.offer_answered(cx, from, number, lacking);
+        if confirmed.is_empty() {
+            return Step::Continue;
+        }
+        confirmed.into_iter().for_each(|key| self.erase(cx, replica, maintenance, key));
+        self.finish_page(cx, maintenance)
+    }
+
     fn erase(&mut self, cx: &mut Ctx, replica: &mut Replica, maintenance: &mut Maintenance, key: Key) {
         if cx.manner_of(key.keyspace) == Some(Manner::Causal) && !self.has_erased_dots {
             self.has_erased_dots = true;
@@ -242,6 +261,16 @@ impl StorageScan {
         cx.write_standing();
         Step::Cleaned
     }
+}
+
+/// The first key of the page after this one, and when the rate limit allows reading it.
+pub(super) fn next_page(cx: &Ctx, keyspace: KeyspaceId, page: &Scanned) -> (Option<Key>, Time) {
+    let mut later = cx.config.keyspaces.keys().filter(|other| **other > keyspace);
+    let next = match page.records.last() {
+        Some((last, _)) if !page.ended => Some(Key::new(keyspace, after(last))),
+        _ => later.next().map(|keyspace| Key::new(*keyspace, Bytes::new())),
+    };
+    (next, cx.throttle(page.records.iter().map(|(key, record)| key.len() + record.len()).sum()))
 }
 
 fn is_leftover(cx: &Ctx, key: &Key, stored: &Stored) -> bool {

@@ -5,8 +5,12 @@ mod backup;
 mod commands;
 mod detector;
 mod disk;
+#[cfg(feature = "procedures")]
+mod formation;
 mod handle;
 mod host;
+#[cfg(feature = "procedures")]
+mod joining;
 mod keyspaces;
 mod members;
 #[cfg(feature = "metrics")]
@@ -173,8 +177,8 @@ impl Store {
     /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
     /// which may show that its storage is out of date.
     ///
-    /// There is no timeout: it waits forever if the node is not a member, or if the cluster was not bootstrapped with
-    /// [`Start::Found`](crate::Start::Found).
+    /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the cluster was not
+    /// bootstrapped with a seed or [`Start::Found`](crate::Start::Found).
     ///
     /// # Cancel safety
     ///

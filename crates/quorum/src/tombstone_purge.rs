@@ -7,80 +7,94 @@
 //! A replica also vetoes the purge until it has held the tombstone for half the grace period. Any copy of a storage
 //! that is younger than that therefore holds no value whose tombstone is gone.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::Time;
 use quorate_storage::Key;
 
 use super::context::Ctx;
 use super::coordinator::{Background, Coordinator};
+use super::schedule::Schedule;
 use crate::keyspace::Manner;
 
 /// The tombstones whose first replica is this node.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct TombstonePurge {
-    keys: BTreeMap<Key, Time>,
-    due: BTreeSet<(Time, Key)>,
-    paused_until: Time,
-    /// Some tombstones did not fit, so another storage scan must find them.
-    has_overflowed: bool,
+    pub(super) schedule: Schedule,
+    /// A tombstone of unknown age counts as written at this time.
+    since: Time,
 }
 
 impl TombstonePurge {
-    pub(super) fn deadline(&self) -> Option<Time> {
-        self.due.first().map(|(time, _)| (*time).max(self.paused_until))
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.keys.len()
+    pub(super) fn new(cx: &Ctx) -> Self {
+        Self { schedule: Schedule::default(), since: cx.now }
     }
 
     /// Schedules a purge for when the tombstone has outlived the grace period.
-    pub(super) fn schedule(&mut self, cx: &Ctx, key: &Key, age: Duration) {
-        if cx.owners(key).current.first().is_some_and(|first| first.node == cx.config.node) {
-            let key = Key { keyspace: key.keyspace, bytes: Bytes::copy_from_slice(&key.bytes) };
-            self.insert(key, cx.now + cx.config.tombstones_after.saturating_sub(age));
+    pub(super) fn add(&mut self, cx: &Ctx, key: &Key, age: Duration) {
+        if is_first_replica(cx, key) {
+            self.insert(cx, key, cx.now + cx.config.tombstones_after.saturating_sub(age));
         }
     }
 
-    pub(super) fn cancel(&mut self, key: &Key) {
-        if let Some(time) = self.keys.remove(key) {
-            self.due.remove(&(time, key.clone()));
+    /// Takes a tombstone from the sweep, with the times of its deletion and of its local write.
+    pub(super) fn swept(&mut self, cx: &Ctx, key: &Key, deleted: u32, written: u32) {
+        if self.schedule.contains(key) || !is_first_replica(cx, key) {
+            return;
+        }
+        let held = cx.age(written).map(|age| age.saturating_sub(cx.write_time_step()));
+        let age = cx.age(deleted).max(held).unwrap_or_else(|| cx.now.since(self.since));
+        match cx.config.tombstones_after.saturating_sub(age) {
+            Duration::ZERO => _ = self.schedule.insert(key, OVERDUE, usize::MAX),
+            left => self.leave_to_sweep(cx, cx.now + left),
         }
     }
 
-    /// Starts the purges that are due. Returns whether the storage must be scanned again.
-    pub(super) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) -> bool {
-        while self.deadline().is_some_and(|deadline| deadline <= cx.now) {
-            let Some((_, key)) = self.due.first().cloned() else { break };
+    /// Whether purges from the sweep's last page have yet to start.
+    pub(super) fn is_busy(&self) -> bool {
+        self.schedule.first().is_some_and(|(time, _)| *time == OVERDUE)
+    }
+
+    /// Starts the purges that are due.
+    pub(super) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) {
+        while let Some((time, key)) = self.schedule.next(cx.now) {
             // During a membership change, some replicas are still catching up.
             if cx.view.next.is_none() && cx.standing.is_full {
                 let is_consensus = cx.manner_of(key.keyspace) == Some(Manner::Consensus);
                 let task = if is_consensus { Background::Settle } else { Background::Purge };
                 if !coordinator.run_background(cx, key.clone(), task) {
-                    self.paused_until = cx.now + PAUSE;
-                    return false;
+                    return self.schedule.pause(cx.now);
                 }
             }
-            // A successful purge cancels this retry.
-            self.insert(key, cx.now + cx.config.tombstones_after / 2);
+            let retry = cx.now + cx.config.tombstones_after / 2;
+            if time == OVERDUE {
+                // The key may have changed since its page was read, so nothing would cancel a retry.
+                self.schedule.remove(&key);
+                self.leave_to_sweep(cx, retry);
+            } else {
+                // A successful purge cancels this retry.
+                self.insert(cx, &key, retry);
+            }
         }
-        std::mem::take(&mut self.has_overflowed)
     }
 
-    fn insert(&mut self, key: Key, time: Time) {
-        self.cancel(&key);
-        if self.keys.len() >= TOMBSTONES_MAX {
-            self.has_overflowed = true;
-            return;
+    fn insert(&mut self, cx: &Ctx, key: &Key, time: Time) {
+        if !self.schedule.insert(key, time, cx.cap(TOMBSTONES_MAX)) {
+            self.leave_to_sweep(cx, time);
         }
-        self.keys.insert(key.clone(), time);
-        self.due.insert((time, key));
+    }
+
+    fn leave_to_sweep(&mut self, cx: &Ctx, due: Time) {
+        self.schedule.sweep_by(due.max(cx.now + cx.config.tombstones_after / SWEEPS_MAX));
     }
 }
 
-/// The wait when the coordinator has no room for another background operation.
-const PAUSE: Duration = Duration::from_millis(50);
+fn is_first_replica(cx: &Ctx, key: &Key) -> bool {
+    cx.owners(key).current.first().is_some_and(|first| first.node == cx.config.node)
+}
+
+/// The time of the purges that the sweep has found.
+const OVERDUE: Time = Time::ZERO;
 const TOMBSTONES_MAX: usize = 1 << 20;
+/// The most sweeps that tombstones cause in one grace period.
+const SWEEPS_MAX: u32 = 16;

@@ -19,6 +19,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
 pub use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{NONE, Reader, ReaderExt};
+use quorate_storage::{Key, KeyspaceId};
 
 pub(crate) use self::body::{put_roster, put_view, read_roster, read_view};
 use self::writer::Writer;
@@ -120,6 +121,24 @@ pub(crate) fn put_list<T>(
     let items = items.into_iter();
     out.put_u32_le(items.len() as u32);
     items.for_each(|item| put(item, out));
+}
+
+pub(crate) fn put_bytes(bytes: &Bytes, out: &mut BytesMut) {
+    out.put_u32_le(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+pub(crate) fn read_bytes(reader: &mut Reader) -> Result<Bytes, WireError> {
+    reader.length().and_then(|length| reader.bytes(length))
+}
+
+pub(crate) fn put_key(key: &Key, out: &mut BytesMut) {
+    out.put_u32_le(key.keyspace.get());
+    put_bytes(&key.bytes, out);
+}
+
+pub(crate) fn read_key(reader: &mut Reader) -> Result<Key, WireError> {
+    Ok(Key::new(KeyspaceId::new(reader.u32()?), read_bytes(reader)?))
 }
 
 pub(crate) fn put_nodes(out: &mut BytesMut, nodes: &[NodeId]) {

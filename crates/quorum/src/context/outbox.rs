@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use quorate_core::{BootId, NodeId};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::io::{Urgency, WriteId};
@@ -36,6 +37,15 @@ pub(crate) struct Outbox {
     last_scan: u64,
 }
 
+/// Who has given a digest to compare with this node's record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Asker {
+    /// A state transfer of this node.
+    Transfer { id: u64, source: NodeId },
+    /// A former replica.
+    Peer(NodeId),
+}
+
 /// An action that waits for a durable write.
 #[derive(Clone, Debug)]
 pub(crate) enum Deferred {
@@ -51,8 +61,10 @@ pub(crate) enum Deferred {
     Roster(NodeId),
     /// Send a message, unless the epoch has changed.
     Send { to: NodeId, epoch: Epoch, payload: Box<Payload> },
-    /// Count one record of this state transfer as stored.
-    Transferred { transfer: u64 },
+    /// Count one record of this state transfer as stored, unless the replica has refused it.
+    Transferred { transfer: u64, refused: Option<(Key, Bytes)> },
+    /// Report a comparison, with the key if the record differs.
+    Compared { asker: Asker, lacking: Option<Key> },
     /// Finish the state transfer of this epoch.
     CaughtUp { epoch: Epoch },
 }

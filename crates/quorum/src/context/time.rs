@@ -30,7 +30,7 @@ impl Ctx {
         (now - now % self.write_time_step().as_secs()) as u32
     }
 
-    fn write_time_step(&self) -> Duration {
+    pub(crate) fn write_time_step(&self) -> Duration {
         Duration::from_secs((self.config.tombstones_after.as_secs() / 16).clamp(1, 3600))
     }
 

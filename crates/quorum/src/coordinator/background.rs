@@ -17,7 +17,7 @@ pub(crate) enum Background {
     Purge,
     /// Has all acceptors accept a consensus register's chosen value under a new ballot.
     Settle,
-    /// Fetches a damaged record from the other replicas.
+    /// Fetches a damaged record from the other replicas. For a consensus register, that is phase 1 of Paxos.
     Rebuild,
 }
 
@@ -25,19 +25,20 @@ impl Coordinator {
     /// Starts a background operation. Returns `false` if too many are in flight.
     pub(crate) fn run_background(&mut self, cx: &mut Ctx, key: Key, task: Background) -> bool {
         let Some(manner) = cx.manner_of(key.keyspace) else { return true };
-        if self.background >= IN_FLIGHT_MAX || self.len() >= cx.config.operations_max {
+        if self.background >= cx.cap(IN_FLIGHT_MAX) || self.len() >= cx.config.operations_max {
             return false;
         }
-        let owners = cx.owners(&key);
-        let action = match task {
-            Background::Purge => Action::Read { level: Level::ALL },
-            // Read all others, because a quorum may have been this node and any one of them.
-            Background::Rebuild => {
-                let others = owners.current.len().saturating_sub(1).max(1);
-                Action::Read { level: Level::AtLeast(others as u8) }
-            }
-            Background::Settle => Action::Change(Change::Read),
+        let mut owners = cx.owners(&key);
+        let level = if task == Background::Rebuild {
+            // All other current replicas, because a quorum may have been this node and any one of them.
+            owners.next = None;
+            Level::AtLeast(owners.current.iter().filter(|it| it.node != cx.config.node).count().max(1) as u8)
+        } else {
+            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
+            Level::ALL
         };
+        let is_paxos = manner == Manner::Consensus;
+        let action = if is_paxos { Action::Change(Change::Read) } else { Action::Read { level } };
         let deadline = cx.now + TIMEOUT.min(cx.config.operation_max);
         self.background += 1;
         let mut pending =
@@ -45,13 +46,11 @@ impl Coordinator {
         if task == Background::Purge {
             pending.attempt = CallId::PURGE_ATTEMPT;
         }
-        match task {
-            Background::Purge | Background::Rebuild => self.start_read(cx, pending),
-            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
-            Background::Settle => {
-                pending.level = Level::ALL;
-                self.start_change(cx, pending);
-            }
+        pending.level = level;
+        if is_paxos {
+            self.start_change(cx, pending)
+        } else {
+            self.start_read(cx, pending)
         }
         true
     }

@@ -17,7 +17,7 @@ use quorate_storage::Key;
 use super::background::purge;
 use super::pending::{Origin, Pending, Phase, Proposed};
 use super::promises::{Promised, Promises};
-use super::{Coordinator, First, MALFORMED, UNEXPECTED};
+use super::{Coordinator, Effect, First, MALFORMED, UNEXPECTED};
 use crate::context::Ctx;
 use crate::message::Reply;
 use crate::record::{Acceptor, Proposal, Record, digest, put_proposal};
@@ -118,7 +118,7 @@ impl Coordinator {
         let epoch = cx.epoch;
         let promised = self.paxos.promises.take(&pending.key);
         if let Some(Promised { ballot, value, .. }) = promised.filter(|promised| promised.epoch == epoch) {
-            if pending.proposed.is_none() {
+            if pending.proposed.is_none() && !pending.is_rebuild() {
                 return self.propose_on(cx, pending, ballot, &value);
             }
         }
@@ -165,6 +165,14 @@ impl Coordinator {
         }
         let (ballot, highest) = (*ballot, std::mem::take(highest));
         self.keep_pace(cx, &pending);
+        if pending.is_rebuild() {
+            // Each promise that a proposer can rely on was also made by another acceptor, so this ballot is above it.
+            let is_copy = highest.ballot != Ordinal::ZERO;
+            let record =
+                Record::Consensus(Acceptor { promised: ballot, accepted: *highest, is_copy }).encode();
+            self.effects.push_back(Effect::Rebuild { key: pending.key.clone(), record: Some(record) });
+            return self.finish(cx, pending, Ok(Done::Set));
+        }
         self.propose_on(cx, pending, ballot, &highest);
     }
 
@@ -248,7 +256,7 @@ impl Coordinator {
     /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their proposers
     /// may need the record to learn their outcome.
     fn purge_later(&mut self, cx: &Ctx, pending: &Pending, proposal: &Proposal, promise: Option<Ordinal>) {
-        if self.paxos.purges.len() >= PURGES_MAX {
+        if self.paxos.purges.len() >= cx.cap(PURGES_MAX) {
             return;
         }
         let promised = promise.unwrap_or(proposal.ballot);

@@ -135,6 +135,10 @@ impl Phase {
 }
 
 impl Pending {
+    pub(super) fn is_rebuild(&self) -> bool {
+        self.origin == Origin::Background(Background::Rebuild)
+    }
+
     /// The operation's next deadline.
     pub(super) fn wake(&self) -> Time {
         match self.phase {

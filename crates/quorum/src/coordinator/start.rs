@@ -41,6 +41,9 @@ impl Coordinator {
         if deadline <= cx.now {
             return Err(Error::TooLate);
         }
+        if let Some(peer) = peers.claimant(cx) {
+            return Err(Error::Mismatch { peer, field: "cluster" });
+        }
         let limit = cx.config.operations_max;
         if self.len() >= limit {
             return Err(Error::Overloaded { limit });

@@ -7,7 +7,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, StoreId, Time};
 use quorate_storage::error::WireError;
-use quorate_storage::internal::wire::{Reader, ReaderExt};
+use quorate_storage::internal::wire::Reader;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
@@ -15,7 +15,8 @@ use super::{Envelope, Hello, List, Listed, Payload, Ping, Provenance, Version};
 use crate::layout::Entry;
 use crate::membership::message::Control;
 use crate::peers::{Addresses, Mark, Support};
-use crate::wire::{put_list, put_optional};
+use crate::state_transfer::message::Exchange;
+use crate::wire::{put_bytes, put_key, put_list, put_optional, read_bytes, read_key};
 use crate::{Answer, Ask, Body, CallId, Manner, Message, Refusal};
 
 #[inline]
@@ -60,19 +61,22 @@ fn encode_payload(payload: &Payload) -> Body {
         Payload::List(list) => {
             out.put_u8(LIST);
             out.put_u64_le(list.id);
-            out.put_u32_le(list.from.keyspace.get());
-            put_key(&list.from.bytes, &mut out);
+            put_key(&list.from, &mut out);
             out.put_u32_le(list.limit);
         }
         Payload::Listed(listed) => {
             out.put_u8(LISTED);
             out.put_u64_le(listed.id);
-            put_list(&mut out, &listed.keys, put_key);
-            put_optional(&mut out, listed.next.as_ref(), put_key);
+            put_list(&mut out, &listed.keys, put_bytes);
+            put_optional(&mut out, listed.next.as_ref(), put_bytes);
         }
         Payload::Control(control) => {
             out.put_u8(CONTROL);
             control.encode(&mut out);
+        }
+        Payload::Exchange(exchange) => {
+            out.put_u8(EXCHANGE);
+            exchange.encode(&mut out);
         }
     }
     let key = Key::new(KeyspaceId::new(u32::MAX), Bytes::new());
@@ -80,7 +84,6 @@ fn encode_payload(payload: &Payload) -> Body {
 }
 
 fn read_extension(reader: &mut Reader) -> Result<Payload, WireError> {
-    let key = |reader: &mut Reader| reader.length().and_then(|length| reader.bytes(length));
     Ok(match reader.u8()? {
         HELLO => Payload::Hello(Box::new(read_hello(reader)?)),
         kind @ (PING | PONG) => {
@@ -89,16 +92,14 @@ fn read_extension(reader: &mut Reader) -> Result<Payload, WireError> {
             let ping = Ping { boot, sequence, urgency, mark: reader.optional(Mark::decode)? };
             if kind == PING { Payload::Ping(ping) } else { Payload::Pong(ping) }
         }
-        LIST => {
-            let (id, keyspace) = (reader.u64()?, KeyspaceId::new(reader.u32()?));
-            Payload::List(List { id, from: Key::new(keyspace, key(reader)?), limit: reader.u32()? })
-        }
+        LIST => Payload::List(List { id: reader.u64()?, from: read_key(reader)?, limit: reader.u32()? }),
         LISTED => Payload::Listed(Listed {
             id: reader.u64()?,
-            keys: reader.list(key)?,
-            next: reader.optional(key)?,
+            keys: reader.list(read_bytes)?,
+            next: reader.optional(read_bytes)?,
         }),
         CONTROL => Payload::Control(Box::new(Control::decode(reader)?)),
+        EXCHANGE => Exchange::decode(reader)?.into(),
         _ => return Err(WireError::Field("kind")),
     })
 }
@@ -121,14 +122,17 @@ fn put_hello(hello: &Hello, out: &mut BytesMut) {
     put_list(out, &hello.stores, |store, out| out.put_u64_le(*store));
     put_list(out, &hello.keyspaces, Entry::encode);
     out.put_u8(hello.support as u8);
-    if let Version::V3(provenance) = hello.version {
+    if let Some(provenance) = hello.version.provenance() {
         out.put_slice(&[provenance.has_plan.into(), provenance.is_configured.into()]);
         hello.addresses.encode(out);
+    }
+    if let Version::V4(_) = hello.version {
+        out.put_u8(4);
     }
 }
 
 fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
-    Ok(Hello {
+    let mut hello = Hello {
         asks: reader.flag("question")?,
         boot: BootId::new(reader.u64()?),
         answers: reader.optional(Reader::u64)?.map(BootId::new),
@@ -152,21 +156,21 @@ fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
             }),
         },
         addresses: if reader.is_empty() { Addresses::default() } else { Addresses::decode(reader)? },
-    })
+    };
+    if let Some(provenance) = hello.version.provenance().filter(|_| !reader.is_empty()) {
+        hello.version = Version::V4(provenance);
+    }
+    Ok(hello)
 }
 
-fn put_key(key: &Bytes, out: &mut BytesMut) {
-    out.put_u32_le(key.len() as u32);
-    out.put_slice(key);
-}
-
-const CALL: CallId = CallId { boot: BootId::new(0), operation: 0, attempt: u32::MAX };
+pub(crate) const CALL: CallId = CallId { boot: BootId::new(0), operation: 0, attempt: u32::MAX };
 const HELLO: u8 = 1;
 const PING: u8 = 2;
 const PONG: u8 = 3;
 const LIST: u8 = 4;
 const LISTED: u8 = 5;
 const CONTROL: u8 = 6;
+const EXCHANGE: u8 = 7;
 
 #[cfg(test)]
 mod tests {
@@ -179,7 +183,7 @@ mod tests {
         /// Bytes of 0 and 1 make valid flags and short lists, so that many inputs decode.
         #[test]
         fn decoding_does_not_panic_and_inverts_encoding(
-            kind in 0..8_u8,
+            kind in 0..9_u8,
             bytes in prop::collection::vec(prop_oneof![20 => Just(0), 2 => Just(1), 1 => any::<u8>()], 0..200),
         ) {
             if let Ok(payload) = read_extension(&mut Reader::new([vec![kind], bytes].concat().into())) {

@@ -3,13 +3,14 @@
 
 use bytes::{BufMut, BytesMut};
 use quorate_core::NodeId;
+use quorate_storage::Key;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use crate::context::losses::Losses;
 use crate::peers::Addresses;
 use crate::view::PlannedView;
-use crate::wire::{put_nodes, put_optional, read_nodes};
+use crate::wire::{put_key, put_list, put_nodes, put_optional, read_key, read_nodes};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
@@ -34,8 +35,8 @@ pub(crate) enum Control {
     Report(Report),
     /// Asks a seed for its view, and gives the sender's address. It needs no handshake, because the sender has not started.
     Seek(Addresses),
-    /// The seed's answer.
-    Found(PlannedView, Addresses),
+    /// The seed's answer, and whether it belongs to a new cluster that is still waiting for its initial members.
+    Found(PlannedView, Addresses, bool),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -70,6 +71,15 @@ pub(crate) struct Report {
     pub(crate) transferred: u64,
     /// The sources that its state transfer waits for.
     pub(crate) lacks: Vec<NodeId>,
+    /// Keys that may have lost their latest write in its last state transfer. Release 0.1.2 omits it and the next field.
+    pub(crate) lost: Vec<Key>,
+    /// Keys whose corrupt records the repair could not refetch.
+    pub(crate) unrepairable: Vec<Key>,
+}
+
+impl Report {
+    /// The most keys in each list.
+    pub(crate) const KEYS_MAX: usize = 64;
 }
 
 impl Control {
@@ -109,15 +119,18 @@ impl Control {
                 out.put_u64_le(report.work);
                 out.put_u64_le(report.transferred);
                 put_nodes(out, &report.lacks);
+                put_list(out, &report.lost, put_key);
+                put_list(out, &report.unrepairable, put_key);
             }
             Self::Seek(addresses) => {
                 out.put_u8(SEEK);
                 addresses.encode(out);
             }
-            Self::Found(view, addresses) => {
+            Self::Found(view, addresses, is_forming) => {
                 out.put_u8(FOUND);
                 view.encode(out);
                 addresses.encode(out);
+                out.put_u8((*is_forming).into());
             }
         }
     }
@@ -140,9 +153,15 @@ impl Control {
                 work: reader.u64()?,
                 transferred: reader.u64()?,
                 lacks: read_nodes(reader)?,
+                lost: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
+                unrepairable: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
             }),
             SEEK => Self::Seek(Addresses::decode(reader)?),
-            FOUND => Self::Found(PlannedView::decode(reader)?, Addresses::decode(reader)?),
+            FOUND => Self::Found(
+                PlannedView::decode(reader)?,
+                Addresses::decode(reader)?,
+                !reader.is_empty() && reader.flag("forming")?,
+            ),
             _ => return Err(WireError::Field("kind")),
         })
     }
@@ -210,8 +229,8 @@ mod tests {
                 VIEW => Control::View(value).encode(&mut bytes),
                 PROPOSE => Control::Propose { ballot, value: Some(value) }.encode(&mut bytes),
                 VOTE => Control::Vote { ballot, votes }.encode(&mut bytes),
-                FOUND => Control::Found(value, Addresses([(NodeId::new(1), (7, "a:1".into()))].into())).encode(&mut bytes),
-                _ => bytes.extend([kind].into_iter().chain([0; 40])),
+                FOUND => Control::Found(value, Addresses([(NodeId::new(1), (7, "a:1".into()))].into()), true).encode(&mut bytes),
+                _ => bytes.extend([kind].into_iter().chain([0; 48])),
             }
             for (at, byte) in &edits {
                 *at.get_mut(&mut bytes) = *byte;

@@ -48,7 +48,11 @@ impl Node {
             Control::View(value) => self.view_received(from, value),
             Control::Seek(address) => {
                 peers.addresses.learn(cx, from, &address);
-                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx));
+                // A restored cluster also waits for its members, but an empty one must not pass for complete there.
+                let is_forming = cx.standing.is_founding
+                    && peers.origin == Default::default()
+                    && cx.layout.used().is_empty();
+                let found = Control::Found(cx.planned_view(), peers.addresses.of_view(cx), is_forming);
                 cx.send_now(from, found.into(), Urgency::Normal);
             }
             Control::Found(..) => {}
@@ -83,15 +87,24 @@ impl Node {
         if cx.view.member(to).is_none() && self.peers.addresses.outsiders(cx, to).next().is_some() {
             self.peers.greet(cx, to);
         }
+        let repair = &mut self.maintenance.repair;
+        if repairs && self.transfer.request_repair(token) {
+            repair.verify(cx);
+        }
+        let has_merged = self.transfer.has_repaired(token);
         let is_listed = cx.view.member(cx.config.node).is_some();
         let report = Report {
             token,
             is_caught_up: caught_up(cx) >= cx.view.epoch,
             is_drained: cx.standing.leftovers == Leftovers::Nothing && hints == Some(0),
-            is_repaired: self.transfer.repair(token, repairs),
-            work: cx.pages + hints.filter(|_| !is_listed).unwrap_or(0) as u64,
+            is_repaired: has_merged && repair.is_clean() && !self.sweep.is_active(),
+            work: cx.pages
+                + if repairs { self.sweep.pages } else { 0 }
+                + hints.filter(|_| !is_listed).unwrap_or(0) as u64,
             transferred: cx.counts.transferred,
             lacks,
+            lost: self.transfer.lost.recent(cx),
+            unrepairable: if has_merged { repair.unrepairable() } else { Vec::new() },
         };
         cx.send_when_durable(0, to, Control::Report(report));
     }

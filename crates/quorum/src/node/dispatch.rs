@@ -7,7 +7,7 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, Scanned};
 
 use super::Node;
-use crate::context::{Ctx, Deferred};
+use crate::context::{Asker, Ctx, Deferred};
 use crate::coordinator::{Background, Coordinator, Effect};
 use crate::envelope::{Envelope, Payload};
 use crate::membership::message::Control;
@@ -15,9 +15,10 @@ use crate::membership::roster;
 use crate::message::{Reply, Request};
 use crate::record::{Record, Traits};
 use crate::replica::{Job, Observer, Replica};
+use crate::state_transfer::message::{Exchange, Page, Pull, Scope};
 use crate::state_transfer::takes_incomplete;
 use crate::storage_scan::{Maintenance, StorageScan};
-use crate::{Answer, Ask, Body, Message, Refusal, ScanId};
+use crate::{Answer, Ask, Body, Epoch, Message, Refusal, ScanId};
 
 /// The components that follow what happens to the replica's records.
 pub(super) struct Observers<'a> {
@@ -59,6 +60,10 @@ impl Node {
         replica.submit(cx, &mut observers, key, job);
     }
 
+    pub(super) fn submit_transferred(&mut self) {
+        self.transfer.take_jobs().into_iter().for_each(|(key, job)| self.submit(key, job));
+    }
+
     /// Routes the coordinator's effects and releases the queued messages.
     ///
     /// A release can add a hello or ping that describes the node. To keep those in order, call this before using
@@ -68,6 +73,7 @@ impl Node {
             match effect {
                 Effect::HandOff(write) => self.handoff.track(&self.cx, write),
                 Effect::Rebuild { key, record } => self.submit(key, Job::Rebuild { record }),
+                Effect::RebuildFailed(key) => self.maintenance.repair.failed(key),
             }
         }
         self.peers.flush(&mut self.cx);
@@ -106,7 +112,16 @@ impl Node {
                 cx.send(to, *payload, Urgency::Bulk)
             }
             Deferred::Send { .. } => {}
-            Deferred::Transferred { transfer } => self.transfer.record_stored(cx, transfer),
+            Deferred::Transferred { transfer, refused } => {
+                self.transfer.record_stored(cx, transfer, refused);
+                self.submit_transferred();
+            }
+            Deferred::Compared { asker: Asker::Transfer { id, source }, lacking } => {
+                self.transfer.compared(cx, id, source, lacking)
+            }
+            Deferred::Compared { asker: Asker::Peer(peer), lacking } => {
+                self.offers.compared(cx, peer, lacking)
+            }
             Deferred::CaughtUp { epoch } => {
                 if !self.transfer.finish(cx, epoch) {
                     self.restart_transfer();
@@ -134,6 +149,7 @@ impl Node {
                 }
                 true
             }
+            Payload::Exchange(_) if is_verified && !roster::recognise(cx, from, store, None) => return,
             _ if is_verified => true,
             Payload::Control(control) => match **control {
                 Control::Seek(_) => true,
@@ -143,7 +159,7 @@ impl Node {
                 _ => control.is_voting() && peers.is_rival(cx, from),
             },
             Payload::Base(Body::Roster(_)) => peers.is_rival(cx, from),
-            Payload::Base(_) | Payload::List(_) | Payload::Listed(_) => false,
+            Payload::Base(_) | Payload::List(_) | Payload::Listed(_) | Payload::Exchange(_) => false,
         };
         if is_accepted { self.deliver(from, envelope) } else { peers.hold(cx, from, envelope) }
     }
@@ -169,6 +185,7 @@ impl Node {
             #[cfg(not(feature = "scan"))]
             Payload::Listed(_) => {}
             Payload::Control(control) => self.control_received(from, store, epoch, *control),
+            Payload::Exchange(exchange) => self.exchange(from, epoch, *exchange),
         }
     }
 
@@ -206,18 +223,41 @@ impl Node {
                 self.membership.standing_received(cx, from, epoch, filled, asks);
                 self.complete_views();
             }
-            Body::Pull { .. } => {
+            Body::Pull { fill, keyspace, from: first, bytes_max } => {
+                let pull = Pull { fill, from: Key::new(keyspace, first), bytes_max, scope: Scope::Legacy };
+                self.exchange(from, epoch, Exchange::Pull(pull));
+            }
+            Body::Pulled { fill, keyspace, from: first, records, next } => {
+                let (digests, damaged) = (Vec::new(), Vec::new());
+                let page = Page { fill, from: Key::new(keyspace, first), records, digests, damaged, next };
+                self.exchange(from, epoch, Exchange::Page(page));
+            }
+            Body::Compare { .. } => self.maintenance.anti_entropy.receive(cx, from, message),
+        }
+    }
+
+    fn exchange(&mut self, from: NodeId, epoch: Epoch, exchange: Exchange) {
+        let Self { cx, replica, maintenance, .. } = self;
+        match exchange {
+            Exchange::Pull(pull) => {
                 if epoch == cx.epoch && takes_incomplete(cx, &self.peers, from) {
                     self.keep_records();
                 }
-                self.transfer_source.requested(&mut self.cx, &mut self.peers, from, message);
+                self.transfer_source.requested(&mut self.cx, &mut self.peers, from, epoch, pull);
             }
-            Body::Pulled { fill, keyspace, .. } => {
-                for (key, record) in self.transfer.page_received(cx, from, message) {
-                    self.submit(Key::new(keyspace, key), Job::Transferred { transfer: fill, record });
-                }
+            Exchange::Page(page) => {
+                self.transfer.page_received(cx, from, epoch, page);
+                self.submit_transferred();
             }
-            Body::Compare { .. } => self.maintenance.anti_entropy.receive(cx, from, message),
+            Exchange::Offer { .. } if !cx.accepts_epoch(from, epoch) => {}
+            Exchange::Offer { number, digests } => {
+                let jobs = self.offers.received(cx, from, number, digests);
+                jobs.into_iter().for_each(|(key, job)| self.submit(key, job));
+            }
+            Exchange::Lacks { number, keys } => {
+                let step = self.storage_scan.offer_answered(cx, replica, maintenance, (from, number), keys);
+                self.after_scan(step);
+            }
         }
     }
 
@@ -251,6 +291,8 @@ impl Node {
         if self.storage_scan.is_reading(id) {
             let step = self.storage_scan.scanned(cx, replica, maintenance, page);
             self.after_scan(step);
+        } else if self.sweep.is_reading(id) {
+            self.sweep.scanned(cx, &mut maintenance.tombstones, &mut maintenance.repair, page);
         } else if self.scans.is_serving(id) {
             self.scans.scanned(cx, id, page);
         } else {

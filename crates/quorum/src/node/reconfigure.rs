@@ -55,6 +55,7 @@ impl Node {
 
     pub(super) fn adopt(&mut self, value: PlannedView, origin: Origin) {
         self.flush();
+        let epoch = self.cx.epoch;
         let was_serving = self.cx.standing.is_full || self.cx.view.epoch == 0;
         let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
         if keys_moved {
@@ -74,8 +75,15 @@ impl Node {
             cx.event(Event::Filling { epoch: cx.view.epoch });
         }
         self.restart_transfer();
+        self.restart_operations(self.cx.epoch != epoch);
+    }
+
+    fn restart_operations(&mut self, is_new_epoch: bool) {
         self.coordinator.restart_all(&mut self.cx);
         self.flush();
+        if is_new_epoch {
+            self.maintenance.repair.epoch_changed(&self.cx);
+        }
     }
 
     pub(super) fn registered(&mut self, from: NodeId, epoch: Epoch, generation: u32, store: StoreId) {
@@ -124,8 +132,7 @@ impl Node {
     fn roster_changed(&mut self) {
         self.cx.update_loss();
         if self.membership.roster_changed(&mut self.cx) {
-            self.coordinator.restart_all(&mut self.cx);
-            self.flush();
+            self.restart_operations(true);
         }
     }
 
@@ -215,6 +222,7 @@ impl Node {
 
     pub(super) fn wake_transfer(&mut self) {
         let has_probed = self.may_pull() && self.transfer.wake(&mut self.cx, &mut self.peers);
+        self.submit_transferred();
         if has_probed && StateTransfer::can_restore(&self.cx) {
             self.storage_scan.unblock();
             self.restart_transfer();

@@ -100,6 +100,7 @@ impl Node {
             outbox: Outbox::new(boot),
             counts: Default::default(),
             pages: 0,
+            cap_max: usize::MAX,
             config,
         };
         let marks = states.marks.unwrap_or_default().start(boot, states.counters.batches(), has_run_before);
@@ -148,7 +149,9 @@ impl Node {
             transfer: StateTransfer::new(&cx, checkpoint),
             transfer_source: Default::default(),
             storage_scan: Default::default(),
+            offers: Default::default(),
             maintenance: Maintenance::new(&cx),
+            sweep: Default::default(),
             scans: Default::default(),
             #[cfg(feature = "procedures")]
             procedures: Default::default(),

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_core::{Fingerprint, Time};
 use quorate_storage::io::Urgency;
 
+use crate::envelope::compat::CALL;
 use crate::{Answer, Ask, Body};
 
 /// Identifies a large message and its repeats.
@@ -32,6 +33,10 @@ impl Transfer {
         let large = |bytes: &Bytes| bytes.len() >= LARGE_BYTES;
         let mut hasher = Fingerprint::default();
         match body {
+            // The later payloads share one call ID, and begin with the fields that identify them.
+            Body::Request { call: CALL, ask: Ask::Write { record }, .. } if large(record) => {
+                record[..HEAD_BYTES].hash(&mut hasher);
+            }
             Body::Request {
                 call,
                 ask:
@@ -90,6 +95,8 @@ impl Flight {
 }
 
 const LARGE_BYTES: usize = 16 << 10;
+/// Enough for a page's transfer ID and first key.
+const HEAD_BYTES: usize = quorate_storage::Key::BYTES_MAX + 32;
 /// Messages beyond these limits are no longer tracked, and may be repeated.
 const TRANSFERS_MAX: usize = 256;
 const AGE_MAX: Duration = Duration::from_secs(60);

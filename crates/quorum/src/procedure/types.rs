@@ -1,6 +1,7 @@
 //! What a procedure is asked to do, how far it is, and how it ended.
 
 use quorate_core::{NodeId, Outcome};
+use quorate_storage::Key;
 
 use crate::{Member, View, Zone};
 
@@ -11,7 +12,7 @@ use crate::{Member, View, Zone};
 pub enum Procedure {
     /// Changes the members or the replication factor.
     Change(MemberChange),
-    /// Has each member merge the records of all other replicas.
+    /// Has each member merge the records of all other replicas, and refetch its corrupt ones.
     Repair,
 }
 
@@ -145,6 +146,9 @@ pub struct Completed {
     /// The removed nodes that did not answer. Such a node may hold the only copy of a sloppy or `ONE` write, which it
     /// hands over if it returns within half of [`tombstones_after`](crate::Config::tombstones_after).
     pub unreachable: Vec<NodeId>,
+    /// Keys that may have lost their latest write, because a whole quorum of their replicas was corrupt or unreachable.
+    /// Check them, and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::Event::Lost) names all.
+    pub lost_keys: Vec<Key>,
 }
 
 /// How far a running procedure is.
@@ -216,6 +220,17 @@ pub enum ProcedureError {
         /// Whether it may still take effect.
         outcome: Outcome,
     },
+    /// A repair has brought all other keys up to date, but found corrupt records that it could not refetch.
+    #[error(
+        "the repair has left {} or more keys corrupt, whose records the other replicas could not provide; repeat the call, \
+         and if that fails too, overwrite a last-writer-wins key or replace the storage that logs the corruption",
+        keys.len()
+    )]
+    #[non_exhaustive]
+    Damaged {
+        /// Their keys, up to 64 from each node.
+        keys: Vec<Key>,
+    },
     /// Too many procedures are running on this node.
     #[error("procedure not started: too many are running on this node; retry later")]
     Overloaded,
@@ -232,7 +247,7 @@ impl ProcedureError {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Stalled { outcome, .. } => *outcome,
-            Self::Superseded | Self::Stopped => Outcome::Unknown,
+            Self::Superseded | Self::Damaged { .. } | Self::Stopped => Outcome::Unknown,
             _ => Outcome::NotDone,
         }
     }

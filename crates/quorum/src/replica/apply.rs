@@ -43,6 +43,14 @@ impl Replica {
         match job {
             Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
             Job::Rebuild { record } => return self.rebuild(cx, held, manner, record.as_ref()),
+            Job::Transferred { record, replaces: true, .. } if held.is_damaged => {
+                return self.rebuild(cx, held, manner, Some(record));
+            }
+            Job::Request { ask: Ask::Write { record }, .. }
+                if held.is_damaged && self.is_later_than_stored(cx, key, record) =>
+            {
+                return self.merge(cx, key, None, record, Source::Coordinator);
+            }
             _ if held.is_damaged => return Err(Refusal::Damaged),
             _ => {}
         }
@@ -70,7 +78,9 @@ impl Replica {
             Job::Transferred { record: pulled, .. } => {
                 return self.merge(cx, key, record, pulled, Source::Replica);
             }
-            Job::Rebuild { .. } | Job::Remove | Job::Push { .. } => return Ok((Answer::Done, None)),
+            Job::Rebuild { .. } | Job::Remove | Job::Push { .. } | Job::Compare { .. } => {
+                return Ok((Answer::Done, None));
+            }
         };
         if from != cx.config.node && matches!(ask, Ask::Prepare { .. } | Ask::Accept { .. }) {
             observer.contended(key);
@@ -105,6 +115,13 @@ impl Replica {
                 Ok((Answer::Done, Some(Change::removed())))
             }
         }
+    }
+
+    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key.
+    fn is_later_than_stored(&self, cx: &Ctx, key: &Key, record: &[u8]) -> bool {
+        let held = self.arrivals.held(key, cx.now);
+        let times = Record::stamp(record).zip(cx.clock.time(cx.now));
+        times.is_some_and(|(stamp, wall)| stamp.hybrid.time() + held > wall + cx.config.drift_max)
     }
 
     /// Replaces a damaged record with that of the other replicas.

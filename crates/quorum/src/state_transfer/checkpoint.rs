@@ -44,7 +44,7 @@ impl Checkpoint {
         for (node, source) in &self.sources {
             out.put_u64_le(node.get());
             out.put_u32_le(source.keyspace as u32);
-            out.put_u8(u8::from(source.is_done));
+            out.put_u8(u8::from(source.is_at_end));
             out.put_u32_le(source.from.len() as u32);
             out.put_slice(&source.from);
         }
@@ -56,8 +56,11 @@ impl Checkpoint {
         let (keyspaces, mut sources) = (reader.u64()?, BTreeMap::new());
         while !reader.is_empty() {
             let (node, keyspace) = (NodeId::new(reader.u64()?), reader.u32()? as usize);
-            let (is_done, length) = (reader.flag("source")?, reader.length()?);
-            sources.insert(node, Cursor { keyspace, from: reader.bytes(length)?, silences: 0, is_done });
+            let (is_at_end, length) = (reader.flag("source")?, reader.length()?);
+            sources.insert(
+                node,
+                Cursor { keyspace, from: reader.bytes(length)?, is_at_end, ..Cursor::default() },
+            );
         }
         Ok(Self { epoch, keyspaces, sources })
     }

@@ -8,7 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use quorate_core::{NodeId, Time};
 
-use super::{Cursor, Mode, StateTransfer};
+use super::receiver::SILENCES_OF_DEAD;
+use super::{Cursor, Mode, StateTransfer, Transfer};
 use crate::context::Ctx;
 use crate::membership::caught_up;
 use crate::peers::Peers;
@@ -26,15 +27,17 @@ pub(super) struct Merges {
 }
 
 impl StateTransfer {
-    /// Whether a merge from all members has finished that began after the first request with this token.
-    pub(crate) fn repair(&mut self, token: u64, requests: bool) -> bool {
+    /// Asks for a merge from all members. Returns whether that is new for this token.
+    pub(crate) fn request_repair(&mut self, token: u64) -> bool {
         let is_merging = self.active.as_ref().is_some_and(|transfer| transfer.mode == Mode::Merge);
         let Merges { wanted, running, done, .. } = &mut self.merges;
-        let is_done = done.contains(&token);
-        if requests && !(is_done || (is_merging && running.contains(&token))) && wanted.len() < REPAIRS_MAX {
-            wanted.insert(token);
-        }
-        is_done
+        let is_known = done.contains(&token) || (is_merging && running.contains(&token));
+        !is_known && wanted.len() < REPAIRS_MAX && wanted.insert(token)
+    }
+
+    /// Whether a merge from all members has finished that began after the first request with this token.
+    pub(crate) fn has_repaired(&self, token: u64) -> bool {
+        self.merges.done.contains(&token)
     }
 
     /// Asks for a merge from a forsaken member.
@@ -59,17 +62,23 @@ impl StateTransfer {
         let is_source =
             |node: &NodeId| *node != cx.config.node && (returned.is_empty() || returned.contains(node));
         let sources = cx.view.members.iter().map(|member| member.node).filter(is_source);
-        self.active =
-            Some(self.new_transfer(cx, Mode::Merge, sources.map(|node| (node, Cursor::default())).collect()));
+        let is_change = returned.is_empty() && running.is_empty();
+        let sources = sources.map(|node| (node, Cursor::default())).collect();
+        self.active = Some(Transfer { is_change, ..self.new_transfer(cx, Mode::Merge, sources) });
     }
 
     /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked for again.
     pub(super) fn continue_merge(&mut self, cx: &mut Ctx, peers: &mut Peers, silent: Option<NodeId>) {
         let Some(transfer) = &mut self.active else { return };
-        if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_MAX) {
-            return transfer.pull(cx, silent);
+        if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_OF_DEAD) {
+            return transfer.pull(cx, peers, silent);
         }
-        peers.forget_forsaken(cx, |_, node| transfer.sources.get(&node).is_some_and(|cursor| cursor.is_done));
+        // A merge that is dropped decides nothing.
+        if transfer.unfinished().next().is_none() && !transfer.conclude(cx, peers) {
+            return;
+        }
+        self.lost.keep(cx, &transfer.lost);
+        peers.forget_forsaken(cx, |_, node| transfer.sources.get(&node).is_some_and(Cursor::is_done));
         let Merges { running, done, .. } = &mut self.merges;
         if transfer.unfinished().next().is_none() {
             done.extend(running.iter());
@@ -85,4 +94,3 @@ pub(super) fn refresh_time(cx: &Ctx) -> Option<Time> {
 }
 
 const REPAIRS_MAX: usize = 256;
-const SILENCES_MAX: u32 = 10;

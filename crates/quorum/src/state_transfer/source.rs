@@ -12,26 +12,26 @@ use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId, Scanned};
 
-use crate::context::Ctx;
+use super::message::{Exchange, Page, Pull, Scope};
+use crate::context::{Ctx, PAGE_BYTES_MAX};
 use crate::message::Reply;
 use crate::peers::Peers;
-use crate::record::{Record, Stored};
+use crate::record::{Record, Stored, copy_digest};
 use crate::record_repair::RecordRepair;
-use crate::{Answer, Ask, Body, Epoch, Message, Refusal, ScanId};
+use crate::{Answer, Ask, Body, Epoch, Member, Owners, Refusal, ScanId};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TransferSource {
-    reading: BTreeMap<ScanId, Page>,
+    reading: BTreeMap<ScanId, Reading>,
     checks: BTreeMap<NodeId, KeyspaceCheck>,
 }
 
 /// A requested page that is being read.
 #[derive(Clone, Debug)]
-struct Page {
+struct Reading {
     to: NodeId,
     epoch: Epoch,
-    fill: u64,
-    from: Key,
+    pull: Pull,
     /// The last batch that the scan sees.
     sequence: u64,
 }
@@ -43,59 +43,88 @@ struct KeyspaceCheck {
     operation: u64,
     unconfirmed: BTreeSet<KeyspaceId>,
     /// The pull to serve when the check passes.
-    pull: Option<Message>,
+    pull: Option<(Epoch, Pull)>,
 }
 
 impl TransferSource {
-    /// Handles a [`Body::Pull`].
-    pub(crate) fn requested(&mut self, cx: &mut Ctx, peers: &mut Peers, to: NodeId, pull: Message) {
-        let Body::Pull { fill, keyspace, from, bytes_max } = pull.body.clone() else { return };
-        if !cx.accepts_epoch(to, pull.epoch) {
+    pub(crate) fn requested(
+        &mut self,
+        cx: &mut Ctx,
+        peers: &mut Peers,
+        to: NodeId,
+        epoch: Epoch,
+        pull: Pull,
+    ) {
+        if !cx.accepts_epoch(to, epoch) {
             return;
         }
         if cx.view.member(to).and(cx.roster.known(to)).is_none() {
             return cx.refuse(to, "state transfer to a non-member; add nodes with a joint view");
         }
-        if !cx.config.keyspaces.contains_key(&keyspace) {
+        if !cx.config.keyspaces.contains_key(&pull.from.keyspace) {
             return cx.refuse(to, MISMATCH);
         }
         // The receiver would take an incomplete copy for a complete one, unless it has accepted that loss.
         let is_usable = cx.standing.is_full || takes_incomplete(cx, peers, to);
         let may_serve = is_usable && cx.is_member() && !peers.must_keep(cx, to);
-        if may_serve && self.check_keyspaces(cx, to, fill, pull) && self.reading.len() < PAGES_MAX {
-            let from = Key::new(keyspace, from);
-            let (id, sequence) = cx.outbox.scan(from.clone(), (bytes_max as usize).clamp(1, PAGE_BYTES_MAX));
-            self.reading.insert(id, Page { to, epoch: cx.epoch, fill, from, sequence });
+        if may_serve && self.check_keyspaces(cx, to, &pull) && self.reading.len() < PAGES_MAX {
+            let (id, sequence) =
+                cx.outbox.scan(pull.from.clone(), (pull.bytes_max as usize).clamp(1, PAGE_BYTES_MAX));
+            self.reading.insert(id, Reading { to, epoch, pull, sequence });
         }
     }
 
     pub(crate) fn scanned(&mut self, cx: &mut Ctx, repair: &mut RecordRepair, id: ScanId, scanned: Scanned) {
-        let page = self.reading.remove(&id).filter(|page| page.epoch == cx.epoch);
-        let Some(Page { to, fill, from: Key { keyspace, bytes: from }, sequence, .. }) = page else { return };
+        let reading = self.reading.remove(&id).filter(|reading| reading.epoch == cx.epoch);
+        let Some(Reading { to, pull: Pull { fill, from, scope, .. }, sequence, .. }) = reading else {
+            return;
+        };
         let next = scanned.records.last().filter(|_| !scanned.ended).map(|(last, _)| after(last));
-        let mut records = Vec::new();
+        let (mut records, mut digests, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
         for (key, bytes) in scanned.records {
-            let key = Key::new(keyspace, key);
+            let key = Key::new(from.keyspace, key);
             let owners = cx.owners(&key);
-            let record = owners.has(to).then(|| Stored::decode((&key).into(), bytes).record);
-            let Some(record) = record.filter(|record| !cx.is_void(record)) else { continue };
-            if Record::check(&record).is_ok() {
-                records.push((key.bytes, record));
+            let (is_wanted, holders) = match &scope {
+                Scope::Legacy => (true, &[][..]),
+                Scope::Range { is_change, holders } => (!is_change || gains(&owners, to), &holders[..]),
+                Scope::Keys(keys) => (keys.binary_search(&key.bytes).is_ok(), &[][..]),
+            };
+            let record = (is_wanted && owners.has(to)).then(|| Stored::decode((&key).into(), bytes).record);
+            // The other replicas have refused a record with a void timestamp, or they send it. A sole replica must.
+            let Some(record) = record.filter(|record| !cx.is_void(record) || owners.current.len() == 1)
+            else {
                 continue;
-            }
-            repair.report(cx, &key);
-            // A joining node may skip the other copy's holder, so it waits for the repair. A wiped node cannot wait,
-            // because the repair needs its answer; it skips no holder.
-            if !owners.has_current(to) {
-                return;
+            };
+            match Record::check(&record) {
+                Ok(manner) if owners.current.iter().any(|owner| holders.contains(&owner.node)) => {
+                    digests.push((key.bytes, copy_digest(&record, manner)));
+                }
+                Ok(_) => records.push((key.bytes, record)),
+                Err(_) => {
+                    repair.report(cx, &key);
+                    // An older joining node cannot be told, and may skip the other copy's holder. It waits for the repair.
+                    if scope == Scope::Legacy && !owners.has_current(to) {
+                        return;
+                    }
+                    damaged.push(key.bytes);
+                }
             }
         }
         // The scan sees writes that are not durable yet. After a crash, this node would reuse their dots.
-        cx.send_when_durable(sequence, to, Body::Pulled { fill, keyspace, from, records, next });
+        if scope == Scope::Legacy {
+            let page = Body::Pulled { fill, keyspace: from.keyspace, from: from.bytes, records, next };
+            return cx.send_when_durable(sequence, to, page);
+        }
+        cx.send_when_durable(
+            sequence,
+            to,
+            Exchange::Page(Page { fill, from, records, digests, damaged, next }),
+        );
     }
 
     /// Whether the check has passed. If not, it continues, and `pull` is handled again afterwards.
-    fn check_keyspaces(&mut self, cx: &mut Ctx, peer: NodeId, fill: u64, pull: Message) -> bool {
+    fn check_keyspaces(&mut self, cx: &mut Ctx, peer: NodeId, pull: &Pull) -> bool {
+        let fill = pull.fill;
         let known = self.checks.remove(&peer).filter(|check| check.fill == fill);
         let mut check = known.unwrap_or_else(|| KeyspaceCheck {
             fill,
@@ -107,7 +136,7 @@ impl TransferSource {
             ask_for_keyspace(cx, peer, check.operation, *keyspace);
         }
         let has_passed = check.unconfirmed.is_empty();
-        check.pull = (!has_passed).then_some(pull);
+        check.pull = (!has_passed).then(|| (cx.epoch, pull.clone()));
         self.checks.retain(|node, _| cx.view.member(*node).is_some());
         self.checks.insert(peer, check);
         has_passed
@@ -130,10 +159,22 @@ impl TransferSource {
         }
         if let Some(next) = check.unconfirmed.iter().nth(WINDOW - 1).copied() {
             ask_for_keyspace(cx, peer, call.operation, next);
-        } else if let Some(pull) = check.pull.take_if(|_| check.unconfirmed.is_empty()) {
-            self.requested(cx, peers, peer, pull);
+        } else if let Some((epoch, pull)) = check.pull.take_if(|_| check.unconfirmed.is_empty()) {
+            self.requested(cx, peers, peer, epoch, pull);
         }
     }
+}
+
+/// Whether a change needs a node to fetch a key. A replica that stays need not: the new ones get all writes, so no more
+/// replicas lack a write than before. That is enough for the same quorums, unless they get smaller, also in its zone.
+fn gains(owners: &Owners, node: NodeId) -> bool {
+    let Some(next) = &owners.next else { return false };
+    next.iter().find(|member| member.node == node).is_some_and(|member| {
+        let in_zone = |set: &[Member]| set.iter().filter(|other| other.zone == member.zone).count();
+        !owners.current.contains(member)
+            || next.len() < owners.current.len()
+            || in_zone(next) < in_zone(&owners.current)
+    })
 }
 
 /// Whether a peer takes this node's records although it has not caught up.
@@ -152,4 +193,3 @@ const MISMATCH: &str = "state transfer is blocked: the sender has different `Con
 const WINDOW: usize = 64;
 /// The maximum number of pages being read. Further pulls are dropped, and their senders repeat them.
 const PAGES_MAX: usize = 16;
-const PAGE_BYTES_MAX: usize = 512 << 10;

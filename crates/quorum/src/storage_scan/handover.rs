@@ -1,29 +1,34 @@
 //! Sends a former replica's recent records to the current replicas before it deletes them.
 //!
 //! A write at a weak level may be on this node alone. An old record is not sent, because its key may have been deleted
-//! and the tombstone purged.
+//! and the tombstone purged. Most records have reached the replicas long ago, so their digests are offered first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
+use quorate_storage::io::Urgency;
 
 use crate::context::Ctx;
 use crate::message::Reply;
-use crate::record::{Record, Stored};
+use crate::peers::Peers;
+use crate::record::{Record, Stored, digest};
+use crate::state_transfer::message::Exchange;
 use crate::{Answer, Ask, Manner};
 
 /// The records of the last scanned page that a quorum has not confirmed, by request number.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Handover {
-    records: BTreeMap<u64, Offer>,
+    records: BTreeMap<u64, Leftover>,
+    /// The number of this page's offers.
+    number: u64,
     resend_at: Time,
     resends: u32,
 }
 
 #[derive(Clone, Debug)]
-struct Offer {
+struct Leftover {
     key: Key,
     stored: Stored,
     confirmed: Vec<NodeId>,
@@ -39,12 +44,15 @@ impl Handover {
     }
 
     pub(super) fn add(&mut self, cx: &mut Ctx, key: Key, stored: Stored) {
-        self.records.insert(cx.outbox.next_number(), Offer { key, stored, confirmed: Vec::new() });
+        // The boot ID keeps an answer to an earlier process incarnation from matching.
+        let number = cx.outbox.next_number();
+        self.number = number ^ cx.boot.get();
+        self.records.insert(number, Leftover { key, stored, confirmed: Vec::new() });
         (self.resend_at, self.resends) = (cx.now, 0);
     }
 
-    /// Sends the records that are still recent. Drops the others and returns their keys.
-    pub(super) fn resend(&mut self, cx: &mut Ctx) -> Vec<Key> {
+    /// Offers or sends the records that are still recent. Drops the others and returns their keys.
+    pub(super) fn resend(&mut self, cx: &mut Ctx, peers: &Peers) -> Vec<Key> {
         // A change that removes dead replicas waits for this scan. The records stay for the scan at the end of the change.
         let joins = cx.view.next.iter().flatten().any(|member| member.node == cx.config.node);
         if joins && self.resends >= RESENDS_IN_CHANGE {
@@ -52,38 +60,71 @@ impl Handover {
         }
         let pause = cx.config.resend_after.saturating_mul(2 << self.resends.min(DOUBLINGS_MAX));
         (self.resend_at, self.resends) = (cx.now + pause.min(PAUSE_MAX), self.resends + 1);
-        let mut expired = Vec::new();
-        self.records.retain(|number, Offer { key, stored, confirmed }| {
+        let (mut expired, mut offers) = (Vec::new(), BTreeMap::<NodeId, Vec<_>>::new());
+        self.records.retain(|number, Leftover { key, stored, confirmed }| {
             let Some(manner) = cx.manner_of(key.keyspace).filter(|_| is_recent(cx, key, stored)) else {
                 expired.push(key.clone());
                 return false;
             };
             // Joining replicas may have finished their state transfer. They need not confirm, because they may be down.
-            for owner in cx.owners(key).all().iter().filter(|owner| !confirmed.contains(&owner.node)) {
-                let ask = Ask::Write { record: stored.record.clone() };
-                cx.send_bulk_request(owner.node, cx.call(*number, 0), key, manner, ask);
+            let owners = cx.owners(key);
+            for node in owners.all().iter().map(|owner| owner.node).filter(|node| !confirmed.contains(node)) {
+                if owners.has_current(node) && peers.exchanges_digests(node) {
+                    offers.entry(node).or_default().push((key.clone(), digest(Some(&stored.record))));
+                } else {
+                    let ask = Ask::Write { record: stored.record.clone() };
+                    cx.send_bulk_request(node, cx.call(*number, 0), key, manner, ask);
+                }
             }
             true
         });
+        for (node, digests) in offers {
+            cx.send(node, Exchange::Offer { number: self.number, digests }, Urgency::Bulk);
+        }
         expired
+    }
+
+    /// Sends a replica the offered records that it lacks. Returns the keys that a majority of their replicas now has.
+    pub(super) fn offer_answered(
+        &mut self,
+        cx: &mut Ctx,
+        from: NodeId,
+        number: u64,
+        lacking: Vec<Key>,
+    ) -> Vec<Key> {
+        let (lacking, mut held) = (BTreeSet::from_iter(lacking), Vec::new());
+        for (request, Leftover { key, stored, .. }) in self.records.iter().filter(|_| number == self.number) {
+            match cx.manner_of(key.keyspace).filter(|_| lacking.contains(key)) {
+                Some(manner) => {
+                    let ask = Ask::Write { record: stored.record.clone() };
+                    cx.send_bulk_request(from, cx.call(*request, 0), key, manner, ask);
+                }
+                None => held.extend(cx.owners(key).has_current(from).then_some(*request)),
+            }
+        }
+        held.into_iter().filter_map(|request| self.confirm(cx, from, request)).collect()
     }
 
     /// Returns the key once a majority of its replicas has the record.
     pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Key> {
-        let (from, number) = (reply.from, reply.call.operation);
-        let offer = self.records.get_mut(&number)?;
-        if let Answer::Refused(refusal) = answer {
-            cx.update_replica(from, *refusal);
-        } else if *answer == Answer::Done && !offer.confirmed.contains(&from) {
-            offer.confirmed.push(from);
-            let current = cx.owners(&offer.key).current;
-            if current.iter().filter(|owner| offer.confirmed.contains(&owner.node)).count()
-                > current.len() / 2
-            {
-                return self.records.remove(&number).map(|offer| offer.key);
+        match answer {
+            Answer::Done => return self.confirm(cx, reply.from, reply.call.operation),
+            Answer::Refused(refusal) if self.records.contains_key(&reply.call.operation) => {
+                cx.update_replica(reply.from, *refusal);
             }
+            _ => {}
         }
         None
+    }
+
+    fn confirm(&mut self, cx: &Ctx, from: NodeId, request: u64) -> Option<Key> {
+        let Leftover { key, confirmed, .. } = self.records.get_mut(&request)?;
+        if !confirmed.contains(&from) {
+            confirmed.push(from);
+        }
+        let current = cx.owners(key).current;
+        let holders = current.iter().filter(|owner| confirmed.contains(&owner.node)).count();
+        (holders > current.len() / 2).then(|| self.records.remove(&request))?.map(|leftover| leftover.key)
     }
 }
 

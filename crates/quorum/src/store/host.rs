@@ -58,6 +58,8 @@ pub(crate) struct StoreHost {
     waiting: NumberMap<OperationId, Reply>,
     operations: u64,
     commands: Commands,
+    #[cfg(feature = "procedures")]
+    pub(super) joining: Option<super::joining::Joining>,
     health: HealthChecks,
     outage: Outage,
     hints: SharedHintCounts,
@@ -107,6 +109,8 @@ impl StoreHost {
             waiting: NumberMap::default(),
             operations: 0,
             commands: Commands::default(),
+            #[cfg(feature = "procedures")]
+            joining: None,
             health: HealthChecks::default(),
             outage: Outage::default(),
             hints_timed: None,
@@ -157,6 +161,15 @@ impl StoreHost {
                 "state transfer is waiting for nodes that are down or also catching up; start them, or see \
                  `Store::forsake`; a new or restored cluster needs `Start::Found` on its first start"
             );
+        }
+    }
+
+    #[cfg(feature = "procedures")]
+    fn join(&mut self, cx: &mut Context<'_, Self>) {
+        let now = cx.now();
+        self.joining.take_if(|joining| cx.core().view().member(joining.member.node).is_some());
+        if let Some(command) = self.joining.as_mut().and_then(|joining| joining.tick(now)) {
+            self.commands.start(cx.core_mut(), now, command);
         }
     }
 
@@ -251,6 +264,8 @@ impl Host for StoreHost {
             cx.submit(Job::Check(check));
         }
         self.poll_liveness(cx);
+        #[cfg(feature = "procedures")]
+        self.join(cx);
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
@@ -267,7 +282,14 @@ impl Host for StoreHost {
             self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.hints) });
         }
         if awaited.0.view != self.published.0.view {
-            self.view.send_replace(cx.core().view().clone());
+            let old = self.view.send_replace(cx.core().view().clone());
+            if old.is_member(status.node) && cx.core().view().member(status.node).is_none() {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    node = %status.node,
+                    "this node was removed from its cluster; shut it down when the removal returns, or call `add_node` for it"
+                );
+            }
         }
         let self_describing = cx.core().writes_self_describing();
         if *self.self_describing.borrow() != self_describing {
@@ -319,6 +341,11 @@ fn alarm(event: &Event) -> Option<Alarm> {
     Some(match event {
         Event::Damaged { key } => Alarm::Error(format!(
             "a record in {} is corrupt or has a wrong timestamp; check the disk and the clock",
+            key.keyspace
+        )),
+        Event::Lost { key } => Alarm::Error(format!(
+            "a key in {} may have lost its latest write, because a quorum of its replicas is corrupt or unreachable; \
+             `Event::Lost` and `Completed::lost_keys` name it",
             key.keyspace
         )),
         Event::Unmerged { key } => Alarm::Error(format!("the merge function of {} panicked", key.keyspace)),

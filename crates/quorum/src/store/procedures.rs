@@ -99,7 +99,10 @@ impl Store {
 
     /// Returns when each write that was on a replica at the call is on all its replicas. All members must be up.
     ///
-    /// Anti-entropy does the same in the background, and sends far less: here each member reads all records of its
+    /// It also checks each stored record, and refetches the corrupt ones. That waits a little longer than
+    /// [`Config::operation_max`](crate::Config::operation_max).
+    ///
+    /// Anti-entropy does the rest in the background, and sends less: here each member gets a digest of each record of its
     /// fellow replicas, at [`Config::fill_bytes_per_second`](crate::Config::fill_bytes_per_second).
     ///
     /// # Cancel safety
@@ -108,7 +111,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// A [`ProcedureError`], such as `Stalled` after a minute without progress.
+    /// A [`ProcedureError`], such as `Stalled` after a minute without progress, or `Damaged` if a record stays corrupt.
     #[doc(alias = "full repair")]
     pub async fn repair(&self) -> Result<Completed, ProcedureError> {
         self.run(Procedure::Repair).await

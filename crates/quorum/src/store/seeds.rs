@@ -16,14 +16,21 @@ use tokio::time::{sleep, timeout};
 use crate::envelope::{Envelope, Payload, compat};
 use crate::membership::message::Control;
 use crate::peers::Addresses;
-use crate::{Epoch, View, wire};
+use crate::{Epoch, Start, View, wire};
+
+/// The cluster with which new storage starts.
+pub(super) struct Found {
+    pub(super) view: View,
+    pub(super) addresses: Addresses,
+    pub(super) start: Start,
+}
 
 /// Asks all seeds for their view and addresses, until one answers.
 pub(super) async fn discover(
     transport: &Arc<dyn Transport>,
     protocol: ProtocolId,
     seeds: &[String],
-) -> Result<(View, Addresses), StartError> {
+) -> Result<Found, StartError> {
     let (found, mut answers) = mpsc::channel(1);
     let registered = Network::receive(Arc::clone(transport), protocol, move |_, message| {
         decode_found(message.body).map(|answer| _ = answer.map(|answer| found.try_send(answer)))
@@ -70,12 +77,16 @@ async fn ask(
 async fn seek(transport: &dyn Transport, protocol: ProtocolId, seed: &str) -> Result<(), AddressError> {
     let node = transport.dial(seed).await?;
     if node != transport.local().node {
-        let payload = Control::Seek(own_address(transport)).into();
-        let envelope = Envelope { store: StoreId::new(0), epoch: Epoch::default(), payload };
-        let request = wire::encode_whole(&compat::encode(envelope));
-        let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
+        ask_for_view(transport, protocol, node);
     }
     Ok(())
+}
+
+pub(super) fn ask_for_view(transport: &dyn Transport, protocol: ProtocolId, node: NodeId) {
+    let payload = Control::Seek(own_address(transport)).into();
+    let envelope = Envelope { store: StoreId::new(0), epoch: Epoch::default(), payload };
+    let request = wire::encode_whole(&compat::encode(envelope));
+    let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
 }
 
 pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
@@ -83,10 +94,10 @@ pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
     Addresses(address.map(|address| (transport.local().node, (0, address))).into_iter().collect())
 }
 
-fn decode_found(body: Bytes) -> Result<Option<(View, Addresses)>, WireError> {
+fn decode_found(body: Bytes) -> Result<Option<Found>, WireError> {
     if let Payload::Control(control) = compat::decode(wire::decode(body)?)?.payload {
-        if let Control::Found(found, addresses) = *control {
-            return Ok(Some((found.view, addresses)));
+        if let Control::Found(found, addresses, _) = *control {
+            return Ok(Some(Found { view: found.view, addresses, start: Start::Join }));
         }
     }
     Ok(None)
@@ -99,7 +110,8 @@ pub(super) struct AddressBook {
     known: BTreeMap<NodeId, (String, bool)>,
     /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that follows the
     /// answer shows if the seed is of another cluster.
-    _dialling: JoinSet<()>,
+    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "it owns the tasks"))]
+    dialling: JoinSet<()>,
 }
 
 impl AddressBook {
@@ -115,7 +127,12 @@ impl AddressBook {
                 }
             });
         }
-        Self { transport, known: BTreeMap::new(), _dialling: dialling }
+        Self { transport, known: BTreeMap::new(), dialling }
+    }
+
+    #[cfg(feature = "procedures")]
+    pub(super) fn follow(&mut self, protocol: ProtocolId, seed: crate::Seed) {
+        self.dialling.spawn(super::formation::keep_in_touch(Arc::clone(&self.transport), protocol, seed));
     }
 
     /// Makes the next update set an address again, which another protocol has removed from the transport.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use quorate_causality::{TimeSource, WallSource};
 use quorate_core::{BootId, ClusterId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
+#[cfg(feature = "procedures")]
+use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::driver::alarms::Events;
 use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::shared::SharedStorage;
@@ -13,7 +15,7 @@ use quorate_transport::{ProtocolId, Transport};
 
 use super::disk::Disk;
 use super::host::StoreHost;
-use super::seeds::{AddressBook, discover, own_address};
+use super::seeds::{AddressBook, Found, discover, own_address};
 use super::{Detector, Shared, Store};
 use crate::hints::stored::HINTS;
 use crate::hints::{self, HintLog, Shelf};
@@ -36,6 +38,8 @@ pub struct Builder {
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
     seeds: Vec<String>,
+    #[cfg(feature = "procedures")]
+    seed: Option<crate::Seed>,
     self_describing: bool,
     #[cfg(feature = "typed")]
     self_describing_merges: Vec<KeyspaceId>,
@@ -72,6 +76,8 @@ impl Store {
             hints: None,
             retired: Vec::new(),
             seeds: Vec::new(),
+            #[cfg(feature = "procedures")]
+            seed: None,
             self_describing: true,
             #[cfg(feature = "typed")]
             self_describing_merges: Vec::new(),
@@ -81,10 +87,40 @@ impl Store {
 }
 
 impl Builder {
+    /// Finds the node's cluster behind a name, or forms one. All nodes get the same seed, on every start.
+    ///
+    /// With empty storage, [`start`](Self::start) waits until a member answers or enough empty processes have met, so
+    /// start those at the same time. A node that the cluster lacks then adds itself; wait with [`Store::filled`]. One that
+    /// was removed does not. A restart needs no other process to be up.
+    ///
+    /// It replaces [`seeds`](Self::seeds) and [`Config::start`]. [`Config::view`] gives only this node's host and zone,
+    /// and the replication factor of a new cluster.
+    ///
+    /// ```
+    /// # use quorate_quorum::*;
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let network = quorate_transport::MemoryNetwork::new(ClusterId::new(1));
+    /// # let (transport, storage) = (std::sync::Arc::new(network.join(NodeId::new(1))), MemoryStorage::drawn()?);
+    /// let config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::LAST_WRITER);
+    /// let store = Store::builder(transport, storage, config).seed(Seed::new("memory:1", 1)).start().await?;
+    /// store.filled().await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "procedures")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "procedures")))]
+    #[must_use]
+    pub fn seed(mut self, seed: crate::Seed) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
     /// Sets the addresses of running nodes, from which new storage learns the view and the members' addresses.
     ///
     /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
     /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
+    ///
+    /// The first node of a cluster can have none, so it needs a configuration of its own. [`seed`](Self::seed) avoids that.
     #[doc(alias = "join")]
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
@@ -200,9 +236,20 @@ impl Builder {
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, new storage hears from no seed within 30 s, or the system's random number generator fails. Nothing is
+    /// is in use, new storage finds no cluster through its seeds in time, or the system's random number generator fails. Nothing is
     /// left running.
     pub async fn start(self) -> Result<Store, StartError> {
+        #[cfg(feature = "procedures")]
+        if let Some(seed) = &self.seed {
+            seed.validate().and_then(|()| self.config.validate()).map_err(Broken::logged)?;
+            // This matters only for a restored backup.
+            let start = if seed.may_bootstrap { Start::Found } else { Start::Join };
+            return Self { config: Config { start, ..self.config }, seeds: Vec::new(), ..self }.run().await;
+        }
+        self.run().await
+    }
+
+    async fn run(self) -> Result<Store, StartError> {
         let Self {
             transport,
             storage,
@@ -255,14 +302,28 @@ impl Builder {
         restored::start_in(&mut recovered.states, local.cluster);
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
         let mut addresses = Addresses::default();
+        let stored = recovery::stored_view(&recovered);
+        let mut found = None;
         if !self.seeds.is_empty() {
-            match recovery::stored_view(&recovered) {
+            match stored.clone() {
                 Some(view) => config.view = view,
-                None => {
-                    (config.view, addresses) = discover(&transport, protocol, &self.seeds).await?;
-                    config.start = Start::Join;
-                }
+                None => found = Some(discover(&transport, protocol, &self.seeds).await?),
             }
+        }
+        #[cfg(feature = "procedures")]
+        let member = config.view.member(config.node).copied().unwrap_or(crate::Member::new(config.node));
+        #[cfg(feature = "procedures")]
+        match (&self.seed, stored) {
+            (None, _) => {}
+            (Some(_), Some(view)) => config.view = view,
+            (Some(seed), None) => {
+                let replicas = config.view.replicas;
+                found =
+                    Some(super::formation::find_cluster(&transport, protocol, seed, member, replicas).await?);
+            }
+        }
+        if let Some(found) = found {
+            Found { view: config.view, addresses, start: config.start } = found;
         }
         if config.message_bytes_max(config.view.replicas) > transport.body_max() {
             let reason =
@@ -293,8 +354,17 @@ impl Builder {
         let mut addresses = AddressBook::new(transport, protocol, self.seeds);
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
-        let host =
+        #[cfg(feature = "procedures")]
+        let joining = self.seed.and_then(|seed| {
+            addresses.follow(protocol, seed);
+            // A node that has caught up before was removed on purpose.
+            (core.status().filled == 0).then(|| super::joining::Joining::new(member))
+        });
+        #[cfg_attr(not(feature = "procedures"), expect(unused_mut, reason = "only a seed adds the node"))]
+        let mut host =
             StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.hints.clone());
+        #[cfg(feature = "procedures")]
+        (host.joining = joining);
         Ok(Store(Arc::new(Shared {
             node: config.node,
             observer: host.publisher.observer(),

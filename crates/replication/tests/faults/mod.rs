@@ -5,6 +5,7 @@ mod changes;
 mod cluster_names;
 mod configuration;
 mod damage;
+mod formation;
 mod hints;
 mod identity;
 mod losses;
@@ -15,6 +16,7 @@ mod restores;
 mod scans;
 mod sessions;
 mod stops;
+mod transfers;
 #[cfg(feature = "typed")]
 mod typed;
 

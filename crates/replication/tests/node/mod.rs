@@ -1,5 +1,6 @@
 //! Sans-IO nodes on a small network: each consistency mode, membership changes and failures.
 
+mod caps;
 mod clocks;
 mod damaged;
 mod hints;

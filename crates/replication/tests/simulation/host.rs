@@ -15,13 +15,14 @@ use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock}
 
 use super::disk::Disk;
 use super::operator::{Board, Mounted};
-use super::options::Options;
+use super::options::{CLOCK_OFFSETS, Options};
 
 /// The result of an operation.
 pub(crate) type Outcome = Result<Success, Error>;
 
 #[derive(Debug)]
 pub(crate) struct Host {
+    node: NodeId,
     core: Replica,
     disk: Disk,
     shelf: Shelf,
@@ -95,8 +96,9 @@ impl Host {
         let recovered = disk.recovered();
         let broken = |error: String| Violation::new("a node starts", error);
         let limits = config.hints;
-        let core = Replica::new(config, recovered, BootId::new(rng.next_u64()), rng.next_u64(), now)
+        let mut core = Replica::new(config, recovered, BootId::new(rng.next_u64()), rng.next_u64(), now)
             .map_err(|error| broken(error.to_string()))?;
+        core.lower_caps(options.cap_max);
         let shelf =
             Shelf::new(Box::new(disk.hints.clone()), limits).map_err(|error| broken(error.to_string()))?;
         let mut actions = VecDeque::new();
@@ -105,6 +107,7 @@ impl Host {
         }
         let (board, options, busy) = (board.clone(), Rc::clone(options), BTreeMap::new());
         let mut host = Self {
+            node,
             core,
             disk,
             shelf,
@@ -146,12 +149,16 @@ impl Host {
         self.disk.copy()
     }
 
+    fn wall(&self) -> Time {
+        self.wall.now() + *self.board.notes().clock_offsets.get(&self.node).unwrap_or(&CLOCK_OFFSETS[1])
+    }
+
     fn look_around(&mut self) {
         if self.now < self.look {
             return;
         }
         self.look = self.now + Duration::from_millis(100);
-        let wall = self.wall.now();
+        let wall = self.wall();
         self.input(Input::Wall(wall));
         if self.options.losses > 0 && !self.is_stranger && self.rng.chance(30_000) {
             self.board.notes().back_up(self.core.status().node, &self.disk);
@@ -201,13 +208,16 @@ impl Host {
                 self.read(Input::Scanned { id, scanned });
             }
             Output::KeepHint { id, owner, key, record } => {
-                let kept = self.shelf.keep(self.wall.now(), owner, &key, &record).unwrap_or(false);
+                let kept = self.shelf.keep(self.wall(), owner, &key, &record).unwrap_or(false);
                 self.input(Input::HintKept { id, kept });
             }
             Output::Replayed { id, delivered } => self.shelf.replayed(self.now, id, delivered),
             Output::Reply { .. } if self.is_stranger => {}
             Output::Reply { id, result } => {
                 self.board.notes().answers.push((id, result.map_err(|failure| failure.error)));
+            }
+            Output::Event(quorate_replication::Event::Lost { .. }) => {
+                self.board.notes().has_named_loss = true
             }
             Output::Event(_) => {}
         }

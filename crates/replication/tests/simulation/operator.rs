@@ -3,6 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_replication::quorum::procedure::{Completed, Procedure, ProcedureError};
@@ -43,7 +44,7 @@ pub(crate) const MISTAKES: [Mistake; 7] = {
 pub(crate) enum Mounted {
     Own,
     Foreign,
-    /// An empty disk in place of a missing volume, or a disk with a corrupt consensus record.
+    /// An empty disk in place of a missing volume.
     Temporary,
 }
 
@@ -63,6 +64,10 @@ pub(crate) struct Notes {
     /// How many mistakes may yet be made.
     pub(crate) losses: u32,
     pub(crate) made: Vec<Mistake>,
+    /// The wall clocks that may be wrong.
+    pub(crate) clock_offsets: BTreeMap<NodeId, Duration>,
+    /// Whether a node has reported that a key may have lost its latest write.
+    pub(crate) has_named_loss: bool,
     /// Each node's durable metadata.
     pub(crate) metadata: BTreeMap<NodeId, Recovered>,
     full: BTreeMap<NodeId, bool>,
@@ -84,6 +89,8 @@ impl Board {
             answers: Vec::new(),
             losses,
             made: Vec::new(),
+            clock_offsets: BTreeMap::new(),
+            has_named_loss: false,
             metadata: BTreeMap::new(),
             full: BTreeMap::new(),
             backups: BTreeMap::new(),
@@ -238,10 +245,6 @@ impl Notes {
                 disk.seen = disk.durable.clone();
                 // Its repair needs all other replicas.
                 self.losses = 0;
-                if options.keyspace == CONSENSUS {
-                    self.correction = Some((node, Disk::new(rng)));
-                    return Ok(Some(Mounted::Temporary));
-                }
             }
             Mistake::FlipMetadata => {
                 let mut recovered = disk.recovered();
@@ -309,7 +312,7 @@ fn has_seen_later(peer: (Config, Recovered), copy: (Config, Recovered)) -> bool 
     false
 }
 
-fn flip(bytes: &mut Bytes, rng: &mut Rng) {
+pub(crate) fn flip(bytes: &mut Bytes, rng: &mut Rng) {
     let (mut flipped, bit) = (bytes.to_vec(), rng.index(bytes.len() * 8));
     flipped[bit / 8] ^= 1 << (bit % 8);
     *bytes = flipped.into();

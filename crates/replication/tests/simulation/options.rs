@@ -72,6 +72,13 @@ pub(crate) struct Options {
     pub(crate) long_change: bool,
     pub(crate) old_volumes: bool,
     pub(crate) restores: bool,
+    /// Whether they first change the members while the clocks are days apart, or beside a corrupt record.
+    pub(crate) wrong_clocks: bool,
+    pub(crate) damage: bool,
+    /// Whether the clocks are days apart from the start. Last-writer-wins writes and sessions rule that out.
+    pub(crate) offset_clocks: bool,
+    /// The limit on each of a node's internal caps.
+    pub(crate) cap_max: usize,
     /// Whether the operator cancels some changes.
     pub(crate) aborts: bool,
     /// The speed of each link; zero for no limit.
@@ -150,6 +157,10 @@ impl Options {
             long_change: procedures && swarm.chance("long_change", 200_000),
             old_volumes: procedures && swarm.chance("old_volumes", 500_000),
             restores: procedures && swarm.chance("restores", 500_000),
+            wrong_clocks: procedures && swarm.chance("wrong_clocks", 300_000),
+            damage: procedures && swarm.chance("damage", 500_000),
+            offset_clocks: keyspace != LATEST && !sessions && swarm.chance("offset_clocks", 250_000),
+            cap_max: swarm.pick("cap_max", &[1, 2, usize::MAX, usize::MAX]),
             aborts: changes && swarm.chance("aborts", 300_000),
             weak_writes: (evicts || swarm.chance("weak_writes", 500_000)) && !sessions,
             bytes_per_second,
@@ -237,6 +248,10 @@ impl Options {
         config
     }
 }
+
+/// How far a wall clock is ahead of the simulator's: two days slow, right, and two days fast.
+pub(crate) const CLOCK_OFFSETS: [Duration; 3] =
+    [Duration::ZERO, Duration::from_secs(2 * 86_400), Duration::from_secs(4 * 86_400)];
 
 /// A tombstone grace period that is shorter than a run.
 const HORIZON_SHORT: Duration = Duration::from_millis(3_500);

@@ -1,6 +1,7 @@
 //! A run: clients and membership changes under faults, then a quiet phase in which the cluster must converge.
 
 mod epilogue;
+mod mishaps;
 mod procedures;
 
 use std::collections::BTreeSet;
@@ -17,7 +18,7 @@ use quorate_sim::{Partition, PartitionKind, Run, Violation, World};
 use super::clients::{Clients, Mood};
 use super::host::{Host, Task};
 use super::operator::{Board, Mistake};
-use super::options::{CARTS, LATEST, Options};
+use super::options::{CARTS, CLOCK_OFFSETS, LATEST, Options};
 
 struct Cluster {
     world: World<Host>,
@@ -66,13 +67,30 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     cluster.board.notes().losses = 0;
     cluster.world.heal()?;
     cluster.rest()?;
+    // A corrupt record and a long partition together can cost a write. Later, the replicas have converged first.
+    let has_named_loss = cluster.board.notes().has_named_loss;
+    if has_named_loss && !cluster.board.notes().made.contains(&Mistake::FlipRecord) {
+        return Err(Violation::new("only corruption names a key as lost", "no record was corrupt"));
+    }
+    if cluster.options.damage {
+        cluster.change_beside_damage()?;
+    }
+    if cluster.options.wrong_clocks {
+        cluster.move_under_wrong_clocks()?;
+    }
     cluster.epilogue()?;
-    cluster.judge(run)?;
+    if !has_named_loss {
+        cluster.judge(run)?;
+    }
     Ok(cluster.board.notes().made.clone())
 }
 
 impl Cluster {
     fn found(&mut self) -> Result<(), Violation> {
+        for node in (1..=self.options.nodes).filter(|_| self.options.offset_clocks) {
+            let offset = CLOCK_OFFSETS[self.rng.index(CLOCK_OFFSETS.len())];
+            self.board.notes().clock_offsets.insert(NodeId::new(node), offset);
+        }
         (1..=self.options.nodes).try_for_each(|node| self.world.add(node))?;
         let members = self.options.first.members.len();
         self.world.demand("the founders confirm each other", Duration::from_secs(5), |world| {

@@ -36,11 +36,11 @@ impl Cluster {
         self.switch_off_clean_nodes()
     }
 
-    fn any_node(&mut self) -> NodeId {
+    pub(super) fn any_node(&mut self) -> NodeId {
         NodeId::new(self.rng.range(1..self.options.nodes + 1))
     }
 
-    fn some_nodes(&mut self) -> BTreeSet<NodeId> {
+    pub(super) fn some_nodes(&mut self) -> BTreeSet<NodeId> {
         (0..self.rng.range(1..self.options.nodes + 2)).map(|_| self.any_node()).collect()
     }
 

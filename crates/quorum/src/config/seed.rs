@@ -1,0 +1,95 @@
+use std::time::Duration;
+
+#[cfg(feature = "serde")]
+use quorate_core::config::duration;
+use quorate_core::{Checkable, InvalidConfig};
+use quorate_storage::internal::config::{Broken, first_broken};
+
+/// How identical processes find each other and form one cluster, for [`Builder::seed`](crate::Builder::seed).
+///
+/// The settings and the rules are those of `quorate-raft`'s seed. [Operations](crate::manual::operations#start-a-cluster)
+/// has a whole program.
+///
+/// ```
+/// use quorate_quorum::{Checkable, Seed};
+///
+/// let mut seed = Seed::new("users.example.org:7000", 3);
+/// seed.may_bootstrap = false; // The cluster exists.
+/// seed.check()?;
+/// # Ok::<(), quorate_quorum::error::InvalidConfig>(())
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Deserialize, serde::Serialize),
+    serde(default, deny_unknown_fields)
+)]
+#[doc(alias("bootstrap_expect", "retry_join", "DNS", "discovery"))]
+#[non_exhaustive]
+pub struct Seed {
+    /// One to 32 names or addresses that together list **all** processes, including this one and those that are down.
+    pub addresses: Vec<String>,
+    /// How many processes a new cluster needs: 1 to 31. All that are listed become members. Default 3.
+    pub size: usize,
+    /// Whether this node may take part in forming a new cluster, or a restored one. Turn it off once the cluster exists,
+    /// and no mistake in DNS can form another. On by default.
+    pub may_bootstrap: bool,
+    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long before it
+    /// believes that an address is gone. At most a day. Default 30 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub stale_max: Duration,
+    /// The time between the searches of an empty node: 1 ms to an hour. Those of a running node slow down to 30 times this.
+    /// Default 1 s.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub interval: Duration,
+    /// How long the start of an empty node waits to find or form a cluster: five intervals to a day. Default 10 minutes.
+    #[cfg_attr(feature = "serde", serde(with = "duration"))]
+    pub timeout: Duration,
+}
+
+impl Seed {
+    /// Uses a name that resolves to all processes, such as `users.example.org:7000`, or several names or addresses that are
+    /// separated by commas or white space. A new cluster waits for `size` processes.
+    pub fn new(seed: impl AsRef<str>, size: usize) -> Self {
+        let parts = seed.as_ref().split(|letter: char| letter == ',' || letter.is_whitespace());
+        let addresses =
+            parts.map(|part| part.trim_matches(['"', '\'', '\u{feff}'])).filter(|part| !part.is_empty());
+        Self { addresses: addresses.map(str::to_owned).collect(), size, ..Self::default() }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Broken> {
+        let Self { addresses, size, stale_max, interval, timeout, .. } = self;
+        let (hour, day) = (Duration::from_secs(3600), Duration::from_secs(24 * 3600));
+        let are_names =
+            (1..=32).contains(&addresses.len()) && addresses.iter().all(|it| (1..=255).contains(&it.len()));
+        let is_paced = (Duration::from_millis(1)..=hour).contains(interval);
+        let is_patient = (interval.saturating_mul(5)..=day).contains(timeout);
+        first_broken(&[
+            ("seed.addresses", addresses, are_names, "must be 1 to 32 names or addresses of up to 255 bytes"),
+            ("seed.size", size, (1..=quorate_driver::seed::ADDRESSES_MAX).contains(size), "must be 1 to 31"),
+            ("seed.stale_max", stale_max, *stale_max <= day, "must be at most a day"),
+            ("seed.interval", interval, is_paced, "must be 1 ms to an hour"),
+            ("seed.timeout", timeout, is_patient, "must be five times `seed.interval` to a day"),
+        ])
+    }
+}
+
+/// It has no addresses, so it fails the check until they are set.
+impl Default for Seed {
+    fn default() -> Self {
+        Self {
+            addresses: Vec::new(),
+            size: 3,
+            may_bootstrap: true,
+            stale_max: Duration::from_secs(30),
+            interval: Duration::from_secs(1),
+            timeout: Duration::from_secs(600),
+        }
+    }
+}
+
+impl Checkable for Seed {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        Ok(self.validate()?)
+    }
+}

@@ -1,0 +1,253 @@
+//! Finds the cluster behind a [`Seed`] for a node with empty storage, or forms one.
+//!
+//! A process forms a cluster once all others show the view that it has shown since before it asked. It shows no other
+//! afterwards, so two processes that list each other cannot form different views.
+
+mod introduction;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::future::ready;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::BytesMut;
+use futures_util::future::{Either, select};
+use quorate_core::NodeId;
+use quorate_driver::network::Network;
+use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet};
+use quorate_storage::error::{StartError, WireError};
+use quorate_storage::internal::LOG_TARGET;
+use quorate_transport::{Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::introduction::{Introduction, QUESTION};
+use super::seeds::{Found, ask_for_view, own_address};
+use crate::envelope::{Payload, compat};
+use crate::membership::message::Control;
+use crate::peers::Addresses;
+use crate::{Member, Seed, Start, View, wire};
+
+/// What the search shares with the transport's callbacks.
+#[derive(Clone, Default)]
+struct Board(Arc<Mutex<Notes>>);
+
+#[derive(Default)]
+struct Notes {
+    own: Introduction,
+    /// Nodes with a running store that have contacted this one. The seed may not list them.
+    running: BTreeSet<NodeId>,
+    /// The addresses that senders have given for themselves, for a transport that cannot answer without one.
+    addresses: BTreeMap<NodeId, String>,
+    obstacle: Option<Obstacle>,
+}
+
+struct Search<'a> {
+    transport: &'a dyn Transport,
+    protocol: ProtocolId,
+    seed: &'a Seed,
+    replicas: u8,
+    board: Board,
+}
+
+/// Returns the view with which the node starts, and whether it is among those that bootstrap it.
+pub(super) async fn find_cluster(
+    transport: &Arc<dyn Transport>,
+    protocol: ProtocolId,
+    seed: &Seed,
+    Member { node, host, zone }: Member,
+    replicas: u8,
+) -> Result<Found, StartError> {
+    let (board, (found, mut answers)) = (Board::default(), mpsc::channel(1));
+    let address = own_address(&**transport).0.remove(&node).unwrap_or_default().1;
+    board.lock().own = Introduction { size: seed.size as u8, host, zone, address, ..Introduction::default() };
+    let (listening, answering) = (board.clone(), board.clone());
+    let on_message = move |from: NodeIdentity, message: Incoming| {
+        match compat::decode(wire::decode(message.body)?)?.payload {
+            Payload::Control(control) => match *control {
+                Control::Seek(addresses) => listening.note_address(from.node, addresses),
+                // A node that is no member may be all that is left of its cluster.
+                Control::Found(planned, addresses, is_forming) if planned.view.is_member(from.node) => {
+                    let start =
+                        if is_forming && planned.view.is_member(node) { Start::Found } else { Start::Join };
+                    let _ = found.try_send(Found { view: planned.view, addresses, start });
+                }
+                _ => listening.saw_store(from.node),
+            },
+            Payload::Hello(hello) => {
+                listening.note_address(from.node, hello.addresses);
+                listening.saw_store(from.node);
+            }
+            _ => listening.saw_store(from.node),
+        }
+        Ok::<_, WireError>(())
+    };
+    let on_call = move |from: NodeIdentity, call: Incoming| {
+        Ok::<_, WireError>(ready(if call.body.starts_with(QUESTION) {
+            Ok(answering.lock().own.encode().into())
+        } else {
+            answering.saw_store(from.node);
+            Err(Status::new(StatusCode::Unsupported, "the store has not started"))
+        }))
+    };
+    let registered = Network::serve(Arc::clone(transport), protocol, on_message, on_call);
+    let _network = registered.map_err(|error| StartError::Transport(error.to_string()))?;
+    let search = Search { transport: &**transport, protocol, seed, replicas, board };
+    match timeout(seed.timeout, select(pin!(answers.recv()), pin!(search.form(node)))).await {
+        Ok(Either::Left((Some(found), _)) | Either::Right((found, _))) => Ok(found),
+        Ok(Either::Left((None, _))) => Err(StartError::Transport("the transport has shut down".to_owned())),
+        Err(_) => Err(StartError::Formation(match search.board.lock().obstacle.take() {
+            Some(obstacle) => describe(obstacle, seed),
+            None => "no search has ended; check the name and the addresses".to_owned(),
+        })),
+    }
+}
+
+/// Contacts all listed processes, ever more rarely, so that members find each other after their addresses have changed.
+pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: ProtocolId, seed: Seed) {
+    let (transport, mut listed, mut pause) = (&*transport, Listed::default(), seed.interval);
+    let contact = |node| {
+        ask_for_view(transport, protocol, node);
+        ready(Ok::<_, Infallible>(()))
+    };
+    loop {
+        let meet = |address: String| async move { meet(transport, &address, contact).await };
+        listed.search(transport, &seed.addresses, seed.stale_max, meet).await;
+        sleep(pause).await;
+        pause = (pause * 2).min(seed.interval * SLOWDOWN_MAX);
+    }
+}
+
+impl Search<'_> {
+    async fn form(&self, node: NodeId) -> Found {
+        // The members of an existing cluster get the time to contact this node, even if the seed lacks them.
+        let (mut listed, listens_until) = (Listed::default(), Instant::now() + self.seed.interval * 5 / 2);
+        loop {
+            self.ask_running_stores();
+            let meet = |address: String| async move {
+                meet(self.transport, &address, |peer| self.introduce(peer)).await
+            };
+            let findings =
+                listed.search(self.transport, &self.seed.addresses, self.seed.stale_max, meet).await;
+            let is_listening = Instant::now() < listens_until;
+            match self.conclude(node, &findings) {
+                _ if is_listening => {}
+                Ok(found) => return found,
+                Err(obstacle)
+                    if self.board.lock().obstacle.replace(obstacle.clone()).as_ref() == Some(&obstacle) => {}
+                Err(obstacle) => {
+                    let reason = describe(obstacle, self.seed);
+                    tracing::warn!(target: LOG_TARGET, %node, "waiting to join or form a cluster: {reason}");
+                }
+            }
+            sleep(self.seed.interval / 2).await;
+        }
+    }
+
+    fn ask_running_stores(&self) {
+        let running = std::mem::take(&mut self.board.lock().running);
+        for peer in running {
+            let address = self.board.lock().addresses.remove(&peer);
+            if let Some(address) = address.filter(|_| !self.transport.has_peer_address(peer)) {
+                let _ = self.transport.set_peer_address(peer, &address);
+            }
+            ask_for_view(self.transport, self.protocol, peer);
+        }
+    }
+
+    /// A running store answers the first question, which ends the search before it would have to reject the second.
+    async fn introduce(&self, peer: NodeId) -> Result<Introduction, String> {
+        ask_for_view(self.transport, self.protocol, peer);
+        sleep(self.seed.interval / 2).await;
+        let call = Message::new(self.protocol, QUESTION).within(self.seed.interval.max(CALL_TIMEOUT_MIN));
+        let answer = self.transport.call(peer, call).await.map_err(|error| error.to_string())?;
+        Introduction::decode(answer).map_err(|error| error.to_string())
+    }
+
+    /// Sets the view that this process shows, and returns it once all have shown it.
+    fn conclude(&self, node: NodeId, findings: &Findings<Introduction>) -> Result<Found, Obstacle> {
+        let own = &mut self.board.lock().own;
+        // A transport that listens on all interfaces advertises no address.
+        if let Some(address) =
+            findings.own_address().filter(|it| own.address.is_empty() && it.len() <= Addresses::BYTES_MAX)
+        {
+            own.address.clone_from(address);
+        }
+        let shown = std::mem::take(&mut own.view);
+        let addresses = findings.initial_members(node, own, self.seed.may_bootstrap)?;
+        let located =
+            |(node, it): (NodeId, &Introduction)| (node, Member { node, host: it.host, zone: it.zone });
+        let members = BTreeMap::from_iter(findings.nodes().chain([(node, &*own)]).map(located));
+        let (view, mut bytes) = (View::new(self.replicas, members.into_values()), BytesMut::new());
+        wire::put_view(&view, &mut bytes);
+        own.view = xxh3_64(&bytes) | 1;
+        let mut views = findings.nodes().map(|(peer, theirs)| (peer, theirs.view)).chain([(node, shown)]);
+        if let Some((other, _)) = views.find(|(_, view)| *view != own.view) {
+            return Err(Obstacle::OtherView(other));
+        }
+        let addresses =
+            Addresses(addresses.into_iter().map(|(node, address)| (node, (0, address))).collect());
+        Ok(Found { view, addresses, start: Start::Found })
+    }
+}
+
+impl Board {
+    fn lock(&self) -> MutexGuard<'_, Notes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn note_address(&self, node: NodeId, Addresses(mut theirs): Addresses) {
+        let addresses = &mut self.lock().addresses;
+        if addresses.len() < View::MEMBERS_MAX {
+            addresses.extend(theirs.remove(&node).map(|(_, address)| (node, address)));
+        }
+    }
+
+    fn saw_store(&self, node: NodeId) {
+        let mut notes = self.lock();
+        notes.own.has_seen_cluster = true;
+        if notes.running.len() < View::MEMBERS_MAX {
+            notes.running.insert(node);
+        }
+    }
+}
+
+fn describe(obstacle: Obstacle, Seed { size, .. }: &Seed) -> String {
+    match obstacle {
+        Obstacle::Unresolved(cause) => format!("a seed does not resolve: {cause}"),
+        Obstacle::Unreachable(address, cause) => {
+            format!(
+                "{address} has not answered and may hold data; start it, or remove it from the seed ({cause})"
+            )
+        }
+        Obstacle::ClusterMissing(node) => format!(
+            "node {node} has seen a cluster whose members do not answer; start them or restore their backups, or to \
+             start over, stop all processes and empty all storage"
+        ),
+        Obstacle::BootstrapOff => "no process has a cluster to join, and `may_bootstrap` is off".to_owned(),
+        Obstacle::NotListed => {
+            "the seed does not list this process yet; publish processes before they are ready".to_owned()
+        }
+        Obstacle::TooMany => format!(
+            "the seed has more than {ADDRESSES_MAX} addresses; form the cluster with fewer, and then add the rest"
+        ),
+        Obstacle::OtherSize(node, size) => {
+            format!("node {node} expects a cluster of {size}; give all processes the same size")
+        }
+        Obstacle::TooFew(found) => {
+            format!(
+                "found {found} of the {size} processes that a new cluster needs; each needs an ID of its own"
+            )
+        }
+        Obstacle::OtherView(node) => format!(
+            "node {node} is not ready to form the cluster with the same processes and replication factor; see its log if \
+             this lasts"
+        ),
+    }
+}
+
+const CALL_TIMEOUT_MIN: std::time::Duration = std::time::Duration::from_secs(1);
+/// The longest pause between the searches of a running node, in intervals.
+const SLOWDOWN_MAX: u32 = 30;

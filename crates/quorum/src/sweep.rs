@@ -1,0 +1,83 @@
+//! Reads the storage page by page, for the tombstones and corrupt records that the queues in memory had no room for.
+//!
+//! It waits until the work of each page has started, so memory stays bounded. Unlike the storage scan, it leaves the
+//! anti-entropy summaries and membership changes alone.
+
+use bytes::Bytes;
+use quorate_core::Time;
+use quorate_storage::{Key, Scanned};
+
+use super::context::Ctx;
+use super::record::{Record, Stored, Traits};
+use super::record_repair::RecordRepair;
+use super::storage_scan::next_page;
+use super::tombstone_purge::TombstonePurge;
+use crate::ScanId;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sweep {
+    /// The first key that was not read; `None` between sweeps.
+    from: Option<Key>,
+    reading: Option<ScanId>,
+    resume_at: Time,
+    /// The pages that all sweeps have read.
+    pub(super) pages: u64,
+}
+
+impl Sweep {
+    pub(super) fn deadline(
+        &self,
+        cx: &Ctx,
+        tombstones: &TombstonePurge,
+        repair: &RecordRepair,
+    ) -> Option<Time> {
+        if self.is_active() {
+            let may_read = self.reading.is_none() && !tombstones.is_busy() && !repair.is_busy(cx);
+            return may_read.then_some(self.resume_at);
+        }
+        tombstones.schedule.sweep_at.into_iter().chain(repair.schedule.sweep_at).min()
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.from.is_some()
+    }
+
+    pub(super) fn is_reading(&self, scan: ScanId) -> bool {
+        self.reading == Some(scan)
+    }
+
+    pub(super) fn wake(&mut self, cx: &mut Ctx, tombstones: &mut TombstonePurge, repair: &mut RecordRepair) {
+        if self.deadline(cx, tombstones, repair).is_none_or(|deadline| deadline > cx.now) {
+            return;
+        }
+        if !self.is_active() {
+            (tombstones.schedule.sweep_at, repair.schedule.sweep_at) = (None, None);
+            self.from = cx.config.keyspaces.keys().next().map(|keyspace| Key::new(*keyspace, Bytes::new()));
+        }
+        self.reading = self.from.clone().map(|from| cx.outbox.scan(from, cx.page_bytes()).0);
+    }
+
+    pub(super) fn scanned(
+        &mut self,
+        cx: &mut Ctx,
+        tombstones: &mut TombstonePurge,
+        repair: &mut RecordRepair,
+        page: Scanned,
+    ) {
+        let Some(from) = self.from.take() else { return };
+        (self.from, self.resume_at) = next_page(cx, from.keyspace, &page);
+        (self.reading, self.pages) = (None, self.pages + 1);
+        for (key, bytes) in page.records {
+            let key = Key::new(from.keyspace, key);
+            let Stored { record: bytes, written } = Stored::decode((&key).into(), bytes);
+            match Record::decode(&bytes).ok().filter(|_| !cx.is_void(&bytes)) {
+                None => repair.swept(cx, &key),
+                Some(record) => {
+                    if let Some(deleted) = Traits::of(Some(&record), Some(&bytes)).tombstone {
+                        tombstones.swept(cx, &key, deleted, written);
+                    }
+                }
+            }
+        }
+    }
+}

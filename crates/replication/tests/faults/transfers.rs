@@ -1,0 +1,149 @@
+//! State transfer sends each record once, and one bad record affects one key.
+
+use quorate_replication::quorum::procedure::{MemberChange, ProcedureError};
+use quorate_replication::{Key, Write};
+use tokio::time::sleep;
+
+use super::*;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+async fn cluster(network: &Network, nodes: u64) -> (Vec<Store>, Vec<SimulatedStorage>) {
+    let disks: Vec<_> = (1..=nodes).map(|node| disk(node.into())).collect();
+    let stores = network.bootstrap(&disks, &view(nodes)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+    settle().await;
+    (stores, disks)
+}
+
+fn corrupt(disk: &SimulatedStorage, key: &Key) {
+    let mut record = disk.get(key).unwrap().expect("it is a replica").to_vec();
+    record[3] ^= 1;
+    disk.clone().write(&[Write::Record { key: key.clone(), record: Some(record.into()) }]).unwrap();
+}
+
+fn is_intact(disk: &SimulatedStorage, key: &Key) -> bool {
+    disk.get(key).unwrap().is_some_and(|record| quorate_replication::wire::record_version(&record).is_ok())
+}
+
+async fn assert_lock(store: &Store) {
+    assert_eq!(store.consensus(LOCKS).unwrap().get("lock").await, Ok(Some("held".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_to_nodes_with_slow_clocks_keeps_all_records() {
+    for nodes in [1, 2, 3] {
+        let network = Network::new();
+        let (stores, _) = cluster(&network, nodes).await;
+        // The records are too old for a handover.
+        sleep(GRACE).await;
+        let slow = Wall(network.wall.0, Time::from_millis((1 << 40) - 2 * DAY.as_millis() as u64));
+        let (mut new, mut change) = (Vec::new(), MemberChange::new());
+        for node in 11..=11 + nodes {
+            let disk = disk(node.into());
+            new.push((
+                network.builder(&disk, config(node, &view(nodes))).wall(slow).start().await.unwrap(),
+                disk,
+            ));
+            change = change.add_node(node);
+        }
+        stores[0].change_members((1..=nodes).fold(change, MemberChange::remove_node)).await.unwrap();
+        assert_eq!(new.iter().map(|(_, disk)| records(disk)).sum::<usize>(), KEYS * new.len().min(3));
+        assert_keys(&new[0].0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_node_is_removed_beside_a_corrupt_record_whose_key_is_named() {
+    let removals = [
+        MemberChange::new().remove_node(3).add_node(4),
+        MemberChange::new().remove_lost_node(3).add_node(4),
+        MemberChange::new().remove_node(3),
+        MemberChange::new().remove_lost_node(3),
+    ];
+    for (key, removal) in [Key::new(NAMES, "0"), Key::new(LOCKS, "lock")]
+        .into_iter()
+        .flat_map(|key| removals.clone().map(|removal| (key.clone(), removal)))
+    {
+        let network = Network::new();
+        let (stores, disks) = cluster(&network, 3).await;
+        let _spare = network.start(&disk(4), config(4, &view(3))).await;
+        stores[2].shutdown().await;
+        corrupt(&disks[1], &key);
+        let completed = stores[0].change_members(removal.clone()).await.unwrap();
+        assert_eq!(completed.lost_keys, std::slice::from_ref(&key), "{removal:?}");
+        assert_keys(&stores[1]).await;
+        assert_lock(&stores[1]).await;
+        assert!(is_intact(&disks[1], &key), "{removal:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_record_alone_delays_no_change_and_names_no_key() {
+    let network = Network::new();
+    let (stores, disks) = cluster(&network, 3).await;
+    let _new = network.start(&disk(4), config(4, &view(3))).await;
+    corrupt(&disks[1], &Key::new(LOCKS, "lock"));
+    assert_eq!(stores[0].replace_node(3, 4).await.unwrap().lost_keys, []);
+    assert_lock(&stores[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_member_replaces_its_corrupt_record_before_the_others_delete_theirs() {
+    let network = Network::new();
+    let (stores, disks) = cluster(&network, 2).await;
+    sleep(GRACE).await;
+    [Key::new(NAMES, "0"), Key::new(LOCKS, "lock")].iter().for_each(|key| corrupt(&disks[0], key));
+    assert_eq!(stores[0].remove_node(2).await.unwrap().lost_keys, []);
+    assert_keys(&stores[0]).await;
+    assert_lock(&stores[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_last_writer_record_can_be_overwritten_beside_a_dead_node() {
+    let network = Network::new();
+    let (stores, disks) = cluster(&network, 3).await;
+    stores[2].shutdown().await;
+    corrupt(&disks[1], &Key::new(NAMES, "0"));
+    assert!(names(&stores[0]).get("0").await.is_err());
+    names(&stores[0]).put("0", "new").await.unwrap();
+    assert_eq!(names(&stores[1]).get("0").await, Ok(Some("new".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_mends_corrupt_records_or_names_them() {
+    let (network, lock) = (Network::new(), Key::new(LOCKS, "lock"));
+    let (stores, disks) = cluster(&network, 3).await;
+    corrupt(&disks[1], &lock);
+    corrupt(&disks[2], &Key::new(NAMES, "0"));
+    stores[0].repair().await.unwrap();
+    assert!(is_intact(&disks[1], &lock) && is_intact(&disks[2], &Key::new(NAMES, "0")));
+    corrupt(&disks[0], &lock);
+    assert_lock(&stores[1]).await;
+    corrupt(&disks[2], &lock);
+    let error = stores[0].repair().await.unwrap_err();
+    assert!(matches!(&error, ProcedureError::Damaged { keys, .. } if *keys == [lock.clone()]), "{error}");
+    // The way out that the error names.
+    stores[2].shutdown().await;
+    let _replaced = network.start(&disk(13), config(3, &view(3))).await;
+    assert_eq!(stores[0].replace_node(3, 3).await.unwrap().lost_keys, std::slice::from_ref(&lock));
+    stores[0].repair().await.unwrap();
+    assert_lock(&stores[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn growth_sends_only_the_records_that_move_and_each_once() {
+    let network = Network::new();
+    let (mut stores, mut disks) = cluster(&network, 9).await;
+    for key in 0..200 {
+        names(&stores[0]).at(Level::ALL).put(key.to_string(), "value").await.unwrap();
+    }
+    disks.push(disk(10));
+    stores.push(network.start(&disks[9], config(10, &view(9))).await);
+    stores[0].add_node(10).await.unwrap();
+    settle().await;
+    let moved = records(&disks[9]) + disks[9].scan(LOCKS, &[], usize::MAX).unwrap().records.len();
+    assert_eq!(stores.iter().map(|store| store.progress().transferred).sum::<u64>(), moved as u64);
+    assert_eq!(disks.iter().map(records).sum::<usize>(), 3 * 200);
+}
