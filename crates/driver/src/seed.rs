@@ -4,7 +4,7 @@
 //! Each listed process must answer and be empty. The caller must then make sure that all of them have found the same
 //! members, because a name can gain addresses between two searches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -57,9 +57,10 @@ pub enum Obstacle {
     OtherView(NodeId),
 }
 
-/// The addresses that the seed has had recently, each with the time at which it was last listed.
+/// The addresses that the seed has had recently, each with the time at which it was last listed, and whether its name had
+/// addresses of both IP versions then.
 #[derive(Debug, Default)]
-pub struct Listed(BTreeMap<String, Instant>);
+pub struct Listed(BTreeMap<String, (Instant, bool)>);
 
 impl Listed {
     /// Resolves the names, and meets the process at each address that they have had within `stale_max`.
@@ -72,21 +73,26 @@ impl Listed {
     ) -> Findings<I> {
         let (mut addresses, mut unresolved) = (Vec::new(), None);
         for answer in join_all(names.iter().map(|name| transport.resolve_seed(name))).await {
-            answer
-                .map_or_else(|error| unresolved = Some(error.to_string()), |answer| addresses.extend(answer));
+            let answer = answer.map_err(|error| unresolved = Some(error.to_string())).unwrap_or_default();
+            let has_both = BTreeSet::from_iter(answer.iter().filter_map(|it| is_ipv4(it))).len() == 2;
+            addresses.extend(answer.into_iter().map(|address| (address, has_both)));
         }
         self.update(addresses, unresolved.is_none(), stale_max);
         let answers = join_all(self.0.keys().cloned().map(meet)).await;
-        Findings { unresolved, answers: self.0.keys().cloned().zip(answers).collect() }
+        let dual_stack =
+            self.0.iter().filter(|(_, (_, has_both))| *has_both).map(|(it, _)| it.clone()).collect();
+        Findings { unresolved, answers: self.0.keys().cloned().zip(answers).collect(), dual_stack }
     }
 
     /// Adds the addresses of a lookup. Only a complete one can show that an address is gone.
-    fn update(&mut self, addresses: Vec<String>, is_complete: bool, stale_max: Duration) {
+    fn update(&mut self, addresses: Vec<(String, bool)>, is_complete: bool, stale_max: Duration) {
         let now = Instant::now();
-        self.0.extend(addresses.into_iter().take(LISTED_MAX).map(|address| (address, now)));
+        self.0.extend(
+            addresses.into_iter().take(LISTED_MAX).map(|(address, has_both)| (address, (now, has_both))),
+        );
         let age_max = if self.0.len() > 2 * LISTED_MAX { Duration::ZERO } else { stale_max };
         if is_complete || age_max.is_zero() {
-            self.0.retain(|_, listed| now - *listed <= age_max);
+            self.0.retain(|_, (listed, _)| now - *listed <= age_max);
         }
     }
 }
@@ -113,6 +119,8 @@ pub async fn meet<I, E: ToString, F: Future<Output = Result<I, E>>>(
 pub struct Findings<I> {
     unresolved: Option<String>,
     answers: BTreeMap<String, Answer<I>>,
+    /// The addresses of names that have both IP versions.
+    dual_stack: BTreeSet<String>,
 }
 
 impl<I: Introduction> Findings<I> {
@@ -166,19 +174,24 @@ impl<I: Introduction> Findings<I> {
 
     /// A process that listens on one IP version only takes the same of the others, whose names may have both.
     fn unreachable(&self) -> Option<Obstacle> {
-        let is_ipv4 = |address: &str| address.parse().ok().map(|address: SocketAddr| address.is_ipv4());
         let is_used = |family: bool| {
             let mut answered = self.answers.iter().filter(|(_, answer)| !matches!(answer, Answer::Silent(_)));
             answered.clone().next().is_none()
                 || answered.any(|(address, _)| is_ipv4(address) != Some(!family))
         };
         self.answers.iter().find_map(|(address, answer)| match answer {
-            Answer::Silent(cause) if is_ipv4(address).is_none_or(is_used) => {
+            Answer::Silent(cause)
+                if !self.dual_stack.contains(address) || is_ipv4(address).is_none_or(is_used) =>
+            {
                 Some(Obstacle::Unreachable(address.clone(), cause.clone()))
             }
             _ => None,
         })
     }
+}
+
+fn is_ipv4(address: &str) -> Option<bool> {
+    address.parse().ok().map(|address: SocketAddr| address.is_ipv4())
 }
 
 /// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
