@@ -158,6 +158,12 @@ impl Config {
         self
     }
 
+    /// This node, at the location that the view gives it.
+    #[cfg(all(feature = "driver", feature = "procedures"))]
+    pub(crate) fn own_member(&self) -> crate::Member {
+        self.view.member(self.node).copied().unwrap_or(self.node.into())
+    }
+
     /// The maximum size of a message that holds a record.
     #[cfg(feature = "driver")]
     pub(crate) fn message_bytes_max(&self, replicas: u8) -> usize {

@@ -181,6 +181,10 @@ pub(crate) const STATE_VOTES: StateName = StateName(12);
 pub(crate) const STATE_LOSSES: StateName = StateName(13);
 /// The addresses that peers have advertised.
 pub(crate) const STATE_ADDRESSES: StateName = StateName(14);
+/// The keys that may have lost their latest write.
+pub(crate) const STATE_LOST: StateName = StateName(17);
+/// One byte, which is 1 from when the node finds a cluster behind its seed until a view lists it.
+pub(crate) const STATE_JOINING: StateName = StateName(18);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -231,7 +235,8 @@ pub enum Event {
         key: Key,
     },
     /// State transfer found a whole quorum of a key's replicas corrupt or unreachable. The key keeps the newest intact
-    /// value, so its latest write may be lost. Check it, and write it again.
+    /// value, so its latest write may be lost. Check it, and write it again. Of a transfer's corrupt keys beyond the first
+    /// 4,096, only 64 are named.
     #[non_exhaustive]
     Lost {
         /// The key.

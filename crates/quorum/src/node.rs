@@ -2,6 +2,8 @@
 
 mod control;
 mod dispatch;
+#[cfg(feature = "driver")]
+pub(crate) mod fitness;
 #[cfg(feature = "procedures")]
 mod procedures;
 mod reconfigure;
@@ -61,6 +63,8 @@ pub struct Node {
     dirty: bool,
     /// When the timers last ran.
     woken: Time,
+    /// Whether the node has found a cluster behind its seed, and no view has listed it yet.
+    is_joining: bool,
     /// Whether the node has reserved its stop.
     pub(crate) may_stop: bool,
 }
@@ -174,6 +178,7 @@ impl Node {
         }
         self.flush();
         self.peers.wake_marks(&mut self.cx);
+        self.peers.recheck_claims(&mut self.cx);
         self.peers.switch_encoding(&mut self.cx);
         #[cfg(feature = "scan")]
         self.scans.wake(&mut self.cx);
@@ -214,24 +219,6 @@ impl Node {
         waited: std::time::Duration,
     ) -> Option<Result<(), crate::Error>> {
         self.membership.outcome(&self.cx, &self.peers, view, waited)
-    }
-
-    /// Why the node should get no requests, if there is a reason.
-    pub(crate) fn unfit(&self) -> Option<&'static str> {
-        let peers = self.cx.peers();
-        if self.cx.view.member(self.cx.config.node).is_none() {
-            Some("the node is not a member; if it was removed, shut it down or call `add_node` for it")
-        } else if self.peers.claimant(&self.cx).is_some() {
-            Some(
-                "the node has formed a new cluster, but another lists it as a member; restart it with a seed, on empty storage",
-            )
-        } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
-            Some("the node's cluster, view or placement differs from that of all other members")
-        } else if !self.cx.standing.is_full {
-            Some("the node is waiting for state transfer, or for its cluster to be bootstrapped")
-        } else {
-            self.peers.is_starting().then_some("the node is waiting for its peers' handshakes")
-        }
     }
 
     pub(crate) fn unstored_hints(&self) -> usize {

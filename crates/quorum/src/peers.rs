@@ -39,6 +39,8 @@ pub(crate) struct Peers {
     /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
     starting: Option<(Time, Time)>,
     marks: Marks,
+    /// The last peer of another cluster whose roster has this node's ID, and when it said so.
+    claim: Option<(NodeId, Time)>,
     pub(super) encoding: Encoding,
     pub(super) addresses: Addresses,
     pub(super) origin: origin::Origin,
@@ -67,8 +69,6 @@ struct Link {
     is_related: bool,
     /// Whether the peer caught up without this node's records.
     has_forsaken: bool,
-    /// Whether the peer is of another cluster, whose roster has this node's ID.
-    claims_node: bool,
 }
 
 /// How far a peer vouches for a view that it sends.
@@ -98,7 +98,7 @@ impl Peers {
     pub(crate) fn new(cx: &Ctx, marks: Marks) -> Self {
         let starting = Some((cx.now, cx.now + cx.config.handshake_wait()));
         let (links, held, encoding, addresses, origin) = Default::default();
-        Self { links, held, starting, marks, encoding, addresses, origin }
+        Self { links, held, starting, marks, claim: None, encoding, addresses, origin }
     }
 
     pub(crate) fn is_starting(&self) -> bool {
@@ -142,12 +142,19 @@ impl Peers {
         self.links.get(&peer).is_some_and(|link| matches!(link.version, Version::V4(_)))
     }
 
-    /// A node whose cluster knows this node's ID by other storage, while this node is alone on new storage. It has then
-    /// lost its disk, and bootstrapped a cluster by mistake.
+    /// A running node of another cluster that lists this node's ID, while this node is its own only member. It may have lost
+    /// its disk, and bootstrapped a cluster by mistake.
     pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
         let is_alone = cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member();
-        let claimant = is_alone.then(|| self.links.iter().find(|(_, link)| link.claims_node)).flatten()?;
-        (!self.marks.has_run_before || cx.layout.used().is_empty()).then_some(*claimant.0)
+        self.claim.filter(|(_, heard)| is_alone && cx.now.since(*heard) < CLAIM_LIFE).map(|(peer, _)| peer)
+    }
+
+    /// Finds out whether the claimant still runs.
+    pub(crate) fn recheck_claims(&mut self, cx: &mut Ctx) {
+        let is_due = self.claim.is_some_and(|(_, heard)| cx.now.since(heard) >= CLAIM_LIFE / 5);
+        if let Some(peer) = self.claimant(cx).filter(|_| is_due) {
+            self.greet(cx, peer);
+        }
     }
 
     pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
@@ -346,7 +353,9 @@ impl Peers {
         };
         (link.epoch, link.version, link.has_forsaken) = (epoch, theirs.version, theirs.has_forsaken);
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
-        link.claims_node = conflict == Some("cluster") && theirs.registered.is_some();
+        if conflict == Some("cluster") && theirs.registered.is_some() {
+            self.claim = Some((from, cx.now));
+        }
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);
         let asks = link.state == State::Unknown;
         let is_news = std::mem::replace(&mut link.mismatch, mismatch) != mismatch;
@@ -379,3 +388,4 @@ impl Peers {
 
 /// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
 const HELD_MAX: usize = 1024;
+const CLAIM_LIFE: std::time::Duration = std::time::Duration::from_secs(5);

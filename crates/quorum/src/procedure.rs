@@ -4,6 +4,7 @@
 //! what is missing. It can therefore be repeated on any node, and several can run at once.
 
 mod change;
+pub(crate) mod joining;
 pub(crate) mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ pub(crate) type Finished = (ProcedureId, Result<Completed, ProcedureError>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Procedures {
     running: BTreeMap<ProcedureId, (Procedure, Run)>,
+    pub(super) joining: Option<joining::Joining>,
     finished: Vec<Finished>,
     last: u64,
 }
@@ -58,7 +60,11 @@ enum Step {
 
 impl Procedures {
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.running.values().map(|(_, run)| run.poll_at).min()
+        self.all().map(|(_, run)| run.poll_at).min()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &(Procedure, Run)> {
+        self.running.values().chain(self.joining.iter().map(|joining| &joining.attempt))
     }
 
     pub(super) fn start(&mut self, cx: &mut Ctx, procedure: Procedure) -> ProcedureId {
@@ -87,11 +93,12 @@ impl Procedures {
             waiting_for: run.waiting_for.clone(),
             transferred: run.reports.values().fold(0, |sum, report| report.transferred.saturating_add(sum)),
         };
-        self.running.values().map(progress).collect()
+        self.all().map(progress).collect()
     }
 
     /// Notifies each procedure of the new view. One that missed a view could keep undoing another's work.
     pub(super) fn view_changed(&mut self, cx: &Ctx) {
+        self.joining.take_if(|_| cx.view.member(cx.config.node).is_some());
         self.running.values_mut().for_each(|(_, run)| run.poll_at = cx.now);
     }
 
@@ -111,7 +118,9 @@ impl Procedures {
 
     /// Handles a [`Control::Report`] of the current epoch.
     pub(super) fn reported(&mut self, cx: &Ctx, from: NodeId, report: Report) {
-        let Some((_, run)) = self.running.values_mut().find(|(_, run)| run.token == report.token) else {
+        let mut all =
+            self.running.values_mut().chain(self.joining.iter_mut().map(|joining| &mut joining.attempt));
+        let Some((_, run)) = all.find(|(_, run)| run.token == report.token) else {
             return;
         };
         run.heard.insert(from, cx.now);
@@ -124,6 +133,7 @@ impl Procedures {
     }
 
     pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &Peers, membership: &mut Membership) {
+        self.joining.iter_mut().for_each(|joining| joining.wake(cx, peers, membership));
         self.running.retain(|id, (procedure, run)| {
             let is_due = run.poll_at <= cx.now;
             let result =

@@ -96,7 +96,7 @@ enum Slot {
 pub(super) enum Job {
     /// Answer a coordinator.
     Request { from: NodeId, call: CallId, ask: Ask },
-    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it.
+    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it, or is deleted if it is empty.
     Transferred { transfer: u64, record: Bytes, replaces: bool },
     /// Find out whether the record has this digest.
     Compare { asker: Asker, digest: u128 },

@@ -10,6 +10,7 @@
 //! The first replica of a key sends its record, and the others send digests.
 
 mod checkpoint;
+mod lost;
 mod merge;
 pub(super) mod message;
 mod receiver;
@@ -25,6 +26,7 @@ use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
 pub(super) use self::checkpoint::Checkpoint;
+pub(super) use self::lost::Lost;
 use self::merge::{Merges, refresh_time};
 use self::message::Page;
 use self::receiver::{Cursor, Transfer};
@@ -32,7 +34,7 @@ pub(super) use self::source::{TransferSource, takes_incomplete};
 use super::context::metadata::Standing;
 use super::context::{Ctx, Deferred};
 use super::io::{STATE_FILLING, STATE_STANDING};
-use super::membership::message::{Control, Report};
+use super::membership::message::Control;
 use super::peers::Peers;
 use super::replica::Job;
 use crate::{Body, Epoch, Event, Zone};
@@ -46,23 +48,6 @@ pub(super) struct StateTransfer {
     merges: Merges,
     last_id: u64,
     pub(super) lost: Lost,
-}
-
-/// Some keys that may have lost their latest write, each with the view epoch of its transfer.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Lost(BTreeMap<Key, u64>);
-
-impl Lost {
-    fn keep(&mut self, cx: &Ctx, keys: &BTreeSet<Key>) {
-        self.0.retain(|_, epoch| *epoch == cx.view.epoch);
-        let room = Report::KEYS_MAX.saturating_sub(self.0.len());
-        self.0.extend(keys.iter().take(room).map(|key| (key.clone(), cx.view.epoch)));
-    }
-
-    /// Those of the current view, and of the change that has led to it.
-    pub(super) fn recent(&self, cx: &Ctx) -> Vec<Key> {
-        self.0.iter().filter(|(_, epoch)| **epoch + 1 >= cx.view.epoch).map(|(key, _)| key.clone()).collect()
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,6 +74,10 @@ impl StateTransfer {
     pub(super) fn deadline(&self) -> Option<Time> {
         let Some(transfer) = &self.active else { return self.merges.refresh_at };
         (!transfer.is_done && transfer.storing == 0).then_some(transfer.pull_at)
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.active.is_some()
     }
 
     /// The sources that the active transfer waits for. A merge counts only if `merges`.
@@ -127,8 +116,10 @@ impl StateTransfer {
         let has_all =
             !is_lost && cx.is_member() && cx.view.members.len() == replicas && next_replicas >= replicas;
         let cursor = |node| self.recovered.as_ref().and_then(|checkpoint| checkpoint.cursor(cx, node));
-        let others =
-            cx.view.members.iter().map(|member| member.node).filter(|node| *node != this && !has_all);
+        // If the replica sets shrink, no new replica may be there to find this node's corrupt records. It reads them itself.
+        let checks_itself = !is_lost && next_replicas < replicas;
+        let is_source = |node: &NodeId| (*node != this || checks_itself) && !has_all;
+        let others = cx.view.members.iter().map(|member| member.node).filter(is_source);
         let sources = others.map(|node| (node, cursor(node).unwrap_or_default())).collect();
         let is_bootstrap = cx.standing.is_founding && is_lost;
         // Without the lost store, an acknowledged write is on one node fewer than a majority.
@@ -163,7 +154,6 @@ impl StateTransfer {
             pull_at: cx.now,
             checkpoint_at: cx.now + CHECKPOINT_INTERVAL,
             set_aside: Default::default(),
-            lost: BTreeSet::new(),
             is_done: false,
         }
     }
@@ -202,10 +192,9 @@ impl StateTransfer {
             if transfer.mode == Mode::Probe {
                 return true;
             }
-            if !transfer.conclude(cx, peers) {
+            if !transfer.conclude(cx, peers, &mut self.lost) {
                 return false;
             }
-            self.lost.keep(cx, &transfer.lost);
             let forsaken = cx.forsaken_for(cx.config.node);
             for (node, _) in transfer.unfinished().filter(|(node, _)| forsaken.contains(node)) {
                 if cx.is_member() && !cx.standing.is_full {

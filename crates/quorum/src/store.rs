@@ -9,8 +9,6 @@ mod disk;
 mod formation;
 mod handle;
 mod host;
-#[cfg(feature = "procedures")]
-mod joining;
 mod keyspaces;
 mod members;
 #[cfg(feature = "metrics")]
@@ -54,6 +52,7 @@ pub use self::typed::Typed;
 use crate::io::{Event, Input};
 use crate::keyspace::{Keyspace, Manner};
 use crate::node::Status;
+use crate::node::fitness::NEEDS_OPERATOR;
 use crate::view::View;
 use crate::{Error, Progress};
 
@@ -174,11 +173,31 @@ impl Store {
         self.0.times.borrow().clone()
     }
 
+    /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
+    /// state transfer, and for members that are down.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its cluster. A
+    /// removed node first hands over its records.
+    pub async fn ready(&self) -> Result<(), Unhealthy> {
+        let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
+        match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
+            Ok(Some(reason)) => Err(Unhealthy::new(reason)),
+            Ok(None) => self.0.driver.health(),
+            Err(_) => Err(Unhealthy::stopped("the node has stopped")),
+        }
+    }
+
     /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
     /// which may show that its storage is out of date.
     ///
     /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the cluster was not
-    /// bootstrapped with a seed or [`Start::Found`](crate::Start::Found).
+    /// bootstrapped with a seed or [`Start::Found`](crate::Start::Found). [`ready`](Self::ready) fails if the node is no member.
     ///
     /// # Cancel safety
     ///
@@ -187,7 +206,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns the reason if the node stops first.
-    #[doc(alias("ready", "state transfer"))]
+    #[doc(alias = "state transfer")]
     pub async fn filled(&self) -> Result<Status, StopReason> {
         let is_running = self.0.is_ready.clone().wait_for(|is_ready| *is_ready).await.is_ok();
         if is_running { self.wait_for(|status| status.is_full).await } else { Err(self.ended().await) }

@@ -15,7 +15,6 @@ use quorate_storage::Key;
 use super::context::Ctx;
 use super::coordinator::{Background, Coordinator};
 use super::schedule::Schedule;
-use crate::keyspace::Manner;
 
 /// The tombstones whose first replica is this node.
 #[derive(Clone, Debug)]
@@ -60,9 +59,7 @@ impl TombstonePurge {
         while let Some((time, key)) = self.schedule.next(cx.now) {
             // During a membership change, some replicas are still catching up.
             if cx.view.next.is_none() && cx.standing.is_full {
-                let is_consensus = cx.manner_of(key.keyspace) == Some(Manner::Consensus);
-                let task = if is_consensus { Background::Settle } else { Background::Purge };
-                if !coordinator.run_background(cx, key.clone(), task) {
+                if !coordinator.run_background(cx, key.clone(), Background::Purge) {
                     return self.schedule.pause(cx.now);
                 }
             }

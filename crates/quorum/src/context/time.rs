@@ -55,9 +55,13 @@ impl Ctx {
     pub(crate) fn is_implausible(&self, time: Time) -> bool {
         let limit = self.clock.time(self.now).map(|wall| wall + self.config.drift_max + CLOCK_ERROR);
         let Some(limit) = limit.filter(|limit| time > *limit) else { return false };
-        let clocks = self.peer_clocks.values().map(|(then, wall)| *wall + self.now.since(*then));
-        let ahead = clocks.filter(|wall| *wall + CLOCK_ERROR / 2 > limit).count();
+        let ahead = self.peer_walls().filter(|wall| *wall + CLOCK_ERROR / 2 > limit).count();
         self.peer_clocks.len() - ahead >= ahead.max(1)
+    }
+
+    /// The peers' wall clocks, extrapolated from their last handshakes.
+    pub(crate) fn peer_walls(&self) -> impl Iterator<Item = Time> {
+        self.peer_clocks.values().map(|(then, wall)| *wall + self.now.since(*then))
     }
 
     /// When a state transfer or storage scan that has just handled `bytes` may continue.

@@ -13,7 +13,7 @@ use crate::{Action, Ask, CallId, Change, Level, Manner};
 /// An operation that the node starts itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Background {
-    /// Confirms that all replicas hold the same tombstone, then purges it.
+    /// Confirms that all replicas hold the same tombstone, then purges it. A consensus register is settled for that.
     Purge,
     /// Has all acceptors accept a consensus register's chosen value under a new ballot.
     Settle,
@@ -28,6 +28,10 @@ impl Coordinator {
         if self.background >= cx.cap(IN_FLIGHT_MAX) || self.len() >= cx.config.operations_max {
             return false;
         }
+        let is_paxos = manner == Manner::Consensus;
+        if is_paxos && task == Background::Purge && !self.has_room_for_purge(cx) {
+            return false;
+        }
         let mut owners = cx.owners(&key);
         let level = if task == Background::Rebuild {
             // All other current replicas, because a quorum may have been this node and any one of them.
@@ -37,13 +41,12 @@ impl Coordinator {
             // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
             Level::ALL
         };
-        let is_paxos = manner == Manner::Consensus;
         let action = if is_paxos { Action::Change(Change::Read) } else { Action::Read { level } };
         let deadline = cx.now + TIMEOUT.min(cx.config.operation_max);
         self.background += 1;
         let mut pending =
             Pending::new(cx, Origin::Background(task), (key, manner, owners), action, deadline, None);
-        if task == Background::Purge {
+        if task == Background::Purge && !is_paxos {
             pending.attempt = CallId::PURGE_ATTEMPT;
         }
         pending.level = level;

@@ -256,7 +256,8 @@ impl Coordinator {
     /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their proposers
     /// may need the record to learn their outcome.
     fn purge_later(&mut self, cx: &Ctx, pending: &Pending, proposal: &Proposal, promise: Option<Ordinal>) {
-        if self.paxos.purges.len() >= cx.cap(PURGES_MAX) {
+        // A background operation has started only because there was room.
+        if !self.has_room_for_purge(cx) && matches!(pending.origin, Origin::Application(_)) {
             return;
         }
         let promised = promise.unwrap_or(proposal.ballot);
@@ -274,6 +275,10 @@ impl Coordinator {
         self.paxos.purges.insert(pending.number, purge);
     }
 
+    pub(super) fn has_room_for_purge(&self, cx: &Ctx) -> bool {
+        self.paxos.purges.len() < cx.cap(PURGES_MAX)
+    }
+
     /// Counts a late acceptance of a deletion.
     pub(super) fn accepted_late(&mut self, Reply { from, store, epoch, call }: Reply) {
         if let Some(purge) = self.paxos.purges.get_mut(&call.operation) {
@@ -284,7 +289,7 @@ impl Coordinator {
     /// Purges a deleted register if that is safe. Otherwise it is left to the tombstone purge.
     pub(super) fn purge_due(&mut self, cx: &mut Ctx, number: u64) {
         let Some(due) = self.paxos.purges.remove(&number) else { return };
-        if !due.tally.is_met() || due.epoch != cx.epoch {
+        if !due.tally.is_met() || due.epoch != cx.epoch || cx.view.next.is_some() {
             return;
         }
         let later = self.paxos.promises.get(&due.key).filter(|next| next.value.ballot != due.ballot);

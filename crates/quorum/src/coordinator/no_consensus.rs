@@ -40,6 +40,10 @@ impl Coordinator {
 
     pub(crate) fn forget_promise(&mut self, _: &Key) {}
 
+    pub(super) fn has_room_for_purge(&self, _: &Ctx) -> bool {
+        true
+    }
+
     pub(super) fn accepted_late(&mut self, _: Reply) {}
 
     pub(super) fn purge_due(&mut self, _: &mut Ctx, _: u64) {}

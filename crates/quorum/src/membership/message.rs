@@ -73,7 +73,7 @@ pub(crate) struct Report {
     pub(crate) lacks: Vec<NodeId>,
     /// Keys that may have lost their latest write in its last state transfer. Release 0.1.2 omits it and the next field.
     pub(crate) lost: Vec<Key>,
-    /// Keys whose corrupt records the repair could not refetch.
+    /// Keys whose corrupt records the repair could not refetch, or whose timestamps it does not trust.
     pub(crate) unrepairable: Vec<Key>,
 }
 

@@ -91,20 +91,24 @@ impl Node {
         if repairs && self.transfer.request_repair(token) {
             repair.verify(cx);
         }
-        let has_merged = self.transfer.has_repaired(token);
+        let skipped = self.transfer.repaired(token);
+        let is_mended = repair.is_clean() && !self.sweep.is_active();
+        let failed = repair.unrepairable();
+        let unrepairable =
+            skipped.filter(|_| is_mended || !failed.is_empty()).map(|skipped| [skipped, &failed].concat());
         let is_listed = cx.view.member(cx.config.node).is_some();
         let report = Report {
             token,
             is_caught_up: caught_up(cx) >= cx.view.epoch,
             is_drained: cx.standing.leftovers == Leftovers::Nothing && hints == Some(0),
-            is_repaired: has_merged && repair.is_clean() && !self.sweep.is_active(),
+            is_repaired: unrepairable.as_ref().is_some_and(Vec::is_empty),
             work: cx.pages
                 + if repairs { self.sweep.pages } else { 0 }
                 + hints.filter(|_| !is_listed).unwrap_or(0) as u64,
             transferred: cx.counts.transferred,
             lacks,
             lost: self.transfer.lost.recent(cx),
-            unrepairable: if has_merged { repair.unrepairable() } else { Vec::new() },
+            unrepairable: unrepairable.unwrap_or_default(),
         };
         cx.send_when_durable(0, to, Control::Report(report));
     }

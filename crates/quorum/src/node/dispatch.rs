@@ -211,6 +211,8 @@ impl Node {
             Body::Request { call, key, manner, ask: Ask::Hint { owner, record } } => {
                 self.handoff.requested(cx, Request { from, epoch, call, key, manner }, owner, record);
             }
+            // A page that is still in flight could bring back the deleted value. The purge comes again.
+            Body::Request { ask: Ask::Purge { .. }, .. } if self.transfer.is_active() => {}
             Body::Request { call, key, manner, ask } => {
                 let (replica, cx, mut observers) = self.split_replica();
                 replica.requested(cx, &mut observers, Request { from, epoch, call, key, manner }, ask);

@@ -15,6 +15,16 @@ impl Node {
         self.procedures.start(&mut self.cx, procedure)
     }
 
+    /// Has the node add itself, if its storage is new or no view has listed it since.
+    #[cfg(feature = "driver")]
+    pub(crate) fn join(&mut self, member: crate::Member, is_new: bool) {
+        if self.cx.view.member(member.node).is_none() && (is_new || self.is_joining) {
+            self.is_joining = true;
+            self.cx.outbox.write_state(crate::io::STATE_JOINING, &[1]);
+            self.procedures.joining = Some(crate::procedure::joining::Joining::new(&mut self.cx, member));
+        }
+    }
+
     /// Drops a procedure without a result. A change that the members have agreed on goes on.
     pub fn cancel_procedure(&mut self, id: ProcedureId) {
         self.procedures.cancel(id);

@@ -5,6 +5,7 @@ use quorate_core::{NodeId, StoreId};
 use super::Node;
 use crate::context::metadata::Leftovers;
 use crate::envelope::Hello;
+use crate::io::STATE_JOINING;
 use crate::membership::{check_view, roster};
 use crate::peers::Witness;
 use crate::state_transfer::{Mode, StateTransfer, send_losses};
@@ -64,6 +65,11 @@ impl Node {
         let cx = &mut self.cx;
         #[cfg(feature = "procedures")]
         self.procedures.view_changed(cx);
+        // A node that a view has listed does not add itself again after a removal.
+        if self.is_joining && cx.view.member(cx.config.node).is_some() {
+            self.is_joining = false;
+            cx.outbox.write_state(STATE_JOINING, &[0]);
+        }
         if origin == Origin::New {
             cx.write_standing();
             cx.outbox.fence = cx.write_view();
@@ -169,6 +175,7 @@ impl Node {
         let cx = &mut self.cx;
         let forsaken = cx.open_loss();
         roster::next_generation(cx, after);
+        self.peers.remember_cluster(cx);
         self.peers.forget_forsaken(cx, |_, _| true);
         self.replica.change_actor(cx);
         cx.ordinals.skip(cx.rng.next_u64() as u8);

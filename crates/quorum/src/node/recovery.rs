@@ -23,14 +23,15 @@ use crate::context::losses::Losses;
 use crate::context::metadata::{Leftovers, Standing, Views};
 use crate::context::{Ctx, Outbox};
 use crate::io::{
-    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_LOSSES,
-    STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW, STATE_VOTES,
+    STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FILLING, STATE_FLOOR, STATE_JOINING,
+    STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING,
+    STATE_VIEW, STATE_VOTES,
 };
 use crate::membership::Membership;
 use crate::membership::message::Votes;
 use crate::peers::{Addresses, Marks, Peers, origin};
 use crate::replica::{Counters, Replica};
-use crate::state_transfer::{Checkpoint, StateTransfer};
+use crate::state_transfer::{Checkpoint, Lost, StateTransfer};
 use crate::storage_scan::Maintenance;
 use crate::version::Ordinals;
 use crate::view::{Plan, PlannedView};
@@ -108,6 +109,7 @@ impl Node {
         node.peers.addresses = states.addresses;
         node.peers.encoding.has_switched = states.has_switched;
         node.peers.origin = states.origin;
+        (node.transfer.lost, node.is_joining) = (states.lost, states.is_joining);
         if let Some(mut stored) = states.views {
             stored.layout.retain(|entry| !retired::contains(&recovered.states, entry.keyspace));
             let plan = states.plan.filter(|(epoch, _)| *epoch == stored.current.epoch).map(|(_, plan)| plan);
@@ -156,6 +158,7 @@ impl Node {
             #[cfg(feature = "procedures")]
             procedures: Default::default(),
             may_stop: false,
+            is_joining: false,
             forsaken_early: Vec::new(),
             dirty: true,
             woken: Time::ZERO,
@@ -192,6 +195,8 @@ struct States {
     losses: Losses,
     addresses: Addresses,
     origin: origin::Origin,
+    lost: Lost,
+    is_joining: bool,
 }
 
 impl States {
@@ -273,6 +278,8 @@ impl States {
             losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
             addresses: entries.read(STATE_ADDRESSES, Addresses::decode)?.unwrap_or_default(),
             origin: origin::Origin::read(&recovered.states)?,
+            lost: entries.read(STATE_LOST, Lost::decode)?.unwrap_or_default(),
+            is_joining: entries.read(STATE_JOINING, |reader| reader.flag("joining"))?.unwrap_or_default(),
         })
     }
 }
@@ -320,5 +327,13 @@ pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     matches!(standing, Ok(Some(Standing { is_full: true, .. })))
 }
 
-const OPTIONAL: [StateName; 6] =
-    [STATE_FILLING, STATE_ENCODING, STATE_PLAN, STATE_VOTES, STATE_LOSSES, STATE_ADDRESSES];
+const OPTIONAL: [StateName; 8] = [
+    STATE_FILLING,
+    STATE_ENCODING,
+    STATE_PLAN,
+    STATE_VOTES,
+    STATE_LOSSES,
+    STATE_ADDRESSES,
+    STATE_LOST,
+    STATE_JOINING,
+];

@@ -147,7 +147,7 @@ pub struct Completed {
     /// hands over if it returns within half of [`tombstones_after`](crate::Config::tombstones_after).
     pub unreachable: Vec<NodeId>,
     /// Keys that may have lost their latest write, because a whole quorum of their replicas was corrupt or unreachable.
-    /// Check them, and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::Event::Lost) names all.
+    /// Check them, and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::Event::Lost) names more.
     pub lost_keys: Vec<Key>,
 }
 
@@ -220,15 +220,16 @@ pub enum ProcedureError {
         /// Whether it may still take effect.
         outcome: Outcome,
     },
-    /// A repair has brought all other keys up to date, but found corrupt records that it could not refetch.
+    /// A repair has brought all other keys up to date, but found corrupt records that it could not refetch, or records that
+    /// most clocks put far in the future.
     #[error(
-        "the repair has left {} or more keys corrupt, whose records the other replicas could not provide; repeat the call, \
-         and if that fails too, overwrite a last-writer-wins key or replace the storage that logs the corruption",
+        "the repair has left out {} or more keys that are corrupt or from the far future; check the clocks and repeat the \
+         call, and if that fails too, overwrite a last-writer-wins key or replace the storage that logs the corruption",
         keys.len()
     )]
     #[non_exhaustive]
     Damaged {
-        /// Their keys, up to 64 from each node.
+        /// Their keys, up to 128 from each node.
         keys: Vec<Key>,
     },
     /// Too many procedures are running on this node.

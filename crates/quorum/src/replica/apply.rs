@@ -44,7 +44,7 @@ impl Replica {
             Job::Remove => return Ok((Answer::Done, held.bytes.as_ref().map(|_| Change::removed()))),
             Job::Rebuild { record } => return self.rebuild(cx, held, manner, record.as_ref()),
             Job::Transferred { record, replaces: true, .. } if held.is_damaged => {
-                return self.rebuild(cx, held, manner, Some(record));
+                return self.rebuild(cx, held, manner, Some(record).filter(|record| !record.is_empty()));
             }
             Job::Request { ask: Ask::Write { record }, .. }
                 if held.is_damaged && self.is_later_than_stored(cx, key, record) =>
@@ -117,10 +117,11 @@ impl Replica {
         }
     }
 
-    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key.
+    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key. It goes by the
+    /// fastest known clock, in case this node's was set back.
     fn is_later_than_stored(&self, cx: &Ctx, key: &Key, record: &[u8]) -> bool {
         let held = self.arrivals.held(key, cx.now);
-        let times = Record::stamp(record).zip(cx.clock.time(cx.now));
+        let times = Record::stamp(record).zip(cx.clock.time(cx.now).into_iter().chain(cx.peer_walls()).max());
         times.is_some_and(|(stamp, wall)| stamp.hybrid.time() + held > wall + cx.config.drift_max)
     }
 

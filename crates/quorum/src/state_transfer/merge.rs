@@ -7,11 +7,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use quorate_core::{NodeId, Time};
+use quorate_storage::Key;
 
 use super::receiver::SILENCES_OF_DEAD;
 use super::{Cursor, Mode, StateTransfer, Transfer};
 use crate::context::Ctx;
 use crate::membership::caught_up;
+use crate::membership::message::Report;
 use crate::peers::Peers;
 
 #[derive(Clone, Debug, Default)]
@@ -22,6 +24,8 @@ pub(super) struct Merges {
     /// The repairs that the active merge is for.
     running: BTreeSet<u64>,
     done: VecDeque<u64>,
+    /// Some keys whose records from the far future the last merge has left out.
+    skipped: Vec<Key>,
     /// When to merge again, if the change is still in progress then.
     pub(super) refresh_at: Option<Time>,
 }
@@ -35,9 +39,10 @@ impl StateTransfer {
         !is_known && wanted.len() < REPAIRS_MAX && wanted.insert(token)
     }
 
-    /// Whether a merge from all members has finished that began after the first request with this token.
-    pub(crate) fn has_repaired(&self, token: u64) -> bool {
-        self.merges.done.contains(&token)
+    /// Once a merge from all members has finished that began after the first request with this token: the keys that it has
+    /// left out.
+    pub(crate) fn repaired(&self, token: u64) -> Option<&[Key]> {
+        self.merges.done.contains(&token).then_some(&self.merges.skipped)
     }
 
     /// Asks for a merge from a forsaken member.
@@ -74,13 +79,14 @@ impl StateTransfer {
             return transfer.pull(cx, peers, silent);
         }
         // A merge that is dropped decides nothing.
-        if transfer.unfinished().next().is_none() && !transfer.conclude(cx, peers) {
+        if transfer.unfinished().next().is_none() && !transfer.conclude(cx, peers, &mut self.lost) {
             return;
         }
-        self.lost.keep(cx, &transfer.lost);
         peers.forget_forsaken(cx, |_, node| transfer.sources.get(&node).is_some_and(Cursor::is_done));
-        let Merges { running, done, .. } = &mut self.merges;
+        let Merges { running, done, skipped, .. } = &mut self.merges;
         if transfer.unfinished().next().is_none() {
+            *skipped =
+                transfer.set_aside.distrusted().take(Report::KEYS_MAX).map(|(key, _)| key.clone()).collect();
             done.extend(running.iter());
             done.drain(..done.len().saturating_sub(REPAIRS_MAX));
         }

@@ -7,14 +7,14 @@ use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
+use super::lost::Lost;
 use super::message::{Page, Pull, Scope};
 use super::set_aside::{SetAside, are_all_new_replicas, copy};
 use super::{Mode, register};
+use crate::Zone;
 use crate::context::{Asker, Ctx};
-use crate::membership::message::Report;
 use crate::peers::Peers;
 use crate::replica::Job;
-use crate::{Event, Zone};
 
 #[derive(Clone, Debug)]
 pub(super) struct Transfer {
@@ -37,8 +37,6 @@ pub(super) struct Transfer {
     pub(super) pull_at: Time,
     pub(super) checkpoint_at: Time,
     pub(super) set_aside: SetAside,
-    /// Some of the keys that may have lost their latest write.
-    pub(super) lost: BTreeSet<Key>,
     pub(super) is_done: bool,
 }
 
@@ -115,7 +113,7 @@ impl Transfer {
     }
 
     /// Decides the records that were set aside. Returns `false` if some of them must first be fetched or stored.
-    pub(super) fn conclude(&mut self, cx: &mut Ctx, peers: &Peers) -> bool {
+    pub(super) fn conclude(&mut self, cx: &mut Ctx, peers: &Peers, lost: &mut Lost) -> bool {
         let trusted = self.set_aside.trust(cx, answers(cx, peers, &self.sources));
         if !trusted.is_empty() {
             trusted.into_iter().for_each(|(source, key)| self.lacks(source, &key));
@@ -127,14 +125,14 @@ impl Transfer {
         if self.storing > 0 {
             return false;
         }
-        for source in BTreeSet::from_iter(self.set_aside.distrusted()) {
+        for source in BTreeSet::from_iter(self.set_aside.distrusted().map(|(_, source)| source)) {
             cx.refuse(
                 source,
                 "state transfer skipped a record from the far future; check the sender's clock",
             );
         }
-        let lost = self.set_aside.at_risk(cx, answers(cx, peers, &self.sources));
-        lost.iter().for_each(|key| self.lose(cx, key));
+        let at_risk = self.set_aside.at_risk(cx, answers(cx, peers, &self.sources));
+        lost.add(cx, at_risk);
         true
     }
 
@@ -145,7 +143,7 @@ impl Transfer {
         if silent.is_some() {
             register(cx);
         }
-        let scope = if !peers.exchanges_digests(node) {
+        let scope = if node != cx.config.node && !peers.exchanges_digests(node) {
             Scope::Legacy
         } else if cursor.lacking.is_empty() {
             let holders = self.sources.iter().filter(|(_, cursor)| cursor.is_done()).map(|(node, _)| *node);
@@ -203,9 +201,7 @@ impl Transfer {
             self.submit(key(&bytes), Job::Compare { asker: Asker::Transfer { id: fill, source }, digest });
         }
         for bytes in damaged {
-            if !self.set_aside.damage(cx, &key(&bytes), source, None) {
-                self.lose(cx, &key(&bytes));
-            }
+            self.set_aside.damage(cx, &key(&bytes), source, None);
         }
     }
 
@@ -219,7 +215,6 @@ impl Transfer {
         let this = cx.config.node;
         let is_noted = self.set_aside.damage(cx, &key, this, Some(&record));
         if !is_noted && are_all_new_replicas(cx, &key, &[this]) {
-            self.lose(cx, &key);
             self.submit(key, Job::Transferred { transfer: self.id, record, replaces: true });
         }
     }
@@ -227,13 +222,6 @@ impl Transfer {
     fn submit(&mut self, key: Key, job: Job) {
         self.storing += 1;
         self.jobs.push((key, job));
-    }
-
-    fn lose(&mut self, cx: &mut Ctx, key: &Key) {
-        if self.lost.len() < Report::KEYS_MAX {
-            self.lost.insert(copy(key));
-        }
-        cx.event(Event::Lost { key: copy(key) });
     }
 }
 

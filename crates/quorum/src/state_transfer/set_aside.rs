@@ -1,23 +1,24 @@
 //! The records that a state transfer cannot simply store. Each is set aside, so that the others go on, and is decided when
 //! the sources have answered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_storage::Key;
 
+use crate::Member;
 use crate::context::Ctx;
+use crate::membership::message::Report;
 use crate::record::{Record, Takeover};
-use crate::{Member, Owners};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SetAside {
     /// Records from the far future, each with the only source that has sent it. `None` once it is to be stored.
     doubted: BTreeMap<Key, Option<NodeId>>,
     damaged: BTreeMap<Key, Damage>,
-    /// Whether there were more damaged keys than fit.
-    has_overflowed: bool,
+    /// Of the damaged keys that did not fit: the nodes with a corrupt copy, and some of the keys.
+    overflow: (BTreeSet<NodeId>, BTreeSet<Key>),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -26,6 +27,7 @@ struct Damage {
     nodes: Vec<NodeId>,
     /// If this node is one of them: the records of the sources, merged.
     merged: Option<Record>,
+    is_replaced: bool,
 }
 
 impl SetAside {
@@ -51,8 +53,8 @@ impl SetAside {
     }
 
     /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may be the
-    /// wrong ones, so a record is left out only if replicas that have answered lack it. If its holder stops being a
-    /// replica, those must be enough to show that no quorum had it.
+    /// wrong ones, so a record is left out only if its holder keeps it, and the replicas that lack it show that no quorum
+    /// had it.
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
         let mut trusted = Vec::new();
         for (key, source) in &mut self.doubted {
@@ -61,9 +63,8 @@ impl SetAside {
             let lacks = |member: &&Member| {
                 member.node != holder && has_answered(member.node) && !is_damaged(member.node)
             };
-            let stays = future(&owners).iter().any(|member| member.node == holder);
-            let needed = if stays { 1 } else { owners.current.len().div_ceil(2) };
-            if owners.current.iter().filter(lacks).count() < needed {
+            let stays = owners.sets().all(|set| set.iter().any(|member| member.node == holder));
+            if !stays || owners.current.iter().filter(lacks).count() < owners.current.len().div_ceil(2) {
                 *source = None;
                 trusted.push((holder, key.clone()));
             }
@@ -71,16 +72,18 @@ impl SetAside {
         trusted
     }
 
-    /// The sources of the records that stay left out.
-    pub(super) fn distrusted(&self) -> impl Iterator<Item = NodeId> {
-        self.doubted.values().flatten().copied()
+    /// The records that stay left out, with their sources.
+    pub(super) fn distrusted(&self) -> impl Iterator<Item = (&Key, NodeId)> {
+        self.doubted.iter().filter_map(|(key, source)| Some((key, (*source)?)))
     }
 
     /// Notes that a node's copy is corrupt, with the record that this node could not store for that reason. Returns
     /// `false` if there is no room.
     pub(super) fn damage(&mut self, cx: &Ctx, key: &Key, node: NodeId, refused: Option<&Bytes>) -> bool {
         if self.damaged.len() >= cx.cap(DAMAGED_MAX) && !self.damaged.contains_key(key) {
-            self.has_overflowed = true;
+            let (nodes, keys) = &mut self.overflow;
+            nodes.insert(node);
+            keys.extend((keys.len() < Report::KEYS_MAX).then(|| copy(key)));
             return false;
         }
         let damage = self.damaged.entry(copy(key)).or_default();
@@ -103,33 +106,42 @@ impl SetAside {
                 |member: &&Member| damage.nodes.contains(&member.node) || !has_answered(member.node);
             current.iter().filter(is_unknown).count() > current.len() / 2
         };
-        self.damaged.iter().filter(is_at_risk).map(|(key, _)| key.clone()).collect()
+        let unlisted = self.overflow.1.iter().filter(|_| self.is_overflow_at_risk(cx, &has_answered));
+        self.damaged.iter().filter(is_at_risk).map(|(key, _)| key).chain(unlisted).cloned().collect()
+    }
+
+    /// Assumes that any members can share a key.
+    fn is_overflow_at_risk(&self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> bool {
+        let (corrupt, members) = (&self.overflow.0, &cx.view.members);
+        let unknown =
+            members.iter().filter(|it| corrupt.contains(&it.node) || !has_answered(it.node)).count();
+        !corrupt.is_empty() && unknown > members.len().min(cx.view.replicas.into()) / 2
     }
 
     /// Whether a silent source may have the only intact copy of a write.
     pub(super) fn needs(&self, cx: &Ctx, source: NodeId, has_answered: impl Fn(NodeId) -> bool) -> bool {
-        self.has_overflowed
+        self.is_overflow_at_risk(cx, &has_answered)
             || self.at_risk(cx, has_answered).iter().any(|key| cx.owners(key).has_current(source))
     }
 
-    /// The records that replace corrupt ones here, because the change leaves no replica from which to refetch them.
+    /// The records that replace corrupt ones here, because the change leaves no replica from which to refetch them. They
+    /// are empty if no source had one.
     pub(super) fn take_replacements(&mut self, cx: &Ctx) -> Vec<(Key, Bytes)> {
-        let replacement = |(key, damage): (&Key, &mut Damage)| {
-            let merged = damage.merged.take_if(|_| are_all_new_replicas(cx, key, &damage.nodes))?;
-            Some((key.clone(), merged.encode()))
-        };
-        self.damaged.iter_mut().filter_map(replacement).collect()
+        let mut replacements = Vec::new();
+        for (key, Damage { nodes, merged, is_replaced }) in &mut self.damaged {
+            if !*is_replaced && nodes.contains(&cx.config.node) && are_all_new_replicas(cx, key, nodes) {
+                *is_replaced = true;
+                replacements
+                    .push((key.clone(), merged.take().map_or(Bytes::new(), |record| record.encode())));
+            }
+        }
+        replacements
     }
 }
 
 /// Whether the change in progress leaves a key no replica but these nodes.
 pub(super) fn are_all_new_replicas(cx: &Ctx, key: &Key, nodes: &[NodeId]) -> bool {
     cx.owners(key).next.is_some_and(|next| next.iter().all(|member| nodes.contains(&member.node)))
-}
-
-/// The replicas once the change in progress, if any, is complete.
-fn future(owners: &Owners) -> &[Member] {
-    owners.next.as_ref().unwrap_or(&owners.current)
 }
 
 /// A key that does not pin its page.
@@ -139,5 +151,5 @@ pub(super) fn copy(key: &Key) -> Key {
 
 /// Beyond this many doubted records, further ones are stored.
 const DOUBTED_MAX: usize = 1 << 16;
-/// Beyond this many damaged keys, further ones count as at risk.
+/// Beyond this many damaged keys, further ones are judged together.
 const DAMAGED_MAX: usize = 4096;

@@ -26,6 +26,7 @@ use super::disk::{Job, SharedHintCounts};
 use super::outage::Outage;
 use super::seeds::AddressBook;
 use crate::io::{Event, Input, Output};
+use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
 use crate::operation::{Failure, Operation, OperationId, Success};
 use crate::view::View;
@@ -58,8 +59,6 @@ pub(crate) struct StoreHost {
     waiting: NumberMap<OperationId, Reply>,
     operations: u64,
     commands: Commands,
-    #[cfg(feature = "procedures")]
-    pub(super) joining: Option<super::joining::Joining>,
     health: HealthChecks,
     outage: Outage,
     hints: SharedHintCounts,
@@ -81,6 +80,8 @@ pub(crate) struct StoreHost {
     ticked: bool,
     /// The count of transferred records, when it last changed, and how long a stall must last to be logged.
     stall: (u64, Time, Duration),
+    /// The last reason for failing the health check that was logged.
+    logged: Option<&'static str>,
 }
 
 impl StoreHost {
@@ -109,8 +110,6 @@ impl StoreHost {
             waiting: NumberMap::default(),
             operations: 0,
             commands: Commands::default(),
-            #[cfg(feature = "procedures")]
-            joining: None,
             health: HealthChecks::default(),
             outage: Outage::default(),
             hints_timed: None,
@@ -128,6 +127,7 @@ impl StoreHost {
             hints,
             ticked: false,
             stall: (0, Time::ZERO, STALL),
+            logged: None,
         }
     }
 
@@ -164,13 +164,16 @@ impl StoreHost {
         }
     }
 
-    #[cfg(feature = "procedures")]
-    fn join(&mut self, cx: &mut Context<'_, Self>) {
-        let now = cx.now();
-        self.joining.take_if(|joining| cx.core().view().member(joining.member.node).is_some());
-        if let Some(command) = self.joining.as_mut().and_then(|joining| joining.tick(now)) {
-            self.commands.start(cx.core_mut(), now, command);
+    /// Logs why the node does not serve, if the operator may have to act. A node that is being added gets some time.
+    fn warn_if_unfit(&mut self, now: Time, node: NodeId) {
+        let is_due = |reason: &&str| {
+            (NEEDS_OPERATOR.contains(reason) || *reason == JOINING) && now >= Time::ZERO + STALL
+        };
+        let reason = self.unfit.borrow().filter(is_due);
+        if let Some(reason) = reason.filter(|_| reason != self.logged) {
+            tracing::warn!(target: LOG_TARGET, %node, "{reason}");
         }
+        self.logged = reason;
     }
 
     fn time_hints(&mut self, wall: Time, cx: &mut Context<'_, Self>) {
@@ -264,8 +267,6 @@ impl Host for StoreHost {
             cx.submit(Job::Check(check));
         }
         self.poll_liveness(cx);
-        #[cfg(feature = "procedures")]
-        self.join(cx);
     }
 
     fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
@@ -282,14 +283,7 @@ impl Host for StoreHost {
             self.progress.send_replace(Progress { fault_tolerance, ..progress(cx.core(), &self.hints) });
         }
         if awaited.0.view != self.published.0.view {
-            let old = self.view.send_replace(cx.core().view().clone());
-            if old.is_member(status.node) && cx.core().view().member(status.node).is_none() {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    node = %status.node,
-                    "this node was removed from its cluster; shut it down when the removal returns, or call `add_node` for it"
-                );
-            }
+            self.view.send_replace(cx.core().view().clone());
         }
         let self_describing = cx.core().writes_self_describing();
         if *self.self_describing.borrow() != self_describing {
@@ -297,6 +291,7 @@ impl Host for StoreHost {
         }
         if ticked {
             self.warn_of_stall(now, &status);
+            self.warn_if_unfit(now, status.node);
             #[cfg(feature = "metrics")]
             self.metrics.sample(&status, &self.progress.borrow());
         }

@@ -1,4 +1,4 @@
-//! Finds a cluster from the address of one node, and passes the members' addresses to the transport.
+//! Finds a node's cluster from its seeds, and passes the members' addresses to the transport.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,9 +16,54 @@ use tokio::time::{sleep, timeout};
 use crate::envelope::{Envelope, Payload, compat};
 use crate::membership::message::Control;
 use crate::peers::Addresses;
-use crate::{Epoch, Start, View, wire};
+use crate::{Config, Epoch, Start, View, wire};
 
-/// The cluster with which new storage starts.
+/// How a node finds its cluster.
+pub(super) enum Seeds {
+    /// By its configuration.
+    None,
+    /// Through any of these running nodes.
+    Running(Vec<String>),
+    /// Among all processes behind a seed.
+    #[cfg(feature = "procedures")]
+    Name(crate::Seed),
+}
+
+impl Seeds {
+    /// Checks the settings before a long wait, and sets how a restored backup starts.
+    #[cfg_attr(not(feature = "procedures"), expect(unused_variables, reason = "only a name has settings"))]
+    pub(super) fn prepare(&self, config: &mut Config) -> Result<(), StartError> {
+        #[cfg(feature = "procedures")]
+        if let Self::Name(seed) = self {
+            seed.validate().and_then(|()| config.validate()).map_err(|broken| broken.logged())?;
+            config.start = if seed.may_bootstrap { Start::Found } else { Start::Join };
+        }
+        Ok(())
+    }
+
+    /// Only storage without a view needs the other nodes.
+    pub(super) async fn find(
+        &self,
+        transport: &Arc<dyn Transport>,
+        protocol: ProtocolId,
+        config: &Config,
+        stored: Option<View>,
+    ) -> Result<Found, StartError> {
+        let view = match (self, stored) {
+            (Self::None, _) => config.view.clone(),
+            (_, Some(view)) => view,
+            (Self::Running(seeds), None) => return discover(transport, protocol, seeds).await,
+            #[cfg(feature = "procedures")]
+            (Self::Name(seed), None) => {
+                let (member, replicas) = (config.own_member(), config.view.replicas);
+                return super::formation::find_cluster(transport, protocol, seed, member, replicas).await;
+            }
+        };
+        Ok(Found { view, addresses: Addresses::default(), start: config.start })
+    }
+}
+
+/// The cluster with which a node starts.
 pub(super) struct Found {
     pub(super) view: View,
     pub(super) addresses: Addresses,
@@ -26,7 +71,7 @@ pub(super) struct Found {
 }
 
 /// Asks all seeds for their view and addresses, until one answers.
-pub(super) async fn discover(
+async fn discover(
     transport: &Arc<dyn Transport>,
     protocol: ProtocolId,
     seeds: &[String],
@@ -110,13 +155,23 @@ pub(super) struct AddressBook {
     known: BTreeMap<NodeId, (String, bool)>,
     /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that follows the
     /// answer shows if the seed is of another cluster.
-    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "it owns the tasks"))]
-    dialling: JoinSet<()>,
+    _dialling: JoinSet<()>,
+    /// Whether the transport has its addresses from the search behind a name, so that a node's new one replaces them.
+    has_searched: bool,
 }
 
 impl AddressBook {
-    pub(super) fn new(transport: Arc<dyn Transport>, protocol: ProtocolId, seeds: Vec<String>) -> Self {
+    pub(super) fn new(transport: Arc<dyn Transport>, protocol: ProtocolId, seeds: Seeds) -> Self {
         let mut dialling = JoinSet::new();
+        let (seeds, has_searched) = match seeds {
+            Seeds::None => (Vec::new(), false),
+            Seeds::Running(seeds) => (seeds, false),
+            #[cfg(feature = "procedures")]
+            Seeds::Name(seed) => {
+                dialling.spawn(super::formation::keep_in_touch(Arc::clone(&transport), protocol, seed));
+                (Vec::new(), true)
+            }
+        };
         for seed in seeds {
             let transport = Arc::clone(&transport);
             dialling.spawn(async move {
@@ -127,12 +182,7 @@ impl AddressBook {
                 }
             });
         }
-        Self { transport, known: BTreeMap::new(), dialling }
-    }
-
-    #[cfg(feature = "procedures")]
-    pub(super) fn follow(&mut self, protocol: ProtocolId, seed: crate::Seed) {
-        self.dialling.spawn(super::formation::keep_in_touch(Arc::clone(&self.transport), protocol, seed));
+        Self { transport, known: BTreeMap::new(), _dialling: dialling, has_searched }
     }
 
     /// Makes the next update set an address again, which another protocol has removed from the transport.
@@ -145,8 +195,8 @@ impl AddressBook {
         for (node, (_, address)) in addresses {
             let known = self.known.get(node);
             if known.is_none_or(|(known, _)| known != address) {
-                let may_set =
-                    known.is_some_and(|(_, is_ours)| *is_ours) || !self.transport.has_peer_address(*node);
+                let may_set = known.is_some_and(|(_, is_ours)| *is_ours || self.has_searched)
+                    || !self.transport.has_peer_address(*node);
                 let is_ours = may_set && self.transport.set_peer_address(*node, address).is_ok();
                 self.known.insert(*node, (address.clone(), is_ours));
             }

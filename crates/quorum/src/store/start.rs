@@ -4,8 +4,6 @@ use std::sync::Arc;
 use quorate_causality::{TimeSource, WallSource};
 use quorate_core::{BootId, ClusterId, Liveness, Time};
 use quorate_storage::error::{ConfigError, StartError};
-#[cfg(feature = "procedures")]
-use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::driver::alarms::Events;
 use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::shared::SharedStorage;
@@ -15,13 +13,12 @@ use quorate_transport::{ProtocolId, Transport};
 
 use super::disk::Disk;
 use super::host::StoreHost;
-use super::seeds::{AddressBook, Found, discover, own_address};
+use super::seeds::{AddressBook, Found, Seeds, own_address};
 use super::{Detector, Shared, Store};
 use crate::hints::stored::HINTS;
 use crate::hints::{self, HintLog, Shelf};
 use crate::io::{Event, Input};
 use crate::node::{Node, recovery};
-use crate::peers::Addresses;
 use crate::{Config, Start, wire};
 
 /// The default transport protocol ID of a [`Store`].
@@ -37,9 +34,7 @@ pub struct Builder {
     liveness: Option<Detector>,
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
-    seeds: Vec<String>,
-    #[cfg(feature = "procedures")]
-    seed: Option<crate::Seed>,
+    seeds: Seeds,
     self_describing: bool,
     #[cfg(feature = "typed")]
     self_describing_merges: Vec<KeyspaceId>,
@@ -75,9 +70,7 @@ impl Store {
             liveness: None,
             hints: None,
             retired: Vec::new(),
-            seeds: Vec::new(),
-            #[cfg(feature = "procedures")]
-            seed: None,
+            seeds: Seeds::None,
             self_describing: true,
             #[cfg(feature = "typed")]
             self_describing_merges: Vec::new(),
@@ -90,7 +83,7 @@ impl Builder {
     /// Finds the node's cluster behind a name, or forms one. All nodes get the same seed, on every start.
     ///
     /// With empty storage, [`start`](Self::start) waits until a member answers or enough empty processes have met, so
-    /// start those at the same time. A node that the cluster lacks then adds itself; wait with [`Store::filled`]. One that
+    /// start those at the same time. A node that the cluster lacks then adds itself; wait with [`Store::ready`]. One that
     /// was removed does not. A restart needs no other process to be up.
     ///
     /// It replaces [`seeds`](Self::seeds) and [`Config::start`]. [`Config::view`] gives only this node's host and zone,
@@ -104,14 +97,14 @@ impl Builder {
     /// # let (transport, storage) = (std::sync::Arc::new(network.join(NodeId::new(1))), MemoryStorage::drawn()?);
     /// let config = Config::for_node(1).keyspace(KeyspaceId::new(1), Keyspace::LAST_WRITER);
     /// let store = Store::builder(transport, storage, config).seed(Seed::new("memory:1", 1)).start().await?;
-    /// store.filled().await?;
+    /// store.ready().await?;
     /// # Ok(()) }
     /// ```
     #[cfg(feature = "procedures")]
     #[cfg_attr(docsrs, doc(cfg(feature = "procedures")))]
     #[must_use]
     pub fn seed(mut self, seed: crate::Seed) -> Self {
-        self.seed = Some(seed);
+        self.seeds = Seeds::Name(seed);
         self
     }
 
@@ -124,7 +117,8 @@ impl Builder {
     #[doc(alias = "join")]
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
-        self.seeds = seeds.into_iter().map(|seed| seed.to_string()).collect();
+        let seeds = Vec::from_iter(seeds.into_iter().map(|seed| seed.to_string()));
+        self.seeds = if seeds.is_empty() { Seeds::None } else { Seeds::Running(seeds) };
         self
     }
 
@@ -239,17 +233,6 @@ impl Builder {
     /// is in use, new storage finds no cluster through its seeds in time, or the system's random number generator fails. Nothing is
     /// left running.
     pub async fn start(self) -> Result<Store, StartError> {
-        #[cfg(feature = "procedures")]
-        if let Some(seed) = &self.seed {
-            seed.validate().and_then(|()| self.config.validate()).map_err(Broken::logged)?;
-            // This matters only for a restored backup.
-            let start = if seed.may_bootstrap { Start::Found } else { Start::Join };
-            return Self { config: Config { start, ..self.config }, seeds: Vec::new(), ..self }.run().await;
-        }
-        self.run().await
-    }
-
-    async fn run(self) -> Result<Store, StartError> {
         let Self {
             transport,
             storage,
@@ -263,6 +246,7 @@ impl Builder {
             ..
         } = self;
         driver::check_node(&*transport, config.node)?;
+        self.seeds.prepare(&mut config)?;
         let shared = SharedStorage::new(storage);
         #[cfg(feature = "backup")]
         let storage = shared.downgrade();
@@ -301,30 +285,12 @@ impl Builder {
         };
         restored::start_in(&mut recovered.states, local.cluster);
         retired.into_iter().for_each(|keyspace| recovered.retire_keyspace(keyspace));
-        let mut addresses = Addresses::default();
         let stored = recovery::stored_view(&recovered);
-        let mut found = None;
-        if !self.seeds.is_empty() {
-            match stored.clone() {
-                Some(view) => config.view = view,
-                None => found = Some(discover(&transport, protocol, &self.seeds).await?),
-            }
-        }
         #[cfg(feature = "procedures")]
-        let member = config.view.member(config.node).copied().unwrap_or(crate::Member::new(config.node));
-        #[cfg(feature = "procedures")]
-        match (&self.seed, stored) {
-            (None, _) => {}
-            (Some(_), Some(view)) => config.view = view,
-            (Some(seed), None) => {
-                let replicas = config.view.replicas;
-                found =
-                    Some(super::formation::find_cluster(&transport, protocol, seed, member, replicas).await?);
-            }
-        }
-        if let Some(found) = found {
-            Found { view: config.view, addresses, start: config.start } = found;
-        }
+        let (member, is_new) = (config.own_member(), stored.is_none());
+        let Found { view, mut addresses, start } =
+            self.seeds.find(&transport, protocol, &config, stored).await?;
+        (config.view, config.start) = (view, start);
         if config.message_bytes_max(config.view.replicas) > transport.body_max() {
             let reason =
                 "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
@@ -345,6 +311,10 @@ impl Builder {
         };
         let mut core = Node::new(config.clone(), recovered, BootId::new(draw()?), draw()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
+        #[cfg(feature = "procedures")]
+        if let Seeds::Name(_) = self.seeds {
+            core.join(member, is_new);
+        }
         core.addresses().0.append(&mut addresses.0);
         core.addresses().0.remove(&config.node);
         core.addresses().0.extend(own_address(&*transport).0);
@@ -354,17 +324,8 @@ impl Builder {
         let mut addresses = AddressBook::new(transport, protocol, self.seeds);
         addresses.update(core.addresses());
         let events = Events::new(config.node, observer);
-        #[cfg(feature = "procedures")]
-        let joining = self.seed.and_then(|seed| {
-            addresses.follow(protocol, seed);
-            // A node that has caught up before was removed on purpose.
-            (core.status().filled == 0).then(|| super::joining::Joining::new(member))
-        });
-        #[cfg_attr(not(feature = "procedures"), expect(unused_mut, reason = "only a seed adds the node"))]
-        let mut host =
+        let host =
             StoreHost::new(&core, network, name, addresses, events, wall, liveness, disk.hints.clone());
-        #[cfg(feature = "procedures")]
-        (host.joining = joining);
         Ok(Store(Arc::new(Shared {
             node: config.node,
             observer: host.publisher.observer(),

@@ -1,3 +1,5 @@
+use std::cmp::Reverse;
+
 use quorate_core::{NodeId, Placement};
 use quorate_storage::Key;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -114,22 +116,19 @@ impl Strategy for ZonedRendezvous {
             return owners.extend(members.iter().map(|member| member.node));
         }
         let hash = xxh3_64_with_seed(&key.bytes, u64::from(key.keyspace.get()));
-        let mut drawn: Vec<(u64, &Member)> =
-            members.iter().map(|member| (mix(hash ^ mix(member.node.get())), member)).collect();
-        drawn.sort_unstable_by(|a, b| b.0.cmp(&a.0).then(a.1.node.cmp(&b.1.node)));
-        let mut taken: Vec<&Member> = Vec::with_capacity(count);
-        while taken.len() < count && !drawn.is_empty() {
-            let in_zone = |member: &Member| taken.iter().filter(|other| other.zone == member.zone).count();
-            let on_host = |member: &Member| taken.iter().any(|other| other.host == member.host);
-            // The first member of the least used zone: `min_by_key` returns the first of equal elements.
-            let best = drawn
-                .iter()
-                .enumerate()
-                .min_by_key(|(_, (_, member))| (in_zone(member), on_host(member)))
-                .map_or(0, |(at, _)| at);
-            taken.push(drawn.remove(best).1);
+        // A member's rank: the replicas in its zone, whether its host has one, and then its score.
+        let rank =
+            |member: &Member| (0_usize, false, Reverse(mix(hash ^ mix(member.node.get()))), member.node);
+        let mut ranked: Vec<_> = members.iter().map(|member| (rank(member), member)).collect();
+        for _ in 0..count {
+            let Some(best) = (0..ranked.len()).min_by_key(|at| ranked[*at].0) else { return };
+            let (_, taken) = ranked.swap_remove(best);
+            owners.push(taken.node);
+            for ((in_zone, is_on_host, ..), member) in &mut ranked {
+                *in_zone += usize::from(member.zone == taken.zone);
+                *is_on_host |= member.host == taken.host;
+            }
         }
-        owners.extend(taken.iter().map(|member| member.node));
     }
 
     fn boxed(&self) -> Box<dyn Strategy> {

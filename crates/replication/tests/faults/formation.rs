@@ -38,7 +38,7 @@ async fn start_with(
 
 async fn start(network: &Network, node: u64, place: &str, disk: &SimulatedStorage) -> Store {
     let store = start_with(network, node, place, disk, Seed::new(NAME, 3)).await.unwrap();
-    timeout(GRACE, store.filled()).await.expect("it becomes a member").unwrap();
+    timeout(GRACE, store.ready()).await.expect("it becomes a member").unwrap();
     store
 }
 
@@ -111,7 +111,6 @@ async fn later_processes_add_themselves() {
 async fn the_first_node_can_move_and_then_replace_another_in_a_quorum() {
     let (network, stores, disks) = cluster().await;
     stop(&network, &stores[0]).await;
-    list(&network, &["moved", "b", "c"]);
     let moved = start(&network, 1, "moved", &disks[0]).await;
     settle().await;
     stop(&network, &stores[1]).await;
@@ -167,8 +166,11 @@ async fn a_node_that_bootstraps_again_without_a_seed_stops_serving_when_its_clus
     let emptied = network.start(&disk(11), Config { start: Start::Found, ..config(1, &view(1)) }).await;
     write_keys(&stores[1], Level::QUORUM).await;
     settle().await;
-    assert!(emptied.health().unwrap_err().to_string().contains("restart it with a seed, on empty storage"));
+    assert!(emptied.health().unwrap_err().to_string().contains("a running cluster lists its ID"));
     assert_eq!(mismatch(emptied.consensus(LOCKS).unwrap().get("lock").await), Some("cluster"));
+    drop(stores);
+    settle().await;
+    assert_eq!(emptied.health(), Ok(()), "the other cluster has stopped");
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,10 +181,45 @@ async fn a_node_that_was_removed_while_off_says_what_to_do() {
     names(&stores[0]).put("late", "write").await.unwrap();
     let returned = start_with(&network, 3, "c", &disks[2], Seed::new(NAME, 3)).await.unwrap();
     sleep(GRACE).await;
-    assert!(returned.health().unwrap_err().to_string().contains("shut it down or call `add_node`"));
+    assert!(returned.ready().await.unwrap_err().to_string().contains("call `add_node` for it"));
     assert_eq!(stores[0].view().members.len(), 2);
     returned.add_node(3).await.unwrap();
     assert_eq!((returned.health(), records(&disks[2])), (Ok(()), KEYS + 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_join_was_cancelled_does_not_add_itself_again() {
+    let (network, stores, _) = cluster().await;
+    list(&network, &["a", "b", "c", "d"]);
+    let own = disk(4);
+    let joining = start_with(&network, 4, "d", &own, Seed::new(NAME, 3)).await.unwrap();
+    joining.viewed(2).await.unwrap();
+    stores[0].remove_node(4).await.unwrap();
+    settle().await;
+    stop(&network, &joining).await;
+    let restarted = start_with(&network, 4, "d", &own, Seed::new(NAME, 3)).await.unwrap();
+    assert!(restarted.ready().await.is_err());
+    sleep(GRACE).await;
+    assert_eq!(stores[0].view().nodes().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_to_join_across_restarts_and_is_told_if_its_settings_differ() {
+    let (network, stores, disks) = cluster().await;
+    let transport = Arc::new(network.links.join_at(NodeId::new(5), "e"));
+    let wrong = Store::builder(transport, disk(5), Config::for_node(5))
+        .seed(Seed::new(NAME, 3))
+        .start()
+        .await
+        .unwrap();
+    assert!(wrong.ready().await.unwrap_err().to_string().contains("its settings differ"));
+    stop(&network, &stores[2]).await;
+    let own = disk(4);
+    let waiting = start_with(&network, 4, "d", &own, Seed::new(NAME, 3)).await.unwrap();
+    assert!(timeout(GRACE, waiting.ready()).await.is_err());
+    stop(&network, &waiting).await;
+    let (_third, joined) = tokio::join!(start(&network, 3, "c", &disks[2]), start(&network, 4, "d", &own));
+    assert_data(&joined).await;
 }
 
 #[tokio::test(start_paused = true)]

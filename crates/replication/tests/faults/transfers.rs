@@ -55,6 +55,36 @@ async fn a_move_to_nodes_with_slow_clocks_keeps_all_records() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_quorum_write_that_a_slow_clock_has_refused_reaches_a_slow_replacement() {
+    let network = Network::new();
+    let slow = Wall(network.wall.0, Time::from_millis((1 << 40) - 2 * DAY.as_millis() as u64));
+    let (disks, mut stores) = ([1, 2, 3, 4].map(disk), Vec::new());
+    for (node, disk) in (1..).zip(&disks) {
+        let start = if node < 4 { Start::Found } else { Start::Join };
+        let builder = network.builder(disk, Config { start, ..config(node, &view(3)) });
+        stores.push(builder.wall(if node < 3 { network.wall } else { slow }).start().await.unwrap());
+    }
+    settle().await;
+    write_keys(&stores[0], Level::QUORUM).await;
+    stores[0].shutdown().await;
+    stores[1].replace_node(1, 4).await.unwrap();
+    assert_eq!(records(&disks[3]), KEYS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_survivor_names_its_own_corrupt_key_also_after_a_restart() {
+    let (network, lock) = (Network::new(), Key::new(LOCKS, "lock"));
+    let (stores, disks) = cluster(&network, 2).await;
+    stores[1].shutdown().await;
+    corrupt(&disks[0], &lock);
+    assert_eq!(stores[0].remove_node(2).await.unwrap().lost_keys, std::slice::from_ref(&lock));
+    stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+    stores[0].shutdown().await;
+    let restarted = network.start(&disks[0], config(1, &view(2))).await;
+    assert_eq!(restarted.remove_node(2).await.unwrap().lost_keys, [lock]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_dead_node_is_removed_beside_a_corrupt_record_whose_key_is_named() {
     let removals = [
         MemberChange::new().remove_node(3).add_node(4),
@@ -146,4 +176,24 @@ async fn growth_sends_only_the_records_that_move_and_each_once() {
     let moved = records(&disks[9]) + disks[9].scan(LOCKS, &[], usize::MAX).unwrap().records.len();
     assert_eq!(stores.iter().map(|store| store.progress().transferred).sum::<u64>(), moved as u64);
     assert_eq!(disks.iter().map(records).sum::<usize>(), 3 * 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_copy_catches_up_after_all_its_peers_have_replaced_their_disks() {
+    let network = Network::new();
+    let (mut stores, mut disks) = cluster(&network, 3).await;
+    let mut old_copy = None;
+    for at in 0..3 {
+        stores[at].shutdown().await;
+        disks[at] = disk(11 + at as u128);
+        stores[at] = network.start(&disks[at], config(at as u64 + 1, &view(3))).await;
+        settle().await;
+        old_copy.get_or_insert_with(|| copy(&disks[0]));
+    }
+    write_keys(&stores[0], Level::ALL).await;
+    settle().await;
+    stores[0].shutdown().await;
+    let restored = network.start(&old_copy.unwrap(), config(1, &view(3))).await;
+    settle().await;
+    assert_eq!((restored.status().is_full, restored.progress().mismatches), (true, vec![]));
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, StoreId, Time};
 use quorate_replication::{
-    Action, AntiEntropy, AskFirst, Config, Context, Hedge, Level, Member, Node, Recovered, Repair, Start,
-    View,
+    Action, AntiEntropy, AskFirst, Config, Context, Hedge, Input, Level, Member, Node, Recovered, Repair,
+    Start, View,
 };
 
 use super::{owners_of, put, read, values};
@@ -63,6 +63,28 @@ fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
             assert_eq!(found, [bytes("second")], "node {node}");
         }
     }
+}
+
+#[test]
+fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
+    let (mut cluster, k) = (Cluster::new(3, 1, plain), key(LATEST, "k"));
+    (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600)));
+    cluster.call(1, &k, put("old", Level::ALL)).expect("up");
+    cluster.sync_all();
+    cluster.crash(1);
+    cluster.call(2, &k, put("new", Level::QUORUM)).expect("two are up");
+    cluster.crash(3);
+    cluster.now = cluster.now + Duration::from_secs(60);
+    cluster.damage(2, &k);
+    skew(&mut cluster, 2, Duration::from_secs(3600 - 45));
+    cluster.start(1, Start::Found);
+    cluster.run_for(Duration::from_secs(1));
+    let record = cluster.record(1, &k).expect("it was stored");
+    let record = record.slice(..record.len() - 9);
+    let id = quorate_replication::HintId(1);
+    cluster.input(NodeId::new(1), Input::Replay { id, owner: NodeId::new(2), key: k.clone(), record });
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.call(1, &k, read(Level::QUORUM)).is_err());
 }
 
 type Change = fn(&mut Config);

@@ -22,6 +22,12 @@ fn a_few_seeds_keep_the_invariants() {
     Seeds::exactly(0..6, REPLAY).check(|run| simulate(run, MODES));
 }
 
+/// A delayed page of a state transfer arrives after a consensus key's deletion was due to be purged.
+#[test]
+fn a_late_page_revives_no_deleted_value() {
+    Seeds::exactly(4201..4202, REPLAY).check(|run| simulate(run, MODES));
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_store_keeps_its_invariants_under_faults() {

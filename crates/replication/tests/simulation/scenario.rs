@@ -284,10 +284,14 @@ impl Cluster {
         if !alike {
             let lacks = keys.iter().find(|key| !is_alike(&self.world, &view, key));
             let record = |host: &Host| lacks.map(|key| host.records().get(key).map(|bytes| bytes.to_vec()));
-            let states = self
-                .world
-                .alive()
-                .map(|(id, host)| format!("n{id} {:?} {:?}", host.core().status(), record(host)));
+            let states = self.world.alive().map(|(id, host)| {
+                format!(
+                    "n{id} {:?} {:?} {:?}",
+                    host.core().status(),
+                    host.core().progress().mismatches,
+                    record(host)
+                )
+            });
             let states: Vec<_> = states.collect();
             let detail =
                 format!("{:?} of {:?}\n{}", lacks, lacks.map(|key| owners(&view, key)), states.join("\n"));

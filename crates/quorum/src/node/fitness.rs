@@ -1,0 +1,44 @@
+//! Whether a node should get requests.
+
+use super::Node;
+use crate::context::metadata::Leftovers;
+
+/// The reasons that last until the operator acts.
+pub(crate) const NEEDS_OPERATOR: [&str; 4] = [NOT_MEMBER, JOIN_REFUSED, REJECTED, CLAIMED];
+const NOT_MEMBER: &str = "the node is not a member; if it was removed, shut it down, call `add_node` for it or start it on empty storage";
+const JOIN_REFUSED: &str = "the node is not a member, and cannot add itself: its settings differ from the members', or a \
+                            member runs an older release; see its log";
+const REJECTED: &str = "the node's cluster, view or placement differs from that of all other members";
+const CLAIMED: &str = "the node is a cluster of its own, but a running cluster lists its ID; stop that one, or if this node \
+                       has lost its disk, give up its new data and start it with a seed on empty storage";
+pub(crate) const JOINING: &str = "the node is not a member yet; adding it needs all members to be up";
+
+impl Node {
+    /// Why the node should get no requests, if there is a reason.
+    pub(crate) fn unfit(&self) -> Option<&'static str> {
+        let peers = self.cx.peers();
+        if self.cx.view.member(self.cx.config.node).is_none() {
+            Some(self.why_unlisted())
+        } else if self.peers.claimant(&self.cx).is_some() {
+            Some(CLAIMED)
+        } else if !peers.is_empty() && peers.iter().all(|peer| self.peers.rejected(*peer).is_some()) {
+            Some(REJECTED)
+        } else if !self.cx.standing.is_full {
+            Some("the node is waiting for state transfer, or for its cluster to be bootstrapped")
+        } else {
+            self.peers.is_starting().then_some("the node is waiting for its peers' handshakes")
+        }
+    }
+
+    fn why_unlisted(&self) -> &'static str {
+        #[cfg(feature = "procedures")]
+        if let Some(joining) = &self.procedures.joining {
+            return if joining.is_refused { JOIN_REFUSED } else { JOINING };
+        }
+        if self.peers.is_starting() || self.cx.standing.leftovers != Leftovers::Nothing {
+            "the node is not a member; it is meeting its peers, or handing over its records"
+        } else {
+            NOT_MEMBER
+        }
+    }
+}

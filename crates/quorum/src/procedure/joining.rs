@@ -1,0 +1,35 @@
+//! Adds a node that has found a cluster behind its seed. Once a view lists the node, the members complete the change.
+
+use super::{Procedure, ProcedureError, Run};
+use crate::context::Ctx;
+use crate::membership::Membership;
+use crate::peers::Peers;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Joining {
+    pub(super) attempt: (Procedure, Run),
+    /// Whether the last attempt failed because of a setting.
+    pub(crate) is_refused: bool,
+}
+
+impl Joining {
+    #[cfg(feature = "driver")]
+    pub(crate) fn new(cx: &mut Ctx, member: crate::Member) -> Self {
+        Self {
+            attempt: (Procedure::Change(super::MemberChange::new().add_node(member)), Run::new(cx)),
+            is_refused: false,
+        }
+    }
+
+    /// Takes the next step if it is due. A failed attempt is followed by another.
+    pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &Peers, membership: &mut Membership) {
+        let (procedure, run) = &mut self.attempt;
+        if run.poll_at > cx.now {
+            return;
+        }
+        if let Err(error) = run.step(cx, peers, membership, procedure) {
+            self.is_refused = !matches!(error, ProcedureError::Stalled { .. });
+            *run = Run { poll_at: run.poll_at, ..Run::new(cx) };
+        }
+    }
+}
