@@ -10,6 +10,7 @@ use super::entry::{Entry, State};
 use super::error::Error;
 use super::index::Stored;
 use super::io::{Context, Event, Reply, Seen};
+use super::prune::is_long;
 use super::pull::Puller;
 use super::record::{Record, Version};
 use super::serve::Server;
@@ -132,6 +133,11 @@ pub(crate) fn merge(
     let Entry { stored: Stored { change, record }, .. } = entry;
     if *record == Record::default() && theirs.is_removed() && known.descends(&theirs.context) {
         // This site has evicted the tombstone. Storing it again would make it circulate forever.
+        return;
+    }
+    if is_long(theirs) && record.versions == theirs.versions && cx.known_of_key(key).descends(&theirs.context)
+    {
+        // It adds only entries that this site would prune. Storing them again could make them circulate forever.
         return;
     }
     let before = record.clone();

@@ -15,7 +15,7 @@ use super::error::Error;
 use super::evict::Evictor;
 use super::io::Request;
 use super::jobs::{Job, Jobs};
-use super::prune::prune;
+use super::prune::{prune, prune_stored};
 use super::pull::Puller;
 use super::repair::Repairs;
 use super::serve::Server;
@@ -81,6 +81,9 @@ impl Batch<'_> {
                     }
                 }
                 (Job::Evict { key, change }, Some(entry)) => self.evictor.evict(cx, &key, entry, change),
+                (Job::Prune { key, change }, Some(entry)) => {
+                    prune_stored(cx, self.server, &key, entry, change)
+                }
                 (Job::Advance { from, progress }, _) => {
                     self.store(&mut entries);
                     if self.puller.advance(self.cx, from, progress) {

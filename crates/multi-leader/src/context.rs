@@ -13,9 +13,10 @@ use super::envelope::{Envelope, Header, Payload, Protocol, compat};
 use super::error::Error;
 use super::evict::Evicted;
 use super::index::{Index, Slot, Stored, write_entry};
-use super::io::{CHANGES, Event, Output, RECORDS, REMOVED, Reply, RequestId};
+use super::io::{CHANGES, Event, LONG, Output, RECORDS, REMOVED, Reply, RequestId};
 use super::knowledge::Knowledge;
 use super::metadata::{Counts, Identity, Metadata};
+use super::prune::is_long;
 use super::record::Version;
 use super::recovery::Pass;
 use super::repair::FetchReply;
@@ -43,6 +44,10 @@ pub(crate) struct Ctx {
     pub(crate) knowledge: Knowledge,
     pub(crate) evicted: Evicted,
     pub(crate) index: Index,
+    /// Whether the index of long contexts needs another pass.
+    pub(crate) may_have_long: bool,
+    /// How many reads that [have a vector](Purpose::has_vector) are in flight.
+    pub(crate) reads_with_vector: usize,
     pub(crate) peers: Peers,
     /// Scratch space for encoding records.
     buffer: BytesMut,
@@ -64,6 +69,8 @@ pub(crate) enum Purpose {
     Batch,
     /// The oldest tombstones.
     Evict,
+    /// A page of the index of long contexts.
+    Prune,
     /// The change index, for a peer.
     List(ChangesReply),
     /// The records of these changes, for a peer.
@@ -76,6 +83,13 @@ pub(crate) enum Purpose {
     Fetch(FetchReply),
     /// A page of an index or of the records, to load or rebuild the indexes.
     Recover(Pass),
+}
+
+impl Purpose {
+    /// Whether the records are sent with the version vector from before the read, to show what they have replaced.
+    pub(crate) const fn has_vector(&self) -> bool {
+        matches!(self, Self::Page(_) | Self::Fetch(_))
+    }
 }
 
 impl Ctx {
@@ -102,6 +116,8 @@ impl Ctx {
             knowledge,
             evicted,
             index: Index::new(boot.get()),
+            may_have_long: true,
+            reads_with_vector: 0,
             buffer: BytesMut::new(),
             out,
         }
@@ -226,6 +242,10 @@ impl Ctx {
 
     pub(crate) fn write_record(&mut self, key: &Bytes, stored: &Stored) {
         self.out.write(stored.write(key, &mut self.buffer));
+        if is_long(&stored.record) {
+            self.out.write(write_entry(LONG, stored.change, Some(key)));
+            self.may_have_long = true;
+        }
     }
 
     /// Removes a record that corruption has moved to an unused key. Its original key counts as corrupt.
@@ -246,12 +266,14 @@ impl Ctx {
     /// Starts a read of records that sees all earlier writes.
     pub(crate) fn read(&mut self, purpose: Purpose, keys: Vec<Bytes>, bytes_max: usize) {
         self.flush();
+        self.reads_with_vector += usize::from(purpose.has_vector());
         self.out.read(purpose, Read::keys(RECORDS, keys), bytes_max);
     }
 
     /// Starts a scan that sees all earlier writes.
     pub(crate) fn scan(&mut self, purpose: Purpose, keyspace: KeyspaceId, from: Bytes, bytes_max: usize) {
         self.flush();
+        self.reads_with_vector += usize::from(purpose.has_vector());
         self.out.read(purpose, Read::Scan(keyspace, from), bytes_max);
     }
 

@@ -229,6 +229,9 @@ pub(crate) const CHANGES: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const REMOVED: KeyspaceId = KeyspaceId::new(2);
 /// Each link's checkpoint, under the peer's big-endian node ID.
 pub(crate) const LINKS: KeyspaceId = KeyspaceId::new(3);
+/// The index of long contexts: the entries of the change index whose records wait to be pruned. It may hold obsolete
+/// entries, and a missing one costs only space.
+pub(crate) const LONG: KeyspaceId = KeyspaceId::new(4);
 
 /// The site's counters.
 pub(crate) const STATE_COUNTS: StateName = StateName(0x200);

@@ -29,6 +29,8 @@ pub(crate) enum Job {
     Page { from: NodeId, page: Box<Page> },
     /// Evicts the tombstone of this change.
     Evict { key: Bytes, change: u64 },
+    /// Prunes the long context of this change.
+    Prune { key: Bytes, change: u64 },
 }
 
 #[derive(Clone, Debug, Default)]
@@ -44,7 +46,10 @@ impl Job {
     pub(crate) fn key(&self) -> Option<&Bytes> {
         match self {
             Self::Request { request: Request::Write { key, .. } | Request::Read { key }, .. } => Some(key),
-            Self::Merge { key, .. } | Self::Repair { key, .. } | Self::Evict { key, .. } => Some(key),
+            Self::Merge { key, .. }
+            | Self::Repair { key, .. }
+            | Self::Evict { key, .. }
+            | Self::Prune { key, .. } => Some(key),
             Self::Advance { .. } | Self::Page { .. } => None,
         }
     }

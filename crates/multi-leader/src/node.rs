@@ -23,6 +23,7 @@ use super::index::IndexCorrupt;
 use super::io::{Event, Input, Output, Recovered};
 use super::jobs::Jobs;
 use super::metadata::{Counts, Metadata};
+use super::prune::Pruner;
 use super::pull::Puller;
 use super::recovery::Recovery;
 use super::repair::Repairs;
@@ -43,6 +44,7 @@ pub struct Node {
     server: Server,
     repairs: Repairs,
     evictor: Evictor,
+    pruner: Pruner,
     catch_ups: CatchUps,
     /// Whether an input has arrived since the last poll.
     has_input: bool,
@@ -72,6 +74,7 @@ impl Node {
             server: Server::default(),
             repairs: Repairs::new(boot),
             evictor: Evictor::default(),
+            pruner: Pruner::new(&cx),
             catch_ups: CatchUps::default(),
             has_input: true,
             cx,
@@ -164,11 +167,13 @@ impl Node {
 
     fn finished(&mut self, finished: Finished) -> Result<(), IndexCorrupt> {
         use ReadResult::{Page, Records};
-        let Self { cx, recovery, jobs, puller, server, repairs, evictor, .. } = self;
+        let Self { cx, recovery, jobs, puller, server, repairs, evictor, pruner, .. } = self;
         let Some((_, purpose, result)) = cx.out.finished(finished) else { return Ok(()) };
+        cx.reads_with_vector -= usize::from(purpose.has_vector());
         match (purpose, result) {
             (Purpose::Batch, result) => Batch { cx, jobs, puller, server, repairs, evictor }.run(result),
             (Purpose::Evict, Page(page)) => evictor.on_tombstones(cx, puller, server, jobs, &page)?,
+            (Purpose::Prune, Page(page)) => pruner.on_page(cx, server, jobs, &page),
             (Purpose::List(reply), Page(page)) => server.on_listed(cx, reply, &page)?,
             (Purpose::Changed(reply, changes), Records(records)) => {
                 server.on_records(cx, puller, repairs, reply, changes, records);
@@ -184,7 +189,7 @@ impl Node {
 
     /// Releases what has become durable, and starts the work that is due.
     fn run_pending(&mut self) {
-        let Self { cx, recovery, jobs, puller, server, repairs, .. } = self;
+        let Self { cx, recovery, jobs, puller, server, repairs, pruner, .. } = self;
         loop {
             while let Some(action) = cx.out.next_ready() {
                 match action {
@@ -197,6 +202,7 @@ impl Node {
                 recovery.start_if_due(cx);
             }
             if recovery.is_done() {
+                pruner.start(cx, jobs);
                 jobs.start_batch(cx);
                 puller.pull(cx);
                 repairs.fetch(cx, puller);

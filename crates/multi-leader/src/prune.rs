@@ -1,24 +1,90 @@
 //! Drops the origins of earlier starts from a record's context, which would otherwise grow with each restart.
 //!
 //! A pruned record is like one that was deleted, evicted and written again, so pruning counts as the eviction of the
-//! record's previous change. A peer that has missed that change resynchronizes, and so drops the versions that the
-//! context no longer covers.
+//! last change that had the whole context. A peer that has missed that change resynchronizes, and so drops the versions
+//! that the context no longer covers.
+//!
+//! A write prunes the context that it inherits. A resynchronization, a repair or a client can also supply a long
+//! context, which must reach the peers first. [`Pruner`] prunes such a record later, without a new change.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
-use quorate_core::StoreId;
+use quorate_core::{StoreId, Time};
+use quorate_storage::Scanned;
+use quorate_storage::internal::outbox::next_page;
 
-use super::context::Ctx;
+use super::context::{Ctx, Purpose};
+use super::entry::{Entry, State};
 use super::epochs::store_tag;
-use super::index::Stored;
+use super::index::{Stored, read_entry, write_entry};
+use super::io::LONG;
+use super::jobs::{Job, Jobs};
 use super::record::Record;
 use super::serve::Server;
+
+/// Makes periodic passes over the index of long contexts, while it has entries.
+#[derive(Clone, Debug)]
+pub(crate) struct Pruner {
+    /// Where the pass continues; `None` between passes.
+    cursor: Option<Bytes>,
+    is_reading: bool,
+    next_pass: Time,
+}
+
+impl Pruner {
+    /// The first pass waits for the peers' pulls, which show what they still need.
+    pub(crate) fn new(cx: &Ctx) -> Self {
+        Self { cursor: None, is_reading: false, next_pass: cx.now + cx.config.pull_wait(0) }
+    }
+
+    /// Reads the next page of the index, if it is due.
+    pub(crate) fn start(&mut self, cx: &mut Ctx, jobs: &Jobs) {
+        if self.is_reading || jobs.lengths().0 > QUEUED_JOBS_MAX {
+            return;
+        }
+        if self.cursor.is_none() && cx.may_have_long && cx.now >= self.next_pass {
+            self.next_pass = cx.now + cx.config.pull_wait(0);
+            // A shorter vector covers no long context.
+            if cx.knowledge.of_any_key().len() >= OLD_ORIGINS_MAX {
+                (self.cursor, cx.may_have_long) = (Some(Bytes::new()), false);
+            }
+        }
+        if let Some(from) = self.cursor.take() {
+            self.is_reading = true;
+            cx.scan(Purpose::Prune, LONG, from, PAGE_BYTES);
+        }
+    }
+
+    /// Queues the records that no active peer still has to pull, and removes the obsolete entries.
+    pub(crate) fn on_page(&mut self, cx: &mut Ctx, server: &Server, jobs: &mut Jobs, scanned: &Scanned) {
+        (self.cursor, self.is_reading) = (next_page(scanned), false);
+        self.next_pass = cx.now + cx.config.pull_wait(0);
+        let pulled = server.tombstones_needed_after(cx);
+        for entry in &scanned.records {
+            let is_current =
+                |(change, key): &(u64, Bytes)| cx.index.get(key).is_some_and(|slot| slot.change == *change);
+            let Some((change, key)) = read_entry(LONG, entry).filter(is_current) else {
+                cx.out.remove(LONG, entry.0.clone());
+                continue;
+            };
+            cx.may_have_long = true;
+            if change <= pulled {
+                jobs.push(Job::Prune { key, change });
+            }
+        }
+    }
+}
 
 /// Whether the context is long enough to be pruned at the record's next change.
 pub(crate) fn is_candidate(record: &Record) -> bool {
     record.context.len() > OLD_ORIGINS_MIN
+}
+
+/// Whether the context is long enough to be pruned without a further change.
+pub(crate) fn is_long(record: &Record) -> bool {
+    record.context.len() > OLD_ORIGINS_MAX && old_origins(record).len() >= OLD_ORIGINS_MAX
 }
 
 /// Prunes a record that has changed from `before` and is not stored yet.
@@ -28,34 +94,71 @@ pub(crate) fn prune(cx: &mut Ctx, server: &Server, key: &Bytes, before: &Record,
     if record.versions == before.versions {
         return;
     }
+    let mut old = old_origins(record);
+    old.retain(|origin, count| *count == before.context.get(*origin) && !has_version(before, *origin));
+    let is_due = old.len() >= OLD_ORIGINS_MIN && server.have_all_pulled(cx, *change)
+        || old.len() >= OLD_ORIGINS_MAX && *change <= server.tombstones_needed_after(cx);
+    if let Some(kept) = without(&record.context, &old).filter(|_| is_due) {
+        if evict(cx, key, &before.context, *change) {
+            record.context = kept;
+        }
+    }
+}
+
+/// Prunes the record of this change in place, unless the key has changed since.
+pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry: &mut Entry, change: u64) {
+    let Entry { stored, state, unpruned } = entry;
+    // Such a read could return the pruned record, and pair it with an older vector that lacks the dropped entries.
+    if stored.change != change || *state != State::Unchanged || cx.reads_with_vector > 0 {
+        return;
+    }
+    let Some(kept) = without(&stored.record.context, &old_origins(&stored.record)) else { return };
+    if evict(cx, key, &stored.record.context, change) {
+        (stored.record.context, *unpruned) = (kept, None);
+        cx.write_record(key, stored);
+        cx.out.write(write_entry(LONG, change, None));
+        server.note_change(key, change);
+    }
+}
+
+/// Counts the change that has this context as evicted. Returns `false` if the context is still needed.
+fn evict(cx: &mut Ctx, key: &Bytes, context: &VersionVector, change: u64) -> bool {
+    // Only the context shows that a version still in flight is replaced.
+    if !cx.known_of_key(key).descends(context) {
+        return false;
+    }
+    // It is a subset of a vector that fits.
+    let _ = cx.evicted.all.merge(context);
+    cx.evicted.is_dirty = true;
+    cx.counts.last_evicted = cx.counts.last_evicted.max(change);
+    true
+}
+
+/// The entries of the context that belong neither to a version nor to the last start of a store.
+fn old_origins(record: &Record) -> BTreeMap<StoreId, u64> {
     // A store's write counter continues across its starts.
     let mut newest = BTreeMap::new();
     for (origin, count) in record.context.iter() {
         newest.entry(store_tag(origin)).and_modify(|newest| *newest = count.max(*newest)).or_insert(count);
     }
     let is_old = |&(origin, count): &(StoreId, u64)| {
-        count < newest[&store_tag(origin)]
-            && count == before.context.get(origin)
-            && before.versions.iter().chain(&record.versions).all(|version| version.dot.actor() != origin)
+        count < newest[&store_tag(origin)] && !has_version(record, origin)
     };
-    let old = record.context.iter().filter(is_old).count();
-    let is_due = old >= OLD_ORIGINS_MIN && server.have_all_pulled(cx, *change)
-        || old >= OLD_ORIGINS_MAX && *change <= server.tombstones_needed_after(cx);
-    // Only the context shows that a version still in flight is replaced.
-    if !is_due || !cx.known_of_key(key).descends(&before.context) {
-        return;
-    }
-    let Ok(kept) = VersionVector::from_counts(record.context.iter().filter(|entry| !is_old(entry))) else {
-        return;
-    };
-    record.context = kept;
-    // It is a subset of a vector that fits.
-    let _ = cx.evicted.all.merge(&before.context);
-    cx.evicted.is_dirty = true;
-    cx.counts.last_evicted = cx.counts.last_evicted.max(*change);
+    record.context.iter().filter(is_old).collect()
+}
+
+fn has_version(record: &Record, origin: StoreId) -> bool {
+    record.versions.iter().any(|version| version.dot.actor() == origin)
+}
+
+fn without(context: &VersionVector, old: &BTreeMap<StoreId, u64>) -> Option<VersionVector> {
+    VersionVector::from_counts(context.iter().filter(|(origin, _)| !old.contains_key(origin))).ok()
 }
 
 /// This many old origins are dropped if no peer has to resynchronize for it.
 const OLD_ORIGINS_MIN: usize = 4;
 /// This many are dropped even if an inactive peer has to.
 const OLD_ORIGINS_MAX: usize = 16;
+/// A pass pauses while more jobs than this wait.
+const QUEUED_JOBS_MAX: usize = 1024;
+const PAGE_BYTES: usize = 16 << 10;

@@ -19,7 +19,7 @@ use quorate_transport::{ProtocolId, Transport};
 pub(crate) use self::driven::Call;
 use super::config::Config;
 use super::error::Error;
-use super::io::{CHANGES, Context, Event, LINKS, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
+use super::io::{CHANGES, Context, Event, LINKS, LONG, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
 use super::node::Node;
 use super::status::Status;
 
@@ -195,7 +195,7 @@ impl Site {
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
         let is_caught_up =
             self.status().links.iter().all(|(_, lag)| lag.time < Duration::MAX && lag.changes.is_some());
-        let keyspaces = vec![RECORDS, CHANGES, REMOVED, LINKS];
+        let keyspaces = vec![RECORDS, CHANGES, REMOVED, LINKS, LONG];
         self.0
             .source
             .backup(quorate_storage::Tenant::MultiLeader, keyspaces, move |_| is_caught_up, path.as_ref())

@@ -17,6 +17,7 @@ pub(super) const RECORDS: u32 = 0;
 pub(super) const CHANGES: u32 = 1;
 pub(super) const REMOVED: u32 = 2;
 pub(super) const LINKS: u32 = 3;
+pub(super) const LONG: u32 = 4;
 
 pub(super) fn entries(disk: &SimulatedStorage, keyspace: u32) -> Vec<(Bytes, Bytes)> {
     disk.scan(KeyspaceId::new(keyspace), &[], usize::MAX).unwrap().records
@@ -37,7 +38,7 @@ pub(super) fn contents(disk: &SimulatedStorage) -> (StoreId, Vec<Write>) {
     let recovered = disk.recover().unwrap();
     let mut writes: Vec<_> =
         recovered.states.into_iter().map(|(name, value)| Write::State { name, value }).collect();
-    for keyspace in RECORDS..=LINKS {
+    for keyspace in RECORDS..=LONG {
         writes.extend(
             entries(disk, keyspace).into_iter().map(|(key, record)| set(keyspace, key, Some(record))),
         );

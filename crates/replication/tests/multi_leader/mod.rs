@@ -5,6 +5,7 @@ mod backups;
 mod bad_records;
 mod bandwidth;
 mod chaos;
+mod contexts;
 mod corruption;
 mod disks;
 mod faults;
