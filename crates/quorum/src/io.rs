@@ -234,8 +234,8 @@ pub enum Event {
         /// Its key.
         key: Key,
     },
-    /// State transfer found a whole quorum of a key's replicas corrupt or unreachable. The key keeps the newest intact
-    /// value, so its latest write may be lost. Check it, and write it again. Of a transfer's corrupt keys beyond the first
+    /// State transfer found a whole quorum of a key's replicas corrupt or unreachable, or had to decide on a record that one
+    /// of them has from the far future. The key's latest write may be lost. Check it, and write it again. Of a transfer's corrupt keys beyond the first
     /// 4,096, only 64 are named.
     #[non_exhaustive]
     Lost {

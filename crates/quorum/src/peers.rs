@@ -39,7 +39,7 @@ pub(crate) struct Peers {
     /// While starting, the node serves nothing: the time of the next round of greetings, and the end of the wait.
     starting: Option<(Time, Time)>,
     marks: Marks,
-    /// The last peer of another cluster whose roster has this node's ID, and when it said so.
+    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
     claim: Option<(NodeId, Time)>,
     pub(super) encoding: Encoding,
     pub(super) addresses: Addresses,
@@ -353,7 +353,7 @@ impl Peers {
         };
         (link.epoch, link.version, link.has_forsaken) = (epoch, theirs.version, theirs.has_forsaken);
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
-        if conflict == Some("cluster") && theirs.registered.is_some() {
+        if conflict == Some("cluster") && theirs.registered.is_some_and(|(_, store)| store != cx.store) {
             self.claim = Some((from, cx.now));
         }
         (link.alias, link.sent, link.acknowledged) = (None, 0, 0);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::Time;
+use quorate_core::{NodeId, Time};
 
 use super::Ctx;
 use crate::record::Record;
@@ -55,13 +55,14 @@ impl Ctx {
     pub(crate) fn is_implausible(&self, time: Time) -> bool {
         let limit = self.clock.time(self.now).map(|wall| wall + self.config.drift_max + CLOCK_ERROR);
         let Some(limit) = limit.filter(|limit| time > *limit) else { return false };
-        let ahead = self.peer_walls().filter(|wall| *wall + CLOCK_ERROR / 2 > limit).count();
+        let clocks = self.peer_clocks.keys().filter_map(|peer| self.peer_wall(*peer));
+        let ahead = clocks.filter(|wall| *wall + CLOCK_ERROR / 2 > limit).count();
         self.peer_clocks.len() - ahead >= ahead.max(1)
     }
 
-    /// The peers' wall clocks, extrapolated from their last handshakes.
-    pub(crate) fn peer_walls(&self) -> impl Iterator<Item = Time> {
-        self.peer_clocks.values().map(|(then, wall)| *wall + self.now.since(*then))
+    /// A peer's wall clock, extrapolated from its last handshake.
+    pub(crate) fn peer_wall(&self, peer: NodeId) -> Option<Time> {
+        self.peer_clocks.get(&peer).map(|(then, wall)| *wall + self.now.since(*then))
     }
 
     /// When a state transfer or storage scan that has just handled `bytes` may continue.

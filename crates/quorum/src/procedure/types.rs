@@ -146,7 +146,7 @@ pub struct Completed {
     /// The removed nodes that did not answer. Such a node may hold the only copy of a sloppy or `ONE` write, which it
     /// hands over if it returns within half of [`tombstones_after`](crate::Config::tombstones_after).
     pub unreachable: Vec<NodeId>,
-    /// Keys that may have lost their latest write, because a whole quorum of their replicas was corrupt or unreachable.
+    /// Keys that may have lost their latest write, because of corrupt records or a wrong clock.
     /// Check them, and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::Event::Lost) names more.
     pub lost_keys: Vec<Key>,
 }

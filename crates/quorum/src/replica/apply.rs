@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
-use quorate_core::StoreId;
+use quorate_core::{NodeId, StoreId};
 use quorate_storage::Key;
 use quorate_storage::internal::wire::Reader;
 
@@ -46,8 +46,8 @@ impl Replica {
             Job::Transferred { record, replaces: true, .. } if held.is_damaged => {
                 return self.rebuild(cx, held, manner, Some(record).filter(|record| !record.is_empty()));
             }
-            Job::Request { ask: Ask::Write { record }, .. }
-                if held.is_damaged && self.is_later_than_stored(cx, key, record) =>
+            Job::Request { from, ask: Ask::Write { record }, .. }
+                if held.is_damaged && self.is_later_than_stored(cx, *from, key, record) =>
             {
                 return self.merge(cx, key, None, record, Source::Coordinator);
             }
@@ -118,10 +118,10 @@ impl Replica {
     }
 
     /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key. It goes by the
-    /// fastest known clock, in case this node's was set back.
-    fn is_later_than_stored(&self, cx: &Ctx, key: &Key, record: &[u8]) -> bool {
+    /// sender's clock too, in case this node's was set back.
+    fn is_later_than_stored(&self, cx: &Ctx, from: NodeId, key: &Key, record: &[u8]) -> bool {
         let held = self.arrivals.held(key, cx.now);
-        let times = Record::stamp(record).zip(cx.clock.time(cx.now).into_iter().chain(cx.peer_walls()).max());
+        let times = Record::stamp(record).zip(cx.clock.time(cx.now).max(cx.peer_wall(from)));
         times.is_some_and(|(stamp, wall)| stamp.hybrid.time() + held > wall + cx.config.drift_max)
     }
 

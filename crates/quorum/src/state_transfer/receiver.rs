@@ -106,7 +106,9 @@ impl Transfer {
             let leaves = cx.view.next.as_ref().is_some_and(|next| next.iter().all(|it| it.node != *node));
             cursor.silences >= SILENCES_MAX
                 && (forsaken.contains(node)
-                    || (leaves && cursor.silences >= SILENCES_OF_DEAD)
+                    || (leaves
+                        && cursor.silences >= SILENCES_OF_DEAD
+                        && !self.set_aside.depends_on(cx, *node))
                     || !self.set_aside.needs(cx, *node, &has_answered))
         };
         is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || self.unfinished().all(may_skip))
@@ -132,7 +134,7 @@ impl Transfer {
             );
         }
         let at_risk = self.set_aside.at_risk(cx, answers(cx, peers, &self.sources));
-        lost.add(cx, at_risk);
+        lost.add(cx, at_risk.into_iter().chain(self.set_aside.disputed()).collect());
         true
     }
 

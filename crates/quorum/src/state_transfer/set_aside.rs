@@ -16,6 +16,7 @@ use crate::record::{Record, Takeover};
 pub(super) struct SetAside {
     /// Records from the far future, each with the only source that has sent it. `None` once it is to be stored.
     doubted: BTreeMap<Key, Option<NodeId>>,
+    disputed: BTreeSet<Key>,
     damaged: BTreeMap<Key, Damage>,
     /// Of the damaged keys that did not fit: the nodes with a corrupt copy, and some of the keys.
     overflow: (BTreeSet<NodeId>, BTreeSet<Key>),
@@ -53,8 +54,7 @@ impl SetAside {
     }
 
     /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may be the
-    /// wrong ones, so a record is left out only if its holder keeps it, and the replicas that lack it show that no quorum
-    /// had it.
+    /// wrong ones, so a record is left out only if the replicas that lack it show that no quorum had it.
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
         let mut trusted = Vec::new();
         for (key, source) in &mut self.doubted {
@@ -63,13 +63,24 @@ impl SetAside {
             let lacks = |member: &&Member| {
                 member.node != holder && has_answered(member.node) && !is_damaged(member.node)
             };
+            let lacking = owners.current.iter().filter(lacks).count();
+            let is_disproved = lacking >= owners.current.len().div_ceil(2);
             let stays = owners.sets().all(|set| set.iter().any(|member| member.node == holder));
-            if !stays || owners.current.iter().filter(lacks).count() < owners.current.len().div_ceil(2) {
+            // Either the record will be deleted, or it may replace a write that the other replicas acknowledged.
+            if (is_disproved && !stays) || (!is_disproved && lacking > 0) {
+                self.disputed.insert(key.clone());
+            }
+            if !is_disproved {
                 *source = None;
                 trusted.push((holder, key.clone()));
             }
         }
         trusted
+    }
+
+    /// The doubted keys of which the replicas had different records, and one of those will not survive.
+    pub(super) fn disputed(&self) -> impl Iterator<Item = Key> {
+        self.disputed.iter().cloned()
     }
 
     /// The records that stay left out, with their sources.
@@ -122,6 +133,17 @@ impl SetAside {
     pub(super) fn needs(&self, cx: &Ctx, source: NodeId, has_answered: impl Fn(NodeId) -> bool) -> bool {
         self.is_overflow_at_risk(cx, &has_answered)
             || self.at_risk(cx, has_answered).iter().any(|key| cx.owners(key).has_current(source))
+    }
+
+    /// Whether going on without a source would leave a key with no record at all.
+    pub(super) fn depends_on(&self, cx: &Ctx, source: NodeId) -> bool {
+        self.damaged.iter().any(|(key, Damage { nodes, merged, is_replaced })| {
+            merged.is_none()
+                && !is_replaced
+                && nodes.contains(&cx.config.node)
+                && are_all_new_replicas(cx, key, nodes)
+                && cx.owners(key).has_current(source)
+        })
     }
 
     /// The records that replace corrupt ones here, because the change leaves no replica from which to refetch them. They

@@ -15,7 +15,7 @@ use crate::message::Reply;
 use crate::peers::Peers;
 use crate::record::{Record, Stored, digest};
 use crate::state_transfer::message::Exchange;
-use crate::{Answer, Ask, Manner};
+use crate::{Answer, Ask, Manner, Refusal};
 
 /// The records of the last scanned page that a quorum has not confirmed, by request number.
 #[derive(Clone, Debug, Default)]
@@ -111,6 +111,12 @@ impl Handover {
             Answer::Done => return self.confirm(cx, reply.from, reply.call.operation),
             Answer::Refused(refusal) if self.records.contains_key(&reply.call.operation) => {
                 cx.update_replica(reply.from, *refusal);
+                if *refusal == Refusal::Drift {
+                    cx.refuse(
+                        reply.from,
+                        "a handover waits for a record from the replica's future; check the clocks",
+                    );
+                }
             }
             _ => {}
         }

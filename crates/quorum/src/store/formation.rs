@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use futures_util::future::{Either, select};
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
-use quorate_driver::seed::{ADDRESSES_MAX, Answer, Findings, Listed, Obstacle, meet};
+use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet};
 use quorate_storage::error::{StartError, WireError};
 use quorate_storage::internal::LOG_TARGET;
 use quorate_transport::{Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
@@ -126,7 +126,9 @@ impl Search<'_> {
         let (mut listed, listens_until) = (Listed::default(), Instant::now() + self.seed.interval * 5 / 2);
         loop {
             self.ask_running_stores();
-            let meet = |address| self.meet(address, node);
+            let meet = |address: String| async move {
+                meet(self.transport, &address, |peer| self.introduce(peer)).await
+            };
             let findings =
                 listed.search(self.transport, &self.seed.addresses, self.seed.stale_max, meet).await;
             let is_listening = Instant::now() < listens_until;
@@ -141,15 +143,6 @@ impl Search<'_> {
                 }
             }
             sleep(self.seed.interval / 2).await;
-        }
-    }
-
-    async fn meet(&self, address: String, node: NodeId) -> Answer<Introduction> {
-        match meet(self.transport, &address, |peer| self.introduce(peer)).await {
-            Answer::Itself if self.transport.duplicate_nodes().contains(&node) => {
-                Answer::Silent(format!("two processes have the ID {node}; give each its own"))
-            }
-            answer => answer,
         }
     }
 

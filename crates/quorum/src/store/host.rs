@@ -339,7 +339,7 @@ fn alarm(event: &Event) -> Option<Alarm> {
             key.keyspace
         )),
         Event::Lost { key } => Alarm::Error(format!(
-            "a key in {} may have lost its latest write, because a quorum of its replicas is corrupt or unreachable; \
+            "a key in {} may have lost its latest write, because of corrupt records or a wrong clock; \
              `Event::Lost` and `Completed::lost_keys` name it",
             key.keyspace
         )),

@@ -15,9 +15,10 @@ impl Outage {
     pub(super) fn finished(&mut self, failure: Option<&Failure>, now: Time) {
         match failure {
             None => self.0 = None,
-            Some(Failure { error: Error::Unavailable { .. } | Error::Indeterminate { .. }, .. }) => {
-                self.0 = Some((self.recent(now).map_or(now, |(first, _)| first), now))
-            }
+            Some(Failure {
+                error: Error::Unavailable { .. } | Error::Indeterminate { .. } | Error::Unanswered { .. },
+                ..
+            }) => self.0 = Some((self.recent(now).map_or(now, |(first, _)| first), now)),
             Some(_) => {}
         }
     }

@@ -72,12 +72,33 @@ async fn a_quorum_write_that_a_slow_clock_has_refused_reaches_a_slow_replacement
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_refused_write_from_a_fast_clock_does_not_spread_when_its_replica_leaves() {
+    let network = Network::new();
+    let fast = Wall(network.wall.0, network.wall.1 + 365 * DAY);
+    let (disks, mut stores) = ([1, 2, 3].map(disk), Vec::new());
+    for (node, disk) in (1..).zip(&disks) {
+        let builder = network.builder(disk, Config { start: Start::Found, ..config(node, &view(3)) });
+        stores.push(builder.wall(if node < 3 { network.wall } else { fast }).start().await.unwrap());
+    }
+    settle().await;
+    names(&stores[2]).put("key", "bad").await.unwrap_err();
+    names(&stores[0]).put("key", "good").await.unwrap();
+    sleep(GRACE).await;
+    assert_eq!(stores[0].remove_node(3).await.unwrap().lost_keys, [Key::new(NAMES, "key")]);
+    assert_eq!(names(&stores[1]).get("key").await, Ok(Some("good".into())));
+    names(&stores[1]).put("key", "better").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_last_survivor_names_its_own_corrupt_key_also_after_a_restart() {
     let (network, lock) = (Network::new(), Key::new(LOCKS, "lock"));
     let (stores, disks) = cluster(&network, 2).await;
     stores[1].shutdown().await;
     corrupt(&disks[0], &lock);
-    assert_eq!(stores[0].remove_node(2).await.unwrap().lost_keys, std::slice::from_ref(&lock));
+    let error = stores[0].remove_node(2).await.unwrap_err();
+    assert!(matches!(error, ProcedureError::Stalled { .. }), "node 2 has the only copy");
+    let lost = MemberChange::new().remove_lost_node(2);
+    assert_eq!(stores[0].change_members(lost).await.unwrap().lost_keys, std::slice::from_ref(&lock));
     stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
     stores[0].shutdown().await;
     let restarted = network.start(&disks[0], config(1, &view(2))).await;

@@ -22,6 +22,12 @@ fn a_few_seeds_keep_the_invariants() {
     Seeds::exactly(0..6, REPLAY).check(|run| simulate(run, MODES));
 }
 
+/// A node outside the cluster has missed the replacement of all its members.
+#[test]
+fn a_stray_node_does_not_stop_a_sole_member() {
+    Seeds::exactly(8237..8238, REPLAY).check(|run| simulate(run, MODES));
+}
+
 /// A delayed page of a state transfer arrives after a consensus key's deletion was due to be purged.
 #[test]
 fn a_late_page_revives_no_deleted_value() {
