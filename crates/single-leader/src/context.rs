@@ -92,6 +92,10 @@ pub(crate) enum Purpose {
     Checksums,
     /// Records for a peer.
     Fetch(Box<Fetch>),
+    /// This node's staged and installed copies of a key that is corrupt at the source of a transfer.
+    OwnCopies,
+    /// A page of the keys that wait for repair.
+    Repair,
     /// A page in format 1.
     Migrate,
     /// A client's read.

@@ -23,9 +23,22 @@ pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
 }
 
 /// The writes that make a key corrupt, because the source of a transfer could not read it: a checksum without a record.
-pub(crate) fn corrupt_writes(key: Bytes) -> [Write; 2] {
-    let checksum = checksum_write(key.clone(), Some(&[]));
-    [Write::Record { key: Key::new(RECORDS, key), record: None }, checksum]
+pub(crate) fn corrupt_writes(key: Bytes, checksum: Bytes) -> [Write; 2] {
+    let record = Write::Record { key: Key::new(RECORDS, key.clone()), record: None };
+    [record, Write::Record { key: Key::new(CHECKSUMS, key), record: Some(checksum) }]
+}
+
+/// The checksum that identifies an intact copy of a corrupt record.
+///
+/// A damaged value changes about half the bits of its checksum. If only a few differ, the stored checksum is what is
+/// damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
+pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
+    let computed = record.map(|record| Location::record(RECORDS, key).trailer(record));
+    let stored = stored.map_or(&[][..], |stored| &stored[..stored.len().min(TRAILER_BYTES)]);
+    let is_near = |computed: &[u8; TRAILER_BYTES]| {
+        computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones()).sum::<u32>() <= 4
+    };
+    Bytes::copy_from_slice(computed.filter(is_near).as_ref().map_or(stored, |computed| &computed[..]))
 }
 
 /// Whether a record, or its absence, matches the stored checksum.
@@ -42,13 +55,14 @@ pub(crate) fn staged_write(key: Bytes, value: Option<&[u8]>) -> Write {
 }
 
 /// Stages [`corrupt_writes`], as the checksum that they store. Release 0.1.2 takes it for a corrupt change.
-pub(crate) fn staged_corrupt_write(key: Bytes) -> Write {
-    let record = Some(Location::record(RECORDS, &key).protect(&[]));
+pub(crate) fn staged_corrupt_write(key: Bytes, checksum: &[u8]) -> Write {
+    let record = Some(Location::record(CHECKSUMS, &key).protect(checksum));
     Write::Record { key: Key::new(STAGED, key), record }
 }
 
-pub(crate) fn is_staged_corrupt(key: &[u8], stored: &Bytes) -> bool {
-    is_intact(key, Some(&Bytes::new()), Some(stored))
+/// Returns the checksum of a [`staged_corrupt_write`].
+pub(crate) fn read_staged_corrupt(key: &[u8], stored: &Bytes) -> Option<Bytes> {
+    Location::record(CHECKSUMS, key).verify(stored)
 }
 
 /// Returns `None` if the change is corrupt.

@@ -214,8 +214,8 @@ pub enum Event {
         /// The cause.
         reason: &'static str,
     },
-    /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's copy when the key
-    /// is read. If no peer has one, put or delete the key.
+    /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's copy until it gets
+    /// one. If no peer has one, put or delete the key.
     #[non_exhaustive]
     Corrupt {
         /// The record's key.
@@ -315,6 +315,8 @@ pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
 /// The changes of a rollback or state transfer that are not installed yet, under their keys.
 pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
+/// The keys that wait for repair, with empty values. An obsolete entry costs only a needless repair.
+pub(crate) const CORRUPT: KeyspaceId = KeyspaceId::new(4);
 
 /// The cluster instance, the epoch and its leader.
 pub(crate) const STATE_EPOCH: StateName = StateName(0x100);

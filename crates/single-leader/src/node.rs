@@ -263,6 +263,10 @@ impl Node {
             (Purpose::Client(request), ReadResult::Records(records)) => {
                 self.reads.records_read(cx, &mut self.records.repairs, request, id, records);
             }
+            (Purpose::OwnCopies, ReadResult::Records(copies)) => {
+                self.puller.copies_read(cx, &mut self.records, id, &copies)
+            }
+            (Purpose::Repair, ReadResult::Page(page)) => self.records.repairs.marks_read(cx, id, &page),
             (Purpose::Entries { to, after }, ReadResult::Page(page)) => {
                 self.followers.entries_read(cx, id, to, after, &page)
             }

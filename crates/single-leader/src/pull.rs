@@ -295,6 +295,18 @@ impl Puller {
         }
     }
 
+    pub(crate) fn copies_read(
+        &mut self,
+        cx: &mut Ctx,
+        records: &mut Records,
+        id: ReadId,
+        copies: &[Option<Bytes>],
+    ) {
+        if !cx.is_discarding() {
+            self.resync.copies_read(cx, records, id, copies);
+        }
+    }
+
     pub(crate) fn rollback_read(&mut self, cx: &mut Ctx, id: ReadId, page: &Scanned) {
         self.resync.rollback_read(cx, id, page);
     }

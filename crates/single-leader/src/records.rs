@@ -11,7 +11,7 @@ use quorate_storage::{KeyspaceId, Scanned};
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch};
 use super::format::{
-    corrupt_writes, is_staged_corrupt, read_staged, record_writes, staged_corrupt_write, staged_write,
+    corrupt_writes, read_staged, read_staged_corrupt, record_writes, staged_corrupt_write, staged_write,
 };
 use super::io::{CHECKSUMS, Event, RECORDS, STAGED};
 use super::repair::Repairs;
@@ -46,7 +46,7 @@ impl Records {
 
     /// Sets or removes a record, wherever the current transfer needs it.
     pub(crate) fn write(&mut self, cx: &mut Ctx, key: Bytes, record: Option<Bytes>) {
-        self.repairs.overwritten(&key);
+        self.repairs.overwritten(cx, &key);
         let is_erasing = matches!(cx.sync, SyncState::Installing { keyspace } if keyspace != STAGED);
         if is_erasing || cx.is_staging {
             return cx.out.write(staged_write(key, record.as_deref()));
@@ -59,13 +59,13 @@ impl Records {
     }
 
     /// Stores that the source of the current transfer could not read a key. Reads of it fail until it is repaired.
-    pub(crate) fn write_corrupt(cx: &mut Ctx, key: Bytes) {
+    pub(crate) fn write_corrupt(&mut self, cx: &mut Ctx, key: Bytes, checksum: Bytes) {
         if cx.is_staging {
-            cx.out.write(staged_corrupt_write(key.clone()));
+            cx.out.write(staged_corrupt_write(key.clone(), &checksum));
         } else {
-            cx.out.extend(corrupt_writes(key.clone()));
+            cx.out.extend(corrupt_writes(key.clone(), checksum));
         }
-        cx.event(Event::Corrupt { key });
+        self.repairs.mark(cx, key);
     }
 
     /// Reads the next page to erase or to move. Sets a transfer's `is_open` once the staging area is empty.
@@ -91,10 +91,10 @@ impl Records {
         for (key, stored) in page.records {
             cx.out.remove(keyspace, key.clone());
             if keyspace == STAGED && cx.sync.is_installing() && !touched.contains(&key) {
-                match read_staged(&key, &stored) {
-                    Some(record) => cx.out.extend(record_writes(key, record)),
-                    None if is_staged_corrupt(&key, &stored) => cx.out.extend(corrupt_writes(key)),
-                    None => result = fail_installation(cx, key),
+                match (read_staged(&key, &stored), read_staged_corrupt(&key, &stored)) {
+                    (Some(record), _) => cx.out.extend(record_writes(key, record)),
+                    (None, Some(checksum)) => cx.out.extend(corrupt_writes(key, checksum)),
+                    (None, None) => result = fail_installation(cx, key),
                 }
             }
         }

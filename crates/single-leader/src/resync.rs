@@ -4,6 +4,9 @@
 //! absolute values, so the records are correct once the log reaches `through`. A reply must not overwrite keys that
 //! entries changed after the request was sent.
 //!
+//! For a key that is corrupt at the source, the node keeps its own record if that has the checksum that the source
+//! expects. It may be the last intact copy.
+//!
 //! A node with usable data [stages](staging) the records. Only one without any writes them in place.
 
 mod rollback;
@@ -13,8 +16,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
+use quorate_storage::internal::outbox::Read;
 use quorate_storage::io::ReadId;
-use quorate_storage::{KeyspaceId, Scanned};
+use quorate_storage::{Key, KeyspaceId, Scanned};
 
 use self::rollback::Rollback;
 use self::staging::Staging;
@@ -22,7 +26,8 @@ use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch, Mark};
 use super::envelope::{Fetched, Payload};
 use super::followers::Followers;
-use super::io::{CHECKSUMS, Event, LOG, RECORDS};
+use super::format::{is_intact, read_staged};
+use super::io::{CHECKSUMS, Event, LOG, RECORDS, STAGED};
 use super::log::Base;
 use super::records::Records;
 use super::sync_state::SyncState;
@@ -44,6 +49,16 @@ struct OpenFetch {
     sent: u32,
     /// The keys that entries have changed since the first request.
     touched: BTreeSet<Bytes>,
+    /// The reply, while this node reads its own copies of the corrupt keys.
+    reply: Option<HeldPage>,
+}
+
+#[derive(Clone, Debug)]
+struct HeldPage {
+    page: Fetched,
+    /// How many of its corrupt keys are written.
+    done: usize,
+    read: ReadId,
 }
 
 impl Resync {
@@ -228,8 +243,13 @@ impl Resync {
         }
         let progress = self.staging.as_ref().map_or(&cx.sync, |staging| &staging.progress);
         let Some(wanted) = progress.wanted(cx.config.batch_bytes_max) else { return };
-        let new =
-            || OpenFetch { call: cx.next_fetch_id(), resend_at: cx.now, sent: 0, touched: BTreeSet::new() };
+        let new = || OpenFetch {
+            call: cx.next_fetch_id(),
+            resend_at: cx.now,
+            sent: 0,
+            touched: BTreeSet::new(),
+            reply: None,
+        };
         let fetch = self.fetch.get_or_insert_with(new);
         fetch.resend_at = cx.now + cx.config.backoff(fetch.sent);
         fetch.sent = fetch.sent.saturating_add(1);
@@ -237,16 +257,47 @@ impl Resync {
     }
 
     pub(crate) fn on_fetched(&mut self, cx: &mut Ctx, records: &mut Records, page: Fetched) {
-        let Some(OpenFetch { touched, .. }) = self.fetch.take_if(|fetch| fetch.call == page.call) else {
+        if self.fetch.as_ref().is_some_and(|fetch| fetch.call == page.call && fetch.reply.is_none()) {
+            self.continue_page(cx, records, page, 0);
+        }
+    }
+
+    /// Writes the next corrupt key of the held page, from this node's own copy if that is current.
+    pub(crate) fn copies_read(
+        &mut self,
+        cx: &mut Ctx,
+        records: &mut Records,
+        id: ReadId,
+        copies: &[Option<Bytes>],
+    ) {
+        let (Some(fetch), [staged, installed]) = (&mut self.fetch, copies) else { return };
+        let Some(HeldPage { page, done, .. }) = fetch.reply.take_if(|held| held.read == id) else { return };
+        let (key, checksum) = &page.corrupt[done];
+        if !fetch.touched.contains(key) {
+            let staged = staged.as_ref().and_then(|staged| read_staged(key, staged)?);
+            let mut copies = staged.into_iter().chain(installed.clone());
+            let key = Bytes::copy_from_slice(key);
+            match copies.find(|copy| is_intact(&key, Some(copy), Some(checksum))) {
+                Some(copy) => records.write(cx, key, Some(copy)),
+                None => records.write_corrupt(cx, key, Bytes::copy_from_slice(checksum)),
+            }
+        }
+        self.continue_page(cx, records, page, done + 1);
+    }
+
+    /// Reads the copies of the page's next corrupt key. After the last one, writes its records and moves past it.
+    fn continue_page(&mut self, cx: &mut Ctx, records: &mut Records, page: Fetched, done: usize) {
+        if let (Some(fetch), Some((key, _))) = (&mut self.fetch, page.corrupt.get(done)) {
+            let keys = [STAGED, RECORDS].map(|keyspace| Key::new(keyspace, key.clone()));
+            let read = cx.read(Purpose::OwnCopies, Read::Keys(keys.into()), usize::MAX);
+            fetch.reply = Some(HeldPage { page, done, read });
             return;
-        };
+        }
+        let Some(OpenFetch { touched, .. }) = self.fetch.take() else { return };
         self.staging.as_mut().map_or(&mut cx.sync, |staging| &mut staging.progress).advance(&page);
         for (key, record) in page.records.into_iter().filter(|(key, _)| !touched.contains(key)) {
             let copy = |bytes: Bytes| Bytes::copy_from_slice(&bytes);
             records.write(cx, copy(key), record.map(copy));
-        }
-        for key in page.corrupt.into_iter().filter(|key| !touched.contains(key)) {
-            Records::write_corrupt(cx, Bytes::copy_from_slice(&key));
         }
         // The progress of a refetch is not stored: its few keys are fetched again after a crash.
         if matches!(cx.sync, SyncState::Transferring { .. } | SyncState::Replaying { .. }) {

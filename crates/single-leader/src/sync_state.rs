@@ -93,7 +93,7 @@ impl SyncState {
             Self::Refetching { keys, next, through } => {
                 // The page holds a prefix of the requested keys.
                 let last = page.records.last().map(|(key, _)| after(key));
-                let resume = last.max(page.corrupt.last().map(after)).or(next.take());
+                let resume = last.max(page.corrupt.last().map(|(key, _)| after(key))).or(next.take());
                 *next = resume.filter(|resume| keys.range(resume.clone()..).next().is_some());
                 *through = page.through.max(*through);
             }

@@ -3,19 +3,20 @@
 //! A page is resent only when it is known to be lost. A repeated request gets a small [`Payload::Probe`] on the page's
 //! lane, and a request that follows the answer to that shows the loss.
 //!
-//! A page with a corrupt record waits for the repair, but not for long. It then names the key as corrupt.
+//! A page with a corrupt record waits for as long as repairs succeed. It then names the key as corrupt.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 use quorate_storage::Scanned;
+use quorate_storage::internal::checksum::TRAILER_BYTES;
 use quorate_storage::internal::outbox::{Read, ReadResult, next_page};
 use quorate_storage::io::ReadId;
 
 use super::context::{Ctx, Purpose};
 use super::envelope::{Fetched, Payload};
-use super::format::is_intact;
+use super::format::{expected_checksum, is_intact};
 use super::io::{CHECKSUMS, RECORDS};
 use super::message::Wanted;
 use super::repair::Repairs;
@@ -26,6 +27,8 @@ pub(crate) struct Transfers {
     requests: BTreeMap<NodeId, (u64, Page)>,
     /// Until then, pages do not wait for repairs, because one has just waited in vain.
     no_wait_until: Time,
+    /// The count of successful repairs, and when a page first saw that count.
+    progress: (u64, Time),
 }
 
 /// The state of a peer's request for records.
@@ -59,13 +62,17 @@ pub(crate) struct Fetch {
 #[derive(Default)]
 struct Verified {
     records: Vec<(Bytes, Option<Bytes>)>,
-    corrupt: Vec<Bytes>,
+    corrupt: Vec<(Bytes, Bytes)>,
     next: Option<Bytes>,
 }
 
 impl Verified {
-    fn push(&mut self, key: Bytes, record: Option<Bytes>, is_intact: bool) {
-        if is_intact { self.records.push((key, record)) } else { self.corrupt.push(key) }
+    /// `expected` is the result of [`damage`].
+    fn push(&mut self, key: Bytes, record: Option<Bytes>, expected: Option<Bytes>) {
+        match expected {
+            None => self.records.push((key, record)),
+            Some(checksum) => self.corrupt.push((key, checksum)),
+        }
     }
 }
 
@@ -140,8 +147,13 @@ impl Transfers {
             }
             _ => return *page = Page::Settled,
         };
-        corrupt.iter().for_each(|key| repairs.report(cx, key.clone()));
-        let since = corrupt_since.unwrap_or(cx.now);
+        // If a follower asked its leader back at once, the two would ask each other without a pause.
+        let report = if cx.is_leader() { Repairs::report } else { Repairs::mark };
+        corrupt.iter().for_each(|(key, _)| report(repairs, cx, key.clone()));
+        if self.progress.0 != repairs.succeeded() {
+            (self.progress, self.no_wait_until) = ((repairs.succeeded(), cx.now), cx.now);
+        }
+        let since = corrupt_since.unwrap_or(cx.now).max(self.progress.1);
         let has_waited = cx.now >= since + cx.config.backoff(1) || cx.now < self.no_wait_until;
         if corrupt.is_empty() || accepts_corrupt && has_waited {
             if !corrupt.is_empty() {
@@ -164,12 +176,17 @@ impl Transfers {
     }
 }
 
+/// Returns the checksum of an intact copy if the record is corrupt.
+fn damage(key: &[u8], record: Option<&Bytes>, checksum: Option<&Bytes>) -> Option<Bytes> {
+    (!is_intact(key, record, checksum)).then(|| expected_checksum(key, record, checksum))
+}
+
 /// The keys that did not fit are requested again.
 fn verify_keys(keys: Vec<Bytes>, records: Vec<Option<Bytes>>, checksums: &[Option<Bytes>]) -> Verified {
     let mut page = Verified::default();
     for ((key, record), checksum) in keys.into_iter().zip(records).zip(checksums) {
-        let is_intact = is_intact(&key, record.as_ref(), checksum.as_ref());
-        page.push(key, record, is_intact);
+        let expected = damage(&key, record.as_ref(), checksum.as_ref());
+        page.push(key, record, expected);
     }
     page
 }
@@ -186,14 +203,19 @@ fn verify_scan(records: Scanned, checksums: Scanned, bytes_max: usize) -> Verifi
     for (key, (record, checksum)) in
         pairs.into_iter().filter(|(key, _)| next.as_ref().is_none_or(|next| key < next))
     {
-        let is_intact = is_intact(&key, record.as_ref(), checksum.as_ref());
+        let expected = damage(&key, record.as_ref(), checksum.as_ref());
         // A corrupt key is listed twice.
-        let size = 8 + key.len() + record.as_ref().filter(|_| is_intact).map_or(8 + key.len(), Bytes::len);
+        let size = 8
+            + key.len()
+            + record
+                .as_ref()
+                .filter(|_| expected.is_none())
+                .map_or(8 + key.len() + TRAILER_BYTES, Bytes::len);
         if bytes > 0 && bytes + size > bytes_max {
             return Verified { next: Some(key), ..page };
         }
         bytes += size;
-        page.push(key, record, is_intact);
+        page.push(key, record, expected);
     }
     Verified { next, ..page }
 }

@@ -1,7 +1,9 @@
 //! Flipped bits in records, log entries and metadata.
 
 use quorate_core::{BootId, NodeId, Time};
-use quorate_replication::single_leader::{Config, Error, Event, Node, Promotion, RECORDS, Recovered};
+use quorate_replication::single_leader::{
+    Acknowledge, Config, Error, Event, Node, Promotion, RECORDS, Recovered,
+};
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
 
 use super::disks::{CHECKSUMS, LOG, contents, empty, filled, flipped, scan};
@@ -104,6 +106,103 @@ async fn a_state_transfer_does_not_wait_at_each_of_many_corrupt_records() {
     group.start(2, empty(7)).await;
     settle().await;
     assert_eq!(group.node(2).get("other").await, Ok(Some("1".into())));
+}
+
+/// Node 2 has `balance` at `old`, and then falls behind the log.
+async fn behind_the_log(nodes: u64, old: &'static str) -> Group {
+    let config = move |node| Config { log_bytes_max: 1024, ..Config::new(node, 1..=nodes) };
+    let group = Group::new(config).bootstrap(100).await;
+    group.node(1).put("balance", old).await.unwrap();
+    settle().await;
+    group.network.isolate(NodeId::new(2));
+    let leader = group.node(1).acknowledged(Acknowledge::Asynchronous);
+    if old != "100" {
+        leader.put("balance", "100").await.unwrap();
+    }
+    for _ in 0..100 {
+        leader.put("other", "1").await.unwrap();
+    }
+    settle().await;
+    group
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_keeps_the_last_intact_copy() {
+    for (nodes, keyspace, in_key) in [
+        (2, RECORDS, false),
+        (2, CHECKSUMS, false),
+        (2, RECORDS, true),
+        (2, CHECKSUMS, true),
+        (3, RECORDS, false),
+    ] {
+        let group = behind_the_log(nodes, "100").await;
+        if nodes == 3 {
+            group.node(3).shutdown().await;
+        }
+        flip(group.disk(1), keyspace, in_key);
+        group.network.mend_all();
+        settle().await;
+        settle().await;
+        assert!(group.saw(2, |event| matches!(event, Event::Filling)));
+        for node in [1, 2] {
+            assert_eq!(group.node(node).get("balance").await, Ok(Some("100".into())), "node {node}");
+        }
+    }
+}
+
+/// The flipped bit turns the leader's record into the old value "101".
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_keeps_no_outdated_copy() {
+    for (old, keyspace) in [("101", RECORDS), ("101", CHECKSUMS), ("", RECORDS)] {
+        let group = behind_the_log(2, old).await;
+        flip(group.disk(1), keyspace, false);
+        group.network.mend_all();
+        settle().await;
+        settle().await;
+        for node in [1, 2] {
+            assert_eq!(group.node(node).get("balance").await, Err(Error::Corrupt), "node {node}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrupt_records_are_repaired_without_a_read_when_a_peer_returns() {
+    for restarts in [false, true] {
+        let mut group = behind_the_log(3, "50").await;
+        group.node(3).shutdown().await;
+        flip(group.disk(1), RECORDS, false);
+        group.network.mend_all();
+        for _ in 0..3 {
+            settle().await;
+        }
+        assert_eq!(group.records(2), map(&[("other", "1")]));
+        for node in if restarts { 1..=3 } else { 3..=3 } {
+            group.start(node, group.disk(node)).await;
+        }
+        settle().await;
+        group.assert_all(&[("balance", "100"), ("other", "1")]).await;
+    }
+}
+
+/// There are more of them than a node queues for repair.
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_waits_while_repairs_succeed() {
+    let config = |node| Config { log_bytes_max: 1024, ..Config::new(node, 1..=3) };
+    let mut group = Group::new(config).bootstrap(100).await;
+    for key in 0..5000 {
+        group.node(1).put(key.to_string(), "value").await.unwrap();
+    }
+    settle().await;
+    let intact = group.records(1);
+    for key in intact.keys() {
+        let (key, record) = (Key::new(RECORDS, key.clone()), Some("wrong".into()));
+        group.disk(1).write(&[Write::Record { key, record }]).unwrap();
+    }
+    group.start(3, empty(7)).await;
+    settle().await;
+    settle().await;
+    assert!(group.records(1) == intact && group.records(3) == intact);
+    assert!(!group.saw(3, |event| matches!(event, Event::Corrupt { .. })));
 }
 
 /// The old leader rolls back a write of the key that is corrupt on the new one.

@@ -4,7 +4,8 @@
 //! 0.1.0 answers like any other. A [`Hello::V2`] travels as the only record of a [`Body::Fetched`] with that ID. Later
 //! versions may append fields to the record.
 //!
-//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice without a value. An
+//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice: without a value, then with its
+//! checksum. An
 //! [`Entries::confirmed_call`] travels as an age of 2^63 plus its distance from the reply's ID, which earlier releases take
 //! for no confirmation.
 
@@ -38,7 +39,9 @@ pub(crate) fn encode(envelope: Envelope) -> Message {
         Payload::NoMatch { call, first, base } => Body::Off { call, first, base },
         Payload::Fetch { call, wanted } => Body::Fetch { call, wanted },
         Payload::Fetched(Fetched { call, through, mut records, corrupt, next }) => {
-            records.extend(corrupt.into_iter().flat_map(|key| [(key.clone(), None), (key, None)]));
+            records.extend(
+                corrupt.into_iter().flat_map(|(key, checksum)| [(key.clone(), None), (key, Some(checksum))]),
+            );
             Body::Fetched { call, through, records, next }
         }
     };
@@ -75,9 +78,11 @@ pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, Wi
         Body::Off { call, first, base } => Payload::NoMatch { call, first, base },
         Body::Fetch { call, wanted } => Payload::Fetch { call, wanted },
         Body::Fetched { call, through, mut records, next } => {
-            let pairs = records.rchunks_exact(2).take_while(|pair| pair[0] == pair[1] && pair[0].1.is_none());
+            let pairs =
+                records.rchunks_exact(2).take_while(|pair| pair[0].0 == pair[1].0 && pair[0].1.is_none());
             let first = records.len() - 2 * pairs.count();
-            let corrupt = records.drain(first..).step_by(2).map(|(key, _)| key).collect();
+            let corrupt =
+                records.drain(first..).filter_map(|(key, checksum)| Some((key, checksum?))).collect();
             Payload::Fetched(Fetched { call, through, records, corrupt, next })
         }
     };
@@ -163,7 +168,7 @@ mod tests {
                     call,
                     through: 0,
                     records: vec![("b".into(), None), ("d".into(), None)],
-                    corrupt: vec!["a".into(), "c".into()],
+                    corrupt: vec![("a".into(), "12345".into()), ("c".into(), Bytes::new())],
                     next: None,
                 }),
             ] {

@@ -115,7 +115,7 @@ impl Node {
                 }
             }
             Payload::Fetched(page) => {
-                self.records.repairs.on_fetched(&page);
+                self.records.repairs.on_fetched(from, &page);
                 self.puller.on_fetched(cx, &mut self.records, from, page);
             }
         }
