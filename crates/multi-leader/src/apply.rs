@@ -4,23 +4,24 @@ use bytes::Bytes;
 use quorate_clocks::{HybridStamp, VersionVector};
 use quorate_core::NodeId;
 
-use super::conflicts::{Conflicts, live};
+use super::conflicts::live;
 use super::context::Ctx;
 use super::entry::{Entry, State};
 use super::error::Error;
 use super::index::Stored;
 use super::io::{Context, Event, Reply, Seen};
-use super::prune::is_long;
+use super::prune::{is_long, merge_seen, unpruned_context};
 use super::pull::Puller;
 use super::record::{Record, Version};
 use super::serve::Server;
 use super::stamp::{Clocks, lift, successor, time_of, tolerance};
 
-pub(crate) fn read(conflicts: Conflicts, key: &Bytes, record: &Record) -> Result<Reply, Error> {
+pub(crate) fn read(cx: &Ctx, key: &Bytes, record: &Record) -> Result<Reply, Error> {
     let latest = record.versions.iter().map(|version| version.stamp).max().unwrap_or_default();
-    let (values, context) = (live(&record.versions), Context { versions: record.context.clone(), latest });
+    let (values, context) =
+        (live(&record.versions), Context { versions: unpruned_context(cx, key, record), latest });
     let seen = |value| Box::new(Seen { value, values, context });
-    match conflicts.resolve(key, &record.versions) {
+    match cx.config.conflicts.resolve(key, &record.versions) {
         Ok(value) => Ok(Reply::Read(seen(value))),
         Err(_) => Err(Error::Unsettled(seen(None))),
     }
@@ -51,8 +52,9 @@ pub(crate) fn write(
     let mut context = record.context.clone();
     let seen = seen.unwrap_or_else(|| Context { versions: context.clone(), latest: HybridStamp::default() });
     let dot = cx.next_dot().ok_or_else(|| invalid("site", "its write counter is exhausted"))?;
-    let merged = context.merge(&seen.versions).and_then(|()| context.raise(dot.actor(), dot.counter()));
-    merged.map_err(|_| invalid("seen", "has more sites than a version vector holds"))?;
+    let merged = merge_seen(cx, key, &mut context, &seen.versions)
+        .and_then(|()| context.raise(dot.actor(), dot.counter()).ok());
+    merged.ok_or_else(|| invalid("seen", "has more sites than a version vector holds"))?;
     let mut versions = record.versions.clone();
     versions.retain(|version| !seen.versions.contains(version.dot));
     if keeps_siblings {

@@ -57,7 +57,7 @@ impl Batch<'_> {
                     Some(Entry { state: State::Corrupt, .. }),
                 ) => replies.push((id, Err(Error::Damaged))),
                 (Job::Request { id, request: Request::Read { key } }, Some(entry)) => {
-                    replies.push((id, apply::read(cx.config.conflicts, &key, &entry.stored.record)));
+                    replies.push((id, apply::read(cx, &key, &entry.stored.record)));
                 }
                 (Job::Request { id, request: Request::Write { key, value, seen } }, Some(entry)) => {
                     let was_corrupt = entry.state == State::Corrupt;

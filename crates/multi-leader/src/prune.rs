@@ -121,6 +121,39 @@ pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry
     }
 }
 
+/// The context to give a client. It includes the origins that any site may have pruned from the record, because the
+/// client can take it to a site that still holds their versions.
+pub(crate) fn unpruned_context(cx: &Ctx, key: &[u8], record: &Record) -> VersionVector {
+    let (mut context, newest) = (record.context.clone(), newest_counts(record));
+    // A write of this key that the site knows is in the record, or is replaced.
+    for (origin, count) in cx.known_of_key(key).iter() {
+        if newest.get(&store_tag(origin)).is_some_and(|newest| count < *newest) && context.get(origin) == 0 {
+            // A vector without room claims less than is true, which is safe.
+            let _ = context.raise(origin, count);
+        }
+    }
+    context
+}
+
+/// Adds a client's context to a record's, except for origins that the record lacks and the site's vector covers.
+pub(crate) fn merge_seen(
+    cx: &Ctx,
+    key: &[u8],
+    context: &mut VersionVector,
+    seen: &VersionVector,
+) -> Option<()> {
+    if context.descends(seen) {
+        return Some(());
+    }
+    let known = cx.known_of_key(key);
+    for (origin, count) in seen.iter() {
+        if context.get(origin) > 0 || count > known.get(origin) {
+            context.raise(origin, count).ok()?;
+        }
+    }
+    Some(())
+}
+
 /// Counts the change that has this context as evicted. Returns `false` if the context is still needed.
 fn evict(cx: &mut Ctx, key: &Bytes, context: &VersionVector, change: u64) -> bool {
     // Only the context shows that a version still in flight is replaced.
@@ -136,15 +169,20 @@ fn evict(cx: &mut Ctx, key: &Bytes, context: &VersionVector, change: u64) -> boo
 
 /// The entries of the context that belong neither to a version nor to the last start of a store.
 fn old_origins(record: &Record) -> BTreeMap<StoreId, u64> {
-    // A store's write counter continues across its starts.
-    let mut newest = BTreeMap::new();
-    for (origin, count) in record.context.iter() {
-        newest.entry(store_tag(origin)).and_modify(|newest| *newest = count.max(*newest)).or_insert(count);
-    }
+    let newest = newest_counts(record);
     let is_old = |&(origin, count): &(StoreId, u64)| {
         count < newest[&store_tag(origin)] && !has_version(record, origin)
     };
     record.context.iter().filter(is_old).collect()
+}
+
+/// The highest count of each store in the context. A store's write counter continues across its starts.
+fn newest_counts(record: &Record) -> BTreeMap<u64, u64> {
+    let mut newest = BTreeMap::new();
+    for (origin, count) in record.context.iter() {
+        newest.entry(store_tag(origin)).and_modify(|newest| *newest = count.max(*newest)).or_insert(count);
+    }
+    newest
 }
 
 fn has_version(record: &Record, origin: StoreId) -> bool {

@@ -137,3 +137,41 @@ fn a_corrupt_record_shrinks_after_its_repair_or_overwrite() {
         assert!(is_overwritten || !bench.events.iter().any(|event| matches!(event, Event::Comparing { .. })));
     }
 }
+
+/// Site 2 still holds the first value, whose origin site 1 has pruned.
+#[cfg(feature = "driver")]
+#[tokio::test(start_paused = true)]
+async fn the_context_of_a_pruned_record_replaces_its_earlier_values_at_another_site() {
+    use quorate_replication::multi_leader::{Config, Site};
+
+    let network = quorate_transport::MemoryNetwork::new(quorate_core::ClusterId::new(1));
+    let disks = [1, 2].map(|store| SimulatedStorage::new(StoreId::new(store << 96 | store)));
+    let start = |at: u64| {
+        let config = Config::new(at).link(3 - at).conflicts(Conflicts::Keep);
+        Site::start(
+            std::sync::Arc::new(network.join(NodeId::new(at))),
+            disks[at as usize - 1].clone(),
+            config,
+        )
+    };
+    let (mut one, two) = (start(1).await.unwrap(), start(2).await.unwrap());
+    one.put("key", "first").await.unwrap();
+    tokio::time::sleep(PAUSE).await;
+    network.isolate(NodeId::new(2));
+    for _ in 0..40 {
+        one.shutdown().await;
+        one = start(1).await.unwrap();
+        let seen = one.read("key").await.unwrap();
+        one.put_over("key", "last", &seen).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(largest(&disks[0]) < 500);
+    }
+    two.put_over("key", "new", &one.read("key").await.unwrap()).await.unwrap();
+    assert_eq!(two.read("key").await.unwrap().values, ["new"]);
+    network.mend_all();
+    tokio::time::sleep(4 * PAUSE).await;
+    for (site, disk) in [one, two].iter().zip(&disks) {
+        assert_eq!(site.read("key").await.unwrap().values, ["new"]);
+        assert!(largest(disk) < BYTES_MAX);
+    }
+}
