@@ -58,10 +58,9 @@ impl TombstonePurge {
     pub(super) fn wake(&mut self, cx: &mut Ctx, coordinator: &mut Coordinator) {
         while let Some((time, key)) = self.schedule.next(cx.now) {
             // During a membership change, some replicas are still catching up.
-            if cx.view.next.is_none() && cx.standing.is_full {
-                if !coordinator.run_background(cx, key.clone(), Background::Purge) {
-                    return self.schedule.pause(cx.now);
-                }
+            let may_purge = cx.view.next.is_none() && cx.standing.is_full;
+            if may_purge && !coordinator.run_background(cx, key.clone(), Background::Purge) {
+                return self.schedule.pause(cx.now);
             }
             let retry = cx.now + cx.config.tombstones_after / 2;
             if time == OVERDUE {

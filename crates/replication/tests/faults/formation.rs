@@ -37,8 +37,8 @@ async fn start_with(
 }
 
 async fn start(network: &Network, node: u64, place: &str, disk: &SimulatedStorage) -> Store {
-    let store = start_with(network, node, place, disk, Seed::new(NAME, 3)).await.unwrap();
-    timeout(GRACE, store.ready()).await.expect("it becomes a member").unwrap();
+    let store = start_with(network, node, place, disk, Seed::new(NAME, 3)).await.expect("the node starts");
+    timeout(GRACE, store.ready()).await.expect("it becomes a member").expect("the node starts");
     store
 }
 
@@ -56,13 +56,13 @@ async fn cluster() -> (Network, [Store; 3], [SimulatedStorage; 3]) {
     )
     .into();
     write_keys(&stores[0], Level::ALL).await;
-    stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+    stores[0].consensus(LOCKS).expect("all are up").set("lock", "held").await.expect("all are up");
     (network, stores, disks)
 }
 
 async fn assert_data(store: &Store) {
     assert_keys(store).await;
-    assert_eq!(store.consensus(LOCKS).unwrap().get("lock").await, Ok(Some("held".into())));
+    assert_eq!(store.consensus(LOCKS).expect("configured").get("lock").await, Ok(Some("held".into())));
 }
 
 fn reason(started: Result<Store, StartError>) -> String {

@@ -12,23 +12,27 @@ async fn cluster(network: &Network, nodes: u64) -> (Vec<Store>, Vec<SimulatedSto
     let disks: Vec<_> = (1..=nodes).map(|node| disk(node.into())).collect();
     let stores = network.bootstrap(&disks, &view(nodes)).await;
     write_keys(&stores[0], Level::ALL).await;
-    stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+    stores[0].consensus(LOCKS).expect("all are up").set("lock", "held").await.expect("all are up");
     settle().await;
     (stores, disks)
 }
 
 fn corrupt(disk: &SimulatedStorage, key: &Key) {
-    let mut record = disk.get(key).unwrap().expect("it is a replica").to_vec();
+    let mut record = disk.get(key).expect("the disk works").expect("it is a replica").to_vec();
     record[3] ^= 1;
-    disk.clone().write(&[Write::Record { key: key.clone(), record: Some(record.into()) }]).unwrap();
+    disk.clone()
+        .write(&[Write::Record { key: key.clone(), record: Some(record.into()) }])
+        .expect("the disk works");
 }
 
 fn is_intact(disk: &SimulatedStorage, key: &Key) -> bool {
-    disk.get(key).unwrap().is_some_and(|record| quorate_replication::wire::record_version(&record).is_ok())
+    disk.get(key)
+        .expect("the disk works")
+        .is_some_and(|record| quorate_replication::wire::record_version(&record).is_ok())
 }
 
 async fn assert_lock(store: &Store) {
-    assert_eq!(store.consensus(LOCKS).unwrap().get("lock").await, Ok(Some("held".into())));
+    assert_eq!(store.consensus(LOCKS).expect("configured").get("lock").await, Ok(Some("held".into())));
 }
 
 #[tokio::test(start_paused = true)]

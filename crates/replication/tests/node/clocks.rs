@@ -74,7 +74,7 @@ fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
     cluster.crash(1);
     cluster.call(2, &k, put("new", Level::QUORUM)).expect("two are up");
     cluster.crash(3);
-    cluster.now = cluster.now + Duration::from_secs(60);
+    cluster.now += Duration::from_secs(60);
     cluster.damage(2, &k);
     skew(&mut cluster, 2, Duration::from_secs(3600 - 45));
     cluster.start(1, Start::Found);

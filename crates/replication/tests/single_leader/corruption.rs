@@ -112,15 +112,15 @@ async fn a_state_transfer_does_not_wait_at_each_of_many_corrupt_records() {
 async fn behind_the_log(nodes: u64, old: &'static str) -> Group {
     let config = move |node| Config { log_bytes_max: 1024, ..Config::new(node, 1..=nodes) };
     let group = Group::new(config).bootstrap(100).await;
-    group.node(1).put("balance", old).await.unwrap();
+    group.node(1).put("balance", old).await.expect("it succeeds");
     settle().await;
     group.network.isolate(NodeId::new(2));
     let leader = group.node(1).acknowledged(Acknowledge::Asynchronous);
     if old != "100" {
-        leader.put("balance", "100").await.unwrap();
+        leader.put("balance", "100").await.expect("it succeeds");
     }
     for _ in 0..100 {
-        leader.put("other", "1").await.unwrap();
+        leader.put("other", "1").await.expect("it succeeds");
     }
     settle().await;
     group
