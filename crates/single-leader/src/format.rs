@@ -30,13 +30,14 @@ pub(crate) fn corrupt_writes(key: Bytes, checksum: Bytes) -> [Write; 2] {
 
 /// The checksum that identifies an intact copy of a corrupt record.
 ///
-/// A damaged value changes about half the bits of its checksum. If only a few differ, the stored checksum is what is
-/// damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
+/// A damaged value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
+/// is what is damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
 pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
     let computed = record.map(|record| Location::record(RECORDS, key).trailer(record));
     let stored = stored.map_or(&[][..], |stored| &stored[..stored.len().min(TRAILER_BYTES)]);
     let is_near = |computed: &[u8; TRAILER_BYTES]| {
-        computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones()).sum::<u32>() <= 4
+        let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
+        bits.clone().sum::<u32>() <= 4 || bits.filter(|bits| *bits > 0).count() == 1
     };
     Bytes::copy_from_slice(computed.filter(is_near).as_ref().map_or(stored, |computed| &computed[..]))
 }

@@ -28,6 +28,9 @@ pub(crate) struct Repairs {
     attempt: Option<Attempt>,
     /// Where the next attempt looks for a key, so that the keys take turns.
     next_key: Bytes,
+    /// The key that was reported last, which a client may be waiting for. It gets every second attempt.
+    wanted: Option<Bytes>,
+    is_turn_of_wanted: bool,
     /// Selects the peer to ask. It advances when a peer does not answer.
     source: usize,
     succeeded: u64,
@@ -93,6 +96,7 @@ impl Repairs {
     /// Reports a corrupt record and schedules its repair.
     pub(crate) fn report(&mut self, cx: &mut Ctx, key: Bytes) {
         self.mark(cx, key.clone());
+        self.wanted = Some(key.clone());
         if self.keys.len() < KEYS_MAX {
             self.keys.entry(key).or_insert(cx.log.last().index);
         }
@@ -152,9 +156,15 @@ impl Repairs {
     }
 
     fn next_attempt(&mut self, cx: &mut Ctx) -> Option<Attempt> {
-        let (key, since) = self.keys.range(self.next_key.clone()..).chain(&self.keys).next()?;
+        let next = self.keys.range(self.next_key.clone()..).chain(&self.keys).next()?;
+        self.is_turn_of_wanted = !self.is_turn_of_wanted;
+        let wanted =
+            self.wanted.take_if(|_| self.is_turn_of_wanted).and_then(|key| self.keys.get_key_value(&key));
+        if wanted.is_none() {
+            self.next_key = after(next.0);
+        }
+        let (key, since) = wanted.unwrap_or(next);
         let (key, since, call) = (key.clone(), *since, cx.next_fetch_id());
-        self.next_key = after(&key);
         Some(Attempt { key, since, call, tries: 0, resend_at: cx.now, lacking: BTreeSet::new(), copy: None })
     }
 }

@@ -16,6 +16,8 @@ use crate::record::{Record, Takeover};
 pub(super) struct SetAside {
     /// Records from the far future, each with the only source that has sent it. `None` once it is to be stored.
     doubted: BTreeMap<Key, Option<NodeId>>,
+    /// Doubted records that a second source has confirmed. Its record may be the older one, so they are fetched again.
+    confirmed: Vec<(NodeId, Key)>,
     disputed: BTreeSet<Key>,
     damaged: BTreeMap<Key, Damage>,
     /// Of the damaged keys that did not fit: the nodes with a corrupt copy, and some of the keys.
@@ -43,7 +45,7 @@ impl SetAside {
             return false;
         }
         if let Some(source) = self.doubted.get_mut(key) {
-            source.take_if(|source| *source != from);
+            self.confirmed.extend(source.take_if(|source| *source != from).map(|first| (first, copy(key))));
             return source.is_some();
         }
         let is_doubted = self.doubted.len() < cx.cap(DOUBTED_MAX) && cx.owners(key).current.len() > 1;
@@ -56,7 +58,7 @@ impl SetAside {
     /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may be the
     /// wrong ones, so a record is left out only if the replicas that lack it show that no quorum had it.
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
-        let mut trusted = Vec::new();
+        let mut trusted = std::mem::take(&mut self.confirmed);
         for (key, source) in &mut self.doubted {
             let (Some(holder), owners) = (*source, cx.owners(key)) else { continue };
             let is_damaged = |node| self.damaged.get(key).is_some_and(|damage| damage.nodes.contains(&node));

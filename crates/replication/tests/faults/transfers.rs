@@ -1,6 +1,7 @@
 //! State transfer sends each record once, and one bad record affects one key.
 
 use quorate_replication::quorum::procedure::{MemberChange, ProcedureError};
+use quorate_replication::wire::record_version;
 use quorate_replication::{Key, Write};
 use tokio::time::sleep;
 
@@ -26,9 +27,7 @@ fn corrupt(disk: &SimulatedStorage, key: &Key) {
 }
 
 fn is_intact(disk: &SimulatedStorage, key: &Key) -> bool {
-    disk.get(key)
-        .expect("the disk works")
-        .is_some_and(|record| quorate_replication::wire::record_version(&record).is_ok())
+    disk.get(key).expect("the disk works").is_some_and(|record| record_version(&record).is_ok())
 }
 
 async fn assert_lock(store: &Store) {
@@ -73,6 +72,35 @@ async fn a_quorum_write_that_a_slow_clock_has_refused_reaches_a_slow_replacement
     stores[0].shutdown().await;
     stores[1].replace_node(1, 4).await.unwrap();
     assert_eq!(records(&disks[3]), KEYS);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_slow_clock_gets_the_newer_of_two_doubted_records() {
+    for stale in [0, 1] {
+        let network = Network::new();
+        let hand_off = quorate_replication::HandOff::Never;
+        let config = |node, start| Config { start, anti_entropy: None, hand_off, ..config(node, &view(3)) };
+        let (disks, mut stores) = ([1, 2, 3, 4].map(disk), Vec::new());
+        for (node, disk) in (1..=3).zip(&disks) {
+            stores.push(network.start(disk, config(node, Start::Found)).await);
+        }
+        settle().await;
+        names(&stores[2]).at(Level::ALL).put("key", "old").await.unwrap();
+        stores[stale].shutdown().await;
+        names(&stores[2]).put("key", "new").await.unwrap();
+        for store in &stores {
+            store.shutdown().await;
+        }
+        let network = Network { wall: Wall(network.wall.0, Time::from_millis(1 << 39)), ..network };
+        stores.clear();
+        for node in [1, 2, 4] {
+            stores.push(network.start(&disks[node as usize - 1], config(node, Start::Join)).await);
+        }
+        stores[0].replace_node(3, 4).await.unwrap();
+        let version =
+            |at: usize| disks[at].get(&Key::new(NAMES, "key")).unwrap().map(|it| record_version(&it));
+        assert_eq!(version(3), version(1 - stale), "stale node {stale}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
