@@ -56,7 +56,8 @@ impl SetAside {
     }
 
     /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may be the
-    /// wrong ones, so a record is left out only if the replicas that lack it show that no quorum had it.
+    /// wrong ones, so a record is left out only if the replicas that lack it show that no quorum had it, or if they and
+    /// this emptied one are at least half and its holder keeps it.
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
         let mut trusted = std::mem::take(&mut self.confirmed);
         for (key, source) in &mut self.doubted {
@@ -66,13 +67,16 @@ impl SetAside {
                 member.node != holder && has_answered(member.node) && !is_damaged(member.node)
             };
             let lacking = owners.current.iter().filter(lacks).count();
-            let is_disproved = lacking >= owners.current.len().div_ceil(2);
+            let half = owners.current.len().div_ceil(2);
+            let is_disproved = lacking >= half;
             let stays = owners.sets().all(|set| set.iter().any(|member| member.node == holder));
+            let is_emptied = !cx.standing.is_full && owners.has_current(cx.config.node);
+            let is_outvoted = is_emptied && stays && lacking > 0 && lacking + 1 >= half;
             // Either the record will be deleted, or it may replace a write that the other replicas acknowledged.
             if (is_disproved && !stays) || (!is_disproved && lacking > 0) {
                 self.disputed.insert(key.clone());
             }
-            if !is_disproved {
+            if !is_disproved && !is_outvoted {
                 *source = None;
                 trusted.push((holder, key.clone()));
             }
