@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use quorate_transport::{
     RegisterError, Registration, SendError, Transport,
 };
 use tokio::runtime::Runtime;
+use tokio::time::Instant;
 
 const USERS: KeyspaceId = KeyspaceId::new(1);
 const VALUE: &[u8] = &[7; 256];
@@ -56,7 +57,7 @@ async fn grow(keys: usize) -> Vec<(f64, f64)> {
         .expect("it is configured")
         .at(Level::ALL)
         .within(Duration::from_secs(30));
-    let write = async |at| _ = users.put(key(at), VALUE).await.expect("all nodes are up");
+    let write = async |at| users.put(key(at), VALUE).await.expect("all nodes are up");
     stream::iter(0..keys).for_each_concurrent(1024, write).await;
 
     let mut turns = Vec::new();
