@@ -10,6 +10,7 @@
 //! The first replica of a key sends its record, and the others send digests.
 
 mod checkpoint;
+mod gainers;
 mod lost;
 mod merge;
 pub(super) mod message;
@@ -148,7 +149,8 @@ impl StateTransfer {
             sources,
             spare: 0,
             local: None,
-            pulling: None,
+            source: cx.config.node,
+            is_pulling: false,
             jobs: Vec::new(),
             storing: 0,
             pull_at: cx.now,
@@ -179,7 +181,7 @@ impl StateTransfer {
         let is_due = self.deadline().is_some_and(|deadline| deadline <= cx.now);
         let Some(transfer) = self.active.as_mut().filter(|_| is_due) else { return false };
         // The last source did not answer. It may be down, or not know this store yet.
-        let silent = transfer.pulling.take();
+        let silent = std::mem::take(&mut transfer.is_pulling).then_some(transfer.source);
         if let Some(cursor) = silent.and_then(|silent| transfer.sources.get_mut(&silent)) {
             cursor.silences += 1;
         }

@@ -15,6 +15,7 @@ use crate::membership::roster;
 use crate::message::{Reply, Request};
 use crate::record::{Record, Traits};
 use crate::replica::{Job, Observer, Replica};
+use crate::state_transfer::TransferSource;
 use crate::state_transfer::message::{Exchange, Page, Pull, Scope};
 use crate::state_transfer::takes_incomplete;
 use crate::storage_scan::{Maintenance, StorageScan};
@@ -25,11 +26,13 @@ pub(super) struct Observers<'a> {
     coordinator: &'a mut Coordinator,
     storage_scan: &'a mut StorageScan,
     maintenance: &'a mut Maintenance,
+    transfer_source: &'a mut TransferSource,
 }
 
 impl Observer for Observers<'_> {
     fn changed(&mut self, cx: &Ctx, key: &Key, before: Traits, after: Traits) {
         self.storage_scan.changed(cx, self.maintenance, key, before, after);
+        self.transfer_source.written(cx, key);
     }
 
     fn damaged(&mut self, cx: &mut Ctx, key: &Key) {
@@ -51,8 +54,8 @@ impl Observer for Observers<'_> {
 
 impl Node {
     pub(super) fn split_replica(&mut self) -> (&mut Replica, &mut Ctx, Observers<'_>) {
-        let Self { replica, cx, coordinator, storage_scan, maintenance, .. } = self;
-        (replica, cx, Observers { coordinator, storage_scan, maintenance })
+        let Self { replica, cx, coordinator, storage_scan, maintenance, transfer_source, .. } = self;
+        (replica, cx, Observers { coordinator, storage_scan, maintenance, transfer_source })
     }
 
     pub(super) fn submit(&mut self, key: Key, job: Job) {

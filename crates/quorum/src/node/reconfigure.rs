@@ -59,6 +59,7 @@ impl Node {
         let epoch = self.cx.epoch;
         let was_serving = self.cx.standing.is_full || self.cx.view.epoch == 0;
         let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
+        self.transfer_source.view_changed();
         if keys_moved {
             self.restart_scan();
         }

@@ -9,7 +9,6 @@ use std::collections::{BTreeSet, VecDeque};
 use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
 
-use super::receiver::SILENCES_OF_DEAD;
 use super::{Cursor, Mode, StateTransfer, Transfer};
 use crate::context::Ctx;
 use crate::membership::caught_up;
@@ -75,7 +74,7 @@ impl StateTransfer {
     /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked for again.
     pub(super) fn continue_merge(&mut self, cx: &mut Ctx, peers: &mut Peers, silent: Option<NodeId>) {
         let Some(transfer) = &mut self.active else { return };
-        if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_OF_DEAD) {
+        if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_MAX) {
             return transfer.pull(cx, peers, silent);
         }
         // A merge that is dropped decides nothing.
@@ -100,3 +99,5 @@ pub(super) fn refresh_time(cx: &Ctx) -> Option<Time> {
 }
 
 const REPAIRS_MAX: usize = 256;
+/// How many consecutive pulls a source may leave unanswered.
+const SILENCES_MAX: u32 = 10;

@@ -29,8 +29,10 @@ pub(super) struct Transfer {
     pub(super) spare: usize,
     /// The same for the sources in this node's zone, if the zone has quorums of its own.
     pub(super) local: Option<(Zone, usize)>,
-    /// The source of the pull in flight.
-    pub(super) pulling: Option<NodeId>,
+    /// The source of the last pull, and whether it has yet to answer. The first source is the one from this node's ID on,
+    /// so that the members do not all begin at one.
+    pub(super) source: NodeId,
+    pub(super) is_pulling: bool,
     /// The work for the replica that the node has yet to take, and the number of unfinished jobs.
     pub(super) jobs: Vec<(Key, Job)>,
     pub(super) storing: usize,
@@ -138,9 +140,9 @@ impl Transfer {
         true
     }
 
-    /// Pulls from the first unfinished source, or from the one after a silent source.
+    /// Pulls from the same source until it is finished or silent, and then from the next.
     pub(super) fn pull(&mut self, cx: &mut Ctx, peers: &Peers, silent: Option<NodeId>) {
-        let next = self.unfinished().find(|(node, _)| Some(**node) > silent);
+        let next = self.unfinished().find(|(node, _)| **node >= self.source && Some(**node) != silent);
         let Some((&node, cursor)) = next.or_else(|| self.unfinished().next()) else { return };
         if silent.is_some() {
             register(cx);
@@ -164,7 +166,7 @@ impl Transfer {
                 Urgency::Bulk,
             );
         }
-        self.pulling = Some(node);
+        (self.source, self.is_pulling) = (node, true);
         self.pull_at = cx.now + cx.config.resend_after.saturating_mul(PULL_TIMEOUT);
     }
 
@@ -183,7 +185,7 @@ impl Transfer {
             return cx
                 .refuse(source, "state transfer is blocked: the sender has a different `Config::strategy`");
         }
-        (self.pulling, cursor.silences) = (None, 0);
+        (self.is_pulling, cursor.silences) = (false, 0);
         if self.mode == Mode::Probe {
             (cursor.is_at_end, self.pull_at) = (true, cx.now);
             return;
@@ -245,6 +247,6 @@ fn answers<'a>(
 const PULL_TIMEOUT: u32 = 5;
 /// How many consecutive pulls a source must leave unanswered before it may be skipped, and before it counts as dead.
 const SILENCES_MAX: u32 = 3;
-pub(super) const SILENCES_OF_DEAD: u32 = 10;
+const SILENCES_OF_DEAD: u32 = 40;
 /// The most bytes of keys in one pull.
 const BATCH_BYTES: usize = 64 << 10;

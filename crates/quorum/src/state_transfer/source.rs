@@ -12,18 +12,20 @@ use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId, Scanned};
 
+use super::gainers::{Gainers, gains};
 use super::message::{Exchange, Page, Pull, Scope};
 use crate::context::{Ctx, PAGE_BYTES_MAX};
 use crate::message::Reply;
 use crate::peers::Peers;
 use crate::record::{Record, Stored, copy_digest};
 use crate::record_repair::RecordRepair;
-use crate::{Answer, Ask, Body, Epoch, Member, Owners, Refusal, ScanId};
+use crate::{Answer, Ask, Body, Epoch, Refusal, ScanId};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TransferSource {
     reading: BTreeMap<ScanId, Reading>,
     checks: BTreeMap<NodeId, KeyspaceCheck>,
+    gainers: Gainers,
 }
 
 /// A requested page that is being read.
@@ -47,6 +49,17 @@ struct KeyspaceCheck {
 }
 
 impl TransferSource {
+    /// Forgets what depends on the placement of keys. The receivers repeat their pulls.
+    pub(crate) fn view_changed(&mut self) {
+        (self.reading, self.gainers) = Default::default();
+    }
+
+    pub(crate) fn written(&mut self, cx: &Ctx, key: &Key) {
+        if cx.view.next.is_some() {
+            self.gainers.note(&cx.owners(key));
+        }
+    }
+
     pub(crate) fn requested(
         &mut self,
         cx: &mut Ctx,
@@ -84,6 +97,7 @@ impl TransferSource {
         for (key, bytes) in scanned.records {
             let key = Key::new(from.keyspace, key);
             let owners = cx.owners(&key);
+            self.gainers.note(&owners);
             let (is_wanted, holders) = match &scope {
                 Scope::Legacy => (true, &[][..]),
                 Scope::Range { is_change, holders } => (!is_change || gains(&owners, to), &holders[..]),
@@ -110,6 +124,9 @@ impl TransferSource {
                 }
             }
         }
+        self.gainers.covered(&from, next.as_ref());
+        let is_change = matches!(scope, Scope::Range { is_change: true, .. });
+        let next = next.filter(|_| !is_change || self.gainers.may_gain(to, from.keyspace));
         // The scan sees writes that are not durable yet. After a crash, this node would reuse their dots.
         if scope == Scope::Legacy {
             let page = Body::Pulled { fill, keyspace: from.keyspace, from: from.bytes, records, next };
@@ -163,18 +180,6 @@ impl TransferSource {
             self.requested(cx, peers, peer, epoch, pull);
         }
     }
-}
-
-/// Whether a change needs a node to fetch a key. A replica that stays need not: the new ones get all writes, so no more
-/// replicas lack a write than before. That is enough for the same quorums, unless they get smaller, also in its zone.
-fn gains(owners: &Owners, node: NodeId) -> bool {
-    let Some(next) = &owners.next else { return false };
-    next.iter().find(|member| member.node == node).is_some_and(|member| {
-        let in_zone = |set: &[Member]| set.iter().filter(|other| other.zone == member.zone).count();
-        !owners.current.contains(member)
-            || next.len() < owners.current.len()
-            || in_zone(next) < in_zone(&owners.current)
-    })
 }
 
 /// Whether a peer takes this node's records although it has not caught up.

@@ -1,8 +1,12 @@
 //! State transfer sends each record once, and one bad record affects one key.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
 use quorate_replication::quorum::procedure::{MemberChange, ProcedureError};
 use quorate_replication::wire::record_version;
-use quorate_replication::{Key, Write};
+use quorate_replication::{Key, Recovered, Scanned, StorageError, Write};
 use tokio::time::sleep;
 
 use super::*;
@@ -163,6 +167,22 @@ async fn a_dead_node_is_removed_beside_a_corrupt_record_whose_key_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leaving_node_with_the_only_intact_copy_is_awaited_through_a_short_partition() {
+    let network = Network::new();
+    let (stores, disks) = cluster(&network, 2).await;
+    let _new = network.start(&disk(3), config(3, &view(2))).await;
+    corrupt(&disks[0], &Key::new(LOCKS, "lock"));
+    network.links.isolate(NodeId::new(2));
+    let heal = async {
+        sleep(Duration::from_secs(15)).await;
+        network.links.mend_all();
+    };
+    let (completed, ()) = tokio::join!(stores[0].replace_node(2, 3), heal);
+    assert_eq!(completed.unwrap().lost_keys, []);
+    assert_lock(&stores[0]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_corrupt_record_alone_delays_no_change_and_names_no_key() {
     let network = Network::new();
     let (stores, disks) = cluster(&network, 3).await;
@@ -229,6 +249,77 @@ async fn growth_sends_only_the_records_that_move_and_each_once() {
     let moved = records(&disks[9]) + disks[9].scan(LOCKS, &[], usize::MAX).unwrap().records.len();
     assert_eq!(stores.iter().map(|store| store.progress().transferred).sum::<u64>(), moved as u64);
     assert_eq!(disks.iter().map(records).sum::<usize>(), 3 * 200);
+}
+
+/// Counts the records that scans return.
+struct Counted(SimulatedStorage, Arc<AtomicUsize>);
+
+impl Storage for Counted {
+    fn recover(&self) -> Result<Recovered, StorageError> {
+        self.0.recover()
+    }
+
+    fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
+        self.0.get(key)
+    }
+
+    fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
+        self.0
+            .scan(keyspace, from, bytes_max)
+            .inspect(|page| _ = self.1.fetch_add(page.records.len(), Relaxed))
+    }
+
+    fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
+        self.0.write(batch)
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.0.sync()
+    }
+
+    fn blocks(&self) -> bool {
+        false
+    }
+}
+
+const MANY: usize = 1000;
+
+/// Members with `MANY` keys in small pages, then a node that is no member yet.
+async fn paged_cluster(network: &Network, members: u64, scanned: &Arc<AtomicUsize>) -> Vec<Store> {
+    let mut stores = Vec::new();
+    for node in 1..=members + 1 {
+        let start = if node <= members { Start::Found } else { Start::Join };
+        let config = Config { start, fill_bytes_max: 1024, ..config(node, &view(members)) };
+        let (link, disk) = (network.links.join(config.node), Counted(disk(node.into()), Arc::clone(scanned)));
+        let builder = Store::builder(Arc::new(link), disk, config).wall(network.wall);
+        stores.push(builder.start().await.expect("the node starts"));
+    }
+    settle().await;
+    for key in 0..MANY {
+        names(&stores[0]).at(Level::ALL).put(key.to_string(), "value").await.expect("all are up");
+    }
+    stores
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_does_not_read_its_records_once_for_each_other_member() {
+    let (network, scanned) = (Network::new(), Arc::default());
+    let stores = paged_cluster(&network, 9, &scanned).await;
+    scanned.store(0, Relaxed);
+    stores[0].add_node(10).await.unwrap();
+    settle().await;
+    let passes = scanned.load(Relaxed) / (3 * MANY);
+    assert!(passes < 5, "{passes} passes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_source_does_not_delay_each_page_of_the_others() {
+    let network = Network::new();
+    let stores = paged_cluster(&network, 3, &Arc::default()).await;
+    stores[0].shutdown().await;
+    let began = tokio::time::Instant::now();
+    stores[1].replace_node(1, 4).await.unwrap();
+    assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
