@@ -362,8 +362,7 @@ impl<T> Balancer<T> {
         &self,
         backend: quorate_resilience::route::Backend,
     ) -> Result<Pick<T>, NoBackend> {
-        let slot = self.shared.registry().slot(backend).ok_or(NoBackend::Unavailable)?;
-        Ok(Pick::unrecorded(slot))
+        self.shared.slot(backend).map(Pick::unrecorded).ok_or(NoBackend::Unavailable)
     }
 
     /// Tells a retry layer which backend its attempt goes to.
@@ -379,7 +378,7 @@ impl<T> Balancer<T> {
             id: pick.slot.id,
             address: Arc::as_ptr(&pick.slot).addr(),
         });
-        history.may_eject = may_eject;
+        (history.may_eject, history.failing_since) = (may_eject, Some(pick.slot.failing_since.clone()));
         history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
     }
 

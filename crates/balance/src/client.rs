@@ -86,7 +86,8 @@ impl Client {
     /// Sends a request with any body.
     ///
     /// The URI's host does not select the server. It is the name for the `Host` header and for TLS. Without one, the name
-    /// is the [`origin`](Builder::origin), or else the backend's address.
+    /// is the [`origin`](Builder::origin), or else the backend's address. A `Host` header of the request's own is
+    /// kept, and does not change the name for TLS; the [manual](crate::manual::client#host-header-and-tls) has the exceptions.
     ///
     /// # Errors
     ///

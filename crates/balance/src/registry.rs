@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 use quorate_driver::handle::Publisher;
 use quorate_resilience::route::{self, Target};
@@ -103,19 +102,16 @@ impl<T> Registry<T> {
     }
 
     /// A backend of the list, or one that has left it and is still in use.
-    #[cfg(feature = "tower")]
     pub(crate) fn slot(&self, backend: route::Backend) -> Option<Arc<Slot<T>>> {
-        let departed =
-            || self.departed.iter().find(|slot| slot.as_ptr().addr() == backend.address)?.upgrade();
-        self.entry(backend).map(|entry| entry.slot.clone()).or_else(departed)
+        let listed = self.entries.get(&backend.id).map(|entry| Arc::downgrade(&entry.slot));
+        listed.iter().chain(&self.departed).find(|slot| slot.as_ptr().addr() == backend.address)?.upgrade()
     }
 
-    fn entry(&self, backend: route::Backend) -> Option<&Entry<T>> {
-        self.entries.get(&backend.id).filter(|entry| Arc::as_ptr(&entry.slot).addr() == backend.address)
-    }
-
-    pub(crate) fn has_answered_within(&self, backend: route::Backend, now: Time, time: Duration) -> bool {
-        self.entry(backend).is_some_and(|entry| now.since(entry.results.answered_at) < time)
+    /// When the backend's latest answer was reported.
+    pub(crate) fn answered_at(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> Option<Time> {
+        let entry = entry_of(&mut self.entries, slot)?;
+        entry.report_successes(&mut self.health, now, config);
+        Some(entry.results.answered_at)
     }
 
     pub(crate) fn set_drained(
@@ -165,27 +161,26 @@ impl<T> Registry<T> {
     }
 
     /// The best backend outside `tried`, for a retry layer.
-    pub(crate) fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target {
-        let is_usable =
-            |entry: &&Entry<T>| matches!(entry.state(), BackendState::Healthy | BackendState::Unchecked);
-        let mut untried = self
-            .entries
-            .values()
-            .filter(is_usable)
-            .filter(|entry| !tried.contains(&entry.slot.id))
-            .peekable();
-        let works = |entry: &Entry<T>| {
-            let results = &entry.results;
-            let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
-            is_sound && since.is_none_or(|since| results.answered_at >= since)
-        };
-        if untried.peek().is_none() {
-            Target::Same
-        } else if untried.any(works) {
-            Target::Working
-        } else {
-            Target::Failing
+    pub(crate) fn target(
+        &mut self,
+        now: Time,
+        tried: &[NodeId],
+        since: Option<Time>,
+        config: &Config,
+    ) -> Target {
+        let mut target = Target::Same;
+        for entry in self.entries.values_mut().filter(|entry| !tried.contains(&entry.slot.id)) {
+            if matches!(entry.state(), BackendState::Healthy | BackendState::Unchecked) {
+                entry.report_successes(&mut self.health, now, config);
+                let results = &entry.results;
+                let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
+                if is_sound && since.is_none_or(|since| results.answered_at >= since) {
+                    return Target::Working;
+                }
+                target = Target::Failing;
+            }
         }
+        target
     }
 
     /// Records an error that is no reason for an ejection. It cannot change the routes.
@@ -202,15 +197,6 @@ impl<T> Registry<T> {
             slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
         }
         Some(&mut entry.results)
-    }
-
-    /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the backend serves
-    /// next to nothing else.
-    pub(crate) fn keeps_shedding(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> bool {
-        entry_of(&mut self.entries, slot).is_some_and(|entry| {
-            entry.report_successes(&mut self.health, now, config);
-            entry.results.shed(now)
-        })
     }
 
     /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.

@@ -12,6 +12,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
+use quorate_balance::client::ClientConfig;
 use quorate_balance::{Balance, Balancer, Client, Config};
 use quorate_example_clients::{Order, OrdersClient};
 use quorate_example_gateway::Gateway;
@@ -21,8 +22,8 @@ use quorate_resilience::{
 };
 use tower::{BoxError, Layer, Service, ServiceExt};
 
-use crate::scripted::Script::{self, CrashAfter, Fail, Freeze, Wait, Work};
-use crate::scripted::{channel, connector, scripted, step_clock};
+use crate::scripted::Script::{self, Busy, CrashAfter, Fail, Freeze, Stop, Wait, Work};
+use crate::scripted::{KEEPALIVE, channel, connector, scripted, step_clock};
 use crate::support::*;
 use crate::tls;
 
@@ -31,6 +32,7 @@ struct Case {
     servers: Vec<Script>,
     refusing: usize,
     is_post: bool,
+    is_grpc_only: bool,
     /// The user's own limit.
     limit: Option<Duration>,
     classify: Option<Classifier>,
@@ -47,6 +49,11 @@ fn gets(requests: usize, servers: &[Script]) -> Case {
 
 fn posts(requests: usize, servers: &[Script]) -> Case {
     Case { is_post: true, ..gets(requests, servers) }
+}
+
+/// gRPC calls without a deadline, all at once.
+fn quiet(case: Case) -> Case {
+    Case { is_grpc_only: true, at_once: case.requests, ..case }
 }
 
 const UNAVAILABLE: Script = Fail(503, "14");
@@ -68,7 +75,7 @@ cases! {
     no_get_fails_while_two_backends_are_unavailable: gets(20, &[UNAVAILABLE, UNAVAILABLE, Work]),
     a_get_uses_all_attempts: Case { failures_max: 1, runs: Some(3..=3), ..gets(1, &[UNAVAILABLE; 4]) },
     a_post_that_was_answered_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[UNAVAILABLE; 2]) },
-    a_post_that_timed_out_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[Freeze; 2]) },
+    a_post_that_timed_out_runs_once: Case { failures_max: 1, runs: Some(1..=1), ..posts(1, &[Stop; 2]) },
     a_callers_mistake_is_not_retried: Case { failures_max: 9, runs: Some(9..=9), ..gets(9, &[Fail(404, "5"); 2]) },
     a_get_that_crashes_its_handler_stays_within_the_limit:
         Case { at_once: 30, failures_max: 1, runs: Some(32..=33), ..gets(31, &[CrashAfter(30); 2]) },
@@ -81,6 +88,11 @@ cases! {
     an_outage_of_all_backends_adds_little_load:
         Case { at_once: 50, failures_max: 300, runs: Some(3..=500), ..gets(300, &[UNAVAILABLE; 3]) },
     a_slow_post_has_the_users_limit: Case { limit: MINUTE, runs: Some(1..=1), ..posts(1, &[Wait(12); 2]) },
+    a_quiet_call_stays_open_if_checks_get_no_worker: Case { runs: Some(1..=1), ..quiet(posts(1, &[Busy(40); 2])) },
+    a_quiet_call_stays_open_if_checks_get_no_stream: Case { runs: Some(200..=200), ..quiet(posts(200, &[Wait(20)])) },
+    a_quiet_idempotent_call_stays_on_its_only_backend: Case { runs: Some(1..=1), ..quiet(gets(1, &[Busy(40)])) },
+    no_quiet_idempotent_call_fails_while_all_backends_are_busy: quiet(gets(180, &[Busy(25); 4])),
+    a_quiet_idempotent_call_leaves_two_frozen_backends: quiet(gets(30, &[Freeze, Freeze, Work])),
     a_classifier_can_prove_that_a_post_was_not_done: Case { classify: Some(conflict_is_not_done), ..posts(10, &[Fail(409, "10"), Work]) },
 }
 
@@ -112,6 +124,9 @@ async fn check(case: Case) {
     step_clock();
     for user in [User::Client, User::Layer, User::Gateway] {
         for library in [Library::Hyper, Library::Reqwest, Library::Tonic] {
+            if case.is_grpc_only && library != Library::Tonic {
+                continue;
+            }
             for has_tls in [false, true] {
                 if user != User::Gateway || !has_tls && library != Library::Tonic && case.classify.is_none() {
                     run(&case, user, library, has_tls).await;
@@ -147,8 +162,10 @@ fn is_get(head: &Parts) -> bool {
 }
 
 fn client(case: &Case, library: Library, scheme: &str, addresses: &[String]) -> Caller {
+    let mut config = ClientConfig::from(seeded());
+    config.keepalive_interval = KEEPALIVE;
     let mut builder = Client::builder()
-        .config(seeded())
+        .config(config)
         .idempotent_if(is_get)
         .classify_with(case.classify.unwrap_or(ByStatus::classify));
     builder = match (library, case.limit) {

@@ -4,8 +4,9 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use quorate_balance::client::ClientError;
-use quorate_balance::{BackendState, Balance, Balancer, Client, NoBackend, Policy};
+use quorate_balance::{BackendState, Balance, Balancer, Client, Handle, NoBackend, Policy};
 use quorate_example_clients::health_server::{Health, HealthServer};
 use quorate_example_clients::orders_server::{Orders, OrdersServer};
 use quorate_example_clients::{HealthRequest, HealthResponse, Order, OrdersClient, recipes};
@@ -232,6 +233,17 @@ async fn a_refused_stream_is_sent_to_another_backend() {
         assert_eq!(layered.place(BOOK).await.unwrap().into_inner(), BOOK);
         assert_eq!((orders.place(BOOK).await.unwrap().into_inner(), calls.get()), (BOOK, 2 * count));
     }
+}
+
+#[tokio::test]
+async fn a_caller_can_wait_for_the_first_health_check() {
+    let ((starting, calls), (up, _)) = (shop(false).await, shop(true).await);
+    let client = round_robin().grpc_health_check("").backends([starting, up]).unwrap();
+    assert!(client.watch().any(async |it| it.healthy > 0).await);
+    for _ in 0..4 {
+        OrdersClient::new(client.clone()).place(BOOK).await.unwrap();
+    }
+    assert_eq!(calls.get(), 0);
 }
 
 #[tokio::test]

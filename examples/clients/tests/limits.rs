@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, body::Body};
 use tower::{Layer, ServiceExt};
 
-use crate::scripted::{Script, channel, scripted, step_clock};
+use crate::scripted::{KEEPALIVE, Script, channel, scripted, step_clock};
 use crate::support::*;
 use crate::tls;
 
@@ -78,14 +78,16 @@ async fn the_timeouts_of_a_reqwest_client_and_request_apply_and_are_reported() {
 async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
     step_clock();
     for (script, expected, seconds) in
-        [(Script::Wait(100), Ok(()), 100), (Script::Freeze, Err(Code::DeadlineExceeded), 10)]
+        [(Script::Wait(100), Ok(()), 100), (Script::Stop, Err(Code::DeadlineExceeded), 30)]
     {
         let (address, other, start) = (server(script).await, server(Script::Work).await, Instant::now());
         let layer = ClientLayer::new().with_body(Body::new);
         let balancer = Balancer::new(Policy::RoundRobin).unwrap();
         let connect = |address| channel(&format!("http://{address}"));
         balancer.update_with([&address], connect).unwrap();
-        let mut client = OrdersClient::new(Client::builder().backends([&address]).unwrap());
+        let mut config = ClientConfig::default();
+        config.keepalive_interval = KEEPALIVE;
+        let mut client = OrdersClient::new(Client::builder().config(config).backends([&address]).unwrap());
         let mut layered = OrdersClient::new(layer.layer(connect(&address)));
         let mut balanced = OrdersClient::new(layer.layer(Balance::new(balancer.clone())));
         let (a, b, c, ()) = tokio::join!(
@@ -105,7 +107,7 @@ async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
         let start = Instant::now();
         let result =
             client.track(futures_util::stream::pending()).await.map(drop).map_err(|status| status.code());
-        assert_eq!((result, start.elapsed().as_secs()), (expected, seconds.max(30)));
+        assert_eq!((result, start.elapsed().as_secs()), (expected, seconds));
     }
 }
 
@@ -113,10 +115,13 @@ async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
 async fn quiet_calls_survive_a_full_connection_and_a_removed_backend() {
     step_clock();
     let address = server(Script::Wait(20)).await;
-    let orders = OrdersClient::new(Client::builder().backends([&address]).unwrap());
-    // hyper's server allows 200 streams.
-    let results = join_all((0..200).map(async |_| orders.clone().place(BOOK).await)).await;
-    assert!(results.iter().all(Result::is_ok));
+    let http = tls::reqwest().http2_prior_knowledge().build().unwrap();
+    for builder in [Client::builder(), Client::builder().reqwest(http)] {
+        let orders = OrdersClient::new(builder.backends([&address]).unwrap());
+        // hyper's server allows 200 streams.
+        let results = join_all((0..200).map(async |_| orders.clone().place(BOOK).await)).await;
+        assert!(results.iter().all(Result::is_ok));
+    }
 
     let (balancer, connect) =
         (Balancer::new(Policy::RoundRobin).unwrap(), |address| channel(&format!("http://{address}")));

@@ -120,15 +120,51 @@ async fn the_layer_checks_the_connection_of_a_backend_that_has_left_the_list() {
     let (frozen, working) = (start(Script::Freeze).await, start(Script::Work).await);
     let balancer = Balancer::new(Policy::RoundRobin).unwrap();
     balancer.update_with(["a"], |_: &str| channel(&frozen)).unwrap();
-    let layer = ClientLayer::new().with_body(tonic::body::Body::new);
+    let layer = ClientLayer::new().with_body(tonic::body::Body::new).idempotent_if(|_| true);
     let mut orders = OrdersClient::new(layer.layer(Balance::new(balancer.clone())));
     let (result, ()) = tokio::join!(timeout(11 * SECOND, orders.place(Order { id: 7 })), async {
         sleep(SECOND).await;
-        for name in ["b", "a"] {
-            balancer.update_with([name], |_: &str| channel(&working)).unwrap();
+        for names in [vec!["b"], vec!["a", "b"]] {
+            balancer.update_with(names, |_: &str| channel(&working)).unwrap();
         }
     });
-    assert_eq!(result.unwrap().unwrap_err().code(), tonic::Code::DeadlineExceeded);
+    result.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_checks_eject_a_backend_and_leave_its_quiet_calls_open() {
+    let answer = |is_frozen| async move { if is_frozen { pending().await } else { status(200) } };
+    let client = mock(round_robin(), move |host, _| answer(host == "a")).backends(["a:1", "b:1"]).unwrap();
+    let balancer = mock_backends(&["a", "b"], move |name, _| answer(name == "a"));
+    let service = ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone()));
+    for _ in 0..10 {
+        tokio::spawn(client.send(grpc(None, Body::empty())));
+        tokio::spawn(service.clone().oneshot(grpc(None, Body::empty())));
+    }
+    sleep(11 * SECOND).await;
+    assert_eq!([ejected(client.balancer()), ejected(&balancer)], [["a:1"], ["a"]]);
+    sleep(100 * SECOND).await;
+    assert_eq!([client.balancer().status()[0].in_flight, balancer.status()[0].in_flight], [5; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_calls_avoid_the_connection_of_a_failed_check() {
+    let transports = Count::default();
+    let client = round_robin().transport(move |_| {
+        let is_dead = transports.add() == 0;
+        tower::service_fn(move |request| async move {
+            Ok::<_, tower::BoxError>(if is_dead {
+                one_worker(request, 300 * SECOND).await
+            } else {
+                status(200)
+            })
+        })
+    });
+    let client = client.backends(["a:1"]).unwrap();
+    let quiet = tokio::spawn(client.send(grpc(None, Body::empty())));
+    sleep(11 * SECOND).await;
+    timeout(SECOND, client.send(grpc(None, Body::empty()))).await.unwrap().unwrap();
+    quiet.await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,6 +40,20 @@ async fn an_https_origin_allows_no_plain_text() {
 }
 
 #[tokio::test]
+async fn tls_without_an_origin_allows_no_plain_text() {
+    let log = Log::<Parts>::default();
+    for has_tls in [false, true] {
+        let address = scripted(Script::Work, has_tls, log.clone()).await;
+        let client = Client::builder().tls(tls::wrap).backends([address]).unwrap();
+        assert_eq!(client.get("http://orders.test/").await.is_ok(), has_tls);
+    }
+    assert_eq!(
+        Vec::from_iter(log.lock().unwrap().iter().map(|head| head.uri.to_string())),
+        ["https://orders.test/"]
+    );
+}
+
+#[tokio::test]
 async fn the_axum_recipe_forwards_http2_over_tls_to_any_backend() {
     let secure = Client::builder().tls(tls::wrap).origin("https://orders.test");
     for (builder, has_tls) in
@@ -79,13 +93,36 @@ async fn the_axum_recipe_forwards_http2_over_tls_to_any_backend() {
 
 #[tokio::test]
 async fn over_http2_a_host_header_agrees_with_the_authority() {
-    let log = Log::<Parts>::default();
-    let client = Client::builder().http2_only().origin("http://orders.test");
-    let client = client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
-    client.send(Request::get("/").header("host", "shop.test").body(String::new()).unwrap()).await.unwrap();
-    let head = log.lock().unwrap().remove(0);
-    assert_eq!([head.uri.host().unwrap(), head.headers["host"].to_str().unwrap()], ["orders.test"; 2]);
-    assert_eq!(head.headers["x-forwarded-host"], "shop.test");
+    let http = tls::reqwest().http2_prior_knowledge().build().unwrap();
+    for (builder, has_tls, is_kept) in [
+        (Client::builder().http2_only().origin("http://orders.test"), false, true),
+        (Client::builder().tls(tls::wrap).origin("https://orders.test"), true, true),
+        (Client::builder().tls(tls::wrap), true, true),
+        (Client::builder().http2_only().reqwest(http), false, false),
+    ] {
+        let log = Log::<Parts>::default();
+        let address = scripted(Script::Work, has_tls, log.clone()).await;
+        builder.backends([&address]).unwrap().send(for_shop("/")).await.unwrap();
+        let head = log.lock().unwrap().remove(0);
+        let names = [head.uri.authority().unwrap().as_str(), head.headers["host"].to_str().unwrap()];
+        assert_eq!(names, [if is_kept { "shop.test" } else { &address }; 2]);
+        assert_eq!(head.headers.get("x-forwarded-host").is_some_and(|host| host == "shop.test"), !is_kept);
+    }
+}
+
+#[tokio::test]
+async fn a_host_header_lends_no_connection_to_another_tls_name() {
+    let address = scripted(Script::Work, true, Log::default()).await;
+    let client = Client::builder().tls(tls::wrap).backends([address]).unwrap();
+    client.send(for_shop("https://orders.test/")).await.unwrap();
+    // The certificate has neither name.
+    for uri in ["https://shop.test/", "https://other.test/"] {
+        assert_eq!(client.send(for_shop(uri)).await.unwrap_err().outcome(), Outcome::NotDone);
+    }
+}
+
+fn for_shop(uri: &str) -> Request<String> {
+    Request::get(uri).header("host", "shop.test").body(String::new()).unwrap()
 }
 
 #[tokio::test]

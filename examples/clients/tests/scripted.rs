@@ -1,6 +1,7 @@
 //! A server for HTTP/1.1, HTTP/2 and gRPC, with or without TLS, that works or fails in a chosen way.
 
 use std::future::{pending, ready};
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -12,7 +13,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt, service_fn};
 
@@ -30,9 +31,16 @@ pub(crate) enum Script {
     CrashAfter(usize),
     /// Answers after this many seconds.
     Wait(u64),
-    /// Answers nothing, including health checks.
+    /// The same, but has no worker for health checks.
+    Busy(u64),
+    /// Answers no request, including health checks.
     Freeze,
+    /// The same, and after 1 s a connection answers no ping either, as in a stopped process.
+    Stop,
 }
+
+/// The shortest interval that the client accepts. The ping then has 20 s.
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// Starts a server that logs its requests, except health checks and `OPTIONS`. It has no gRPC health service.
 pub(crate) async fn scripted(script: Script, has_tls: bool, log: Log<Parts>) -> String {
@@ -42,13 +50,21 @@ pub(crate) async fn scripted(script: Script, has_tls: bool, log: Log<Parts>) -> 
         let service = TowerToHyperService::new(service_fn(move |request: Request<_>| {
             answer(script, request.into_parts().0, log.clone())
         }));
-        async move {
+        let serve = async move {
             stream.set_nodelay(true)?;
             let server = Builder::new(TokioExecutor::new());
             match has_tls {
                 true => server.serve_connection(TokioIo::new(acceptor.accept(stream).await?), service).await,
                 false => server.serve_connection(TokioIo::new(stream), service).await,
             }
+        };
+        async move {
+            if script != Script::Stop {
+                return serve.await;
+            }
+            let mut serve = pin!(serve);
+            let _ = timeout(Duration::from_secs(1), &mut serve).await;
+            pending().await
         }
     })
     .await
@@ -58,7 +74,10 @@ async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response
     let is_grpc = head.headers.get("content-type").is_some_and(|value| value == "application/grpc");
     let response =
         Response::builder().header("content-type", if is_grpc { "application/grpc" } else { "text/plain" });
-    if script != Script::Freeze && (head.method == Method::OPTIONS || head.uri.path().ends_with("/Check")) {
+    if head.method == Method::OPTIONS || head.uri.path().ends_with("/Check") {
+        if matches!(script, Script::Busy(_) | Script::Freeze | Script::Stop) {
+            return pending().await;
+        }
         return Ok(response.header("grpc-status", "12").body(Body::empty())?);
     }
     log.lock().unwrap().push(head);
@@ -69,8 +88,8 @@ async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response
         }
         Script::Fail(status, _) => return Ok(response.status(status).body(Body::empty())?),
         Script::CrashAfter(served) if count > served => return Err("the handler crashed".into()),
-        Script::Wait(seconds) => sleep(Duration::from_secs(seconds)).await,
-        Script::Freeze => pending().await,
+        Script::Wait(seconds) | Script::Busy(seconds) => sleep(Duration::from_secs(seconds)).await,
+        Script::Freeze | Script::Stop => pending().await,
         _ => {}
     }
     let code = if script == Script::FailInTrailers { 13 } else { 0 };
@@ -104,5 +123,7 @@ pub(crate) fn connector() -> hyper_rustls::HttpsConnector<HttpConnector> {
 pub(crate) fn channel(url: &str) -> Channel {
     let uri: Uri = url.parse().unwrap();
     let endpoint = Endpoint::from_shared(url.replace("https:", "http:")).unwrap().origin(uri.clone());
-    endpoint.connect_with_connector_lazy(connector().map_request(move |_: Uri| uri.clone()))
+    endpoint
+        .http2_keep_alive_interval(KEEPALIVE)
+        .connect_with_connector_lazy(connector().map_request(move |_: Uri| uri.clone()))
 }

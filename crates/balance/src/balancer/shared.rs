@@ -48,6 +48,10 @@ impl<T> Shared<T> {
         lock(&self.registry)
     }
 
+    pub(super) fn slot(&self, backend: route::Backend) -> Option<Arc<Slot<T>>> {
+        self.registry().slot(backend)
+    }
+
     pub(super) fn maintenance(&self) -> &Task {
         self.maintenance.get().expect("`Balancer::start` sets it")
     }
@@ -110,6 +114,8 @@ impl<T> Shared<T> {
             idle: Notify::new(),
             #[cfg(feature = "http")]
             trouble: Mutex::default(),
+            #[cfg(feature = "tower")]
+            failing_since: Arc::default(),
             shared: Arc::downgrade(self),
         });
         self.apply(&mut registry);
@@ -150,6 +156,13 @@ impl<T> Shared<T> {
         }
     }
 
+    /// Records a failed liveness check.
+    pub(crate) fn record_unresponsive(&self, slot: &Arc<Slot<T>>) {
+        if !self.config.silence_max.is_zero() {
+            self.record_failure(slot);
+        }
+    }
+
     /// Makes a change of the registry take effect.
     pub(super) fn apply(&self, registry: &mut Registry<T>) {
         registry.refresh(self.clock.now(), &self.config);
@@ -169,27 +182,26 @@ impl<T> Shared<T> {
 
 impl<T: Send + Sync> Backends for Shared<T> {
     fn target(&self, tried: &[NodeId], since: Option<Time>) -> Target {
-        let mut registry = self.registry();
-        registry.record_successes(self.clock.now(), &self.config);
-        registry.target(tried, since)
+        self.registry().target(self.clock.now(), tried, since, &self.config)
     }
 
     fn has_answered_within(&self, backend: route::Backend, time: Duration) -> bool {
-        let (mut registry, now) = (self.registry(), self.clock.now());
-        registry.record_successes(now, &self.config);
-        registry.has_answered_within(backend, now, time)
+        let (Some(slot), now) = (self.slot(backend), self.clock.now()) else { return false };
+        self.registry().answered_at(now, &slot, &self.config).is_some_and(|at| now.since(at) < time)
     }
 
-    fn record_error(&self, backend: NodeId, may_eject: bool, is_shed: bool) {
-        let Some(slot) = self.registry().entries.get(&backend).map(|entry| entry.slot.clone()) else {
-            return;
-        };
-        // A backend that sheds a burst is working.
-        let is_burst = is_shed && !self.registry().keeps_shedding(self.clock.now(), &slot, &self.config);
-        if may_eject && !is_burst {
+    fn record_error(&self, backend: route::Backend, may_eject: bool) {
+        let Some(slot) = self.slot(backend) else { return };
+        if may_eject {
             Self::record_error(self, &slot, true);
         } else {
             self.registry().record_rejection(self.clock.now(), &slot, &self.config);
+        }
+    }
+
+    fn record_unresponsive(&self, backend: route::Backend) {
+        if let Some(slot) = self.slot(backend) {
+            Self::record_unresponsive(self, &slot);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::Response;
 use http_body::Body;
-use quorate_resilience::http_middleware::internal::{self, CHECKED_WITHIN, Check, Upload};
+use quorate_resilience::http_middleware::internal::{self, CHECKED_WITHIN, Upload};
 use quorate_resilience::{Failure, Outcome, Verdict};
 use tokio::time::{Instant, timeout_at};
 
@@ -13,7 +13,7 @@ use super::body::{Broken, Terms};
 use super::call::Call;
 use super::transport::{Incoming, Sending, Transport};
 use super::{BoxError, Endpoint, ResponseBody};
-use crate::Pick;
+use crate::pick::{Pick, Slot};
 
 /// An attempt that a retry might improve on.
 pub(super) struct Failed {
@@ -49,15 +49,13 @@ impl Call<'_> {
         loop {
             let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
             pick.address(&mut head);
-            let check = self.checks_liveness().then(|| (Check::beside(&head), pick.value().clone()));
+            let checked = self.checks_liveness().then(|| pick.slot.clone());
             let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
             let (request, upload) = self.body.request(head, left);
             let mut sending = transport.send(request);
             let frozen = async {
-                let Some((check, endpoint)) = &check else { return pending().await };
-                let may_end = |since| !transport.has_answered(since) && self.may_leave(&transport);
-                let ask = || endpoint.answers(&transport, check);
-                Box::pin(internal::until_unresponsive(self.limit(), &upload, may_end, ask)).await;
+                let Some(slot) = &checked else { return pending().await };
+                Box::pin(self.until_frozen(slot, &transport, &upload)).await;
             };
             let waiting =
                 Waiting { pick: &mut pick, upload: &upload, transport: &transport, start: Some(start) };
@@ -101,16 +99,31 @@ impl Call<'_> {
         }
     }
 
-    /// Whether an attempt can end because its server stops answering.
     fn checks_liveness(&self) -> bool {
         self.is_patient()
             && (self.limit().is_none() || self.is_idempotent && self.start.elapsed() < CHECKED_WITHIN)
     }
 
-    /// Under the user's limit, an attempt ends early only for a better one: on another backend, or on a new HTTP/2 connection.
-    fn may_leave(&self, transport: &Transport) -> bool {
-        let may_retry = self.body.is_replayable() && self.attempts < self.config.attempts;
-        self.limit().is_none() || may_retry && (transport.is_http2() || self.retries.can_fail_over())
+    /// Returns once the server has failed a liveness check, if the request can move. Otherwise only later requests avoid it.
+    async fn until_frozen(&self, slot: &Arc<Slot<Endpoint>>, transport: &Arc<Transport>, upload: &Upload) {
+        let is_suspect =
+            |since| !transport.has_answered(since) && (self.limit().is_none() || self.may_move(transport));
+        let ask = || slot.value.answers(transport, &self.head);
+        internal::until_unresponsive(self.limit(), upload, is_suspect, ask).await;
+        if !self.may_move(transport) {
+            slot.value.reconnect(transport);
+            if let Some(shared) = slot.shared.upgrade() {
+                shared.record_unresponsive(slot);
+            }
+            pending::<()>().await;
+        }
+    }
+
+    /// Whether a better attempt can follow: on another backend, or on a new HTTP/2 connection if keepalive would be too late.
+    fn may_move(&self, transport: &Transport) -> bool {
+        self.may_repeat(Outcome::Unknown)
+            && self.attempts < self.config.attempts
+            && (self.retries.can_fail_over() || self.limit().is_some() && transport.is_http2())
     }
 
     /// Waits for the response head, until a timeout.

@@ -112,7 +112,9 @@ impl Builder {
         Self { key, ..self }
     }
 
-    /// Wraps each backend's TCP connector in a TLS connector, such as hyper-rustls's. The default scheme becomes https.
+    /// Wraps each backend's TCP connector in a TLS connector, such as hyper-rustls's.
+    ///
+    /// Requests use https even if their URI says http, unless the [`origin`](Self::origin) is http too.
     pub fn tls<C>(self, wrap: impl Fn(Connector) -> C + Send + Sync + 'static) -> Self
     where
         C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,

@@ -40,7 +40,7 @@ pub(super) struct Dialer {
     pub(super) scheme: Scheme,
     pub(super) name: Option<Authority>,
     pub(super) has_tls: bool,
-    /// The transport follows no redirects.
+    /// The transport is the client's own, which follows no redirects.
     pub(super) is_direct: bool,
     /// All backends share one reqwest client. It connects to the URI's host, and its pool cannot be replaced.
     pub(super) is_reqwest: bool,
@@ -54,7 +54,7 @@ const USED_PORTS_MAX: usize = 1024;
 const ABANDONED_MAX: Duration = Duration::from_secs(1);
 
 impl Dialer {
-    /// Makes sure that a request uses TLS if its URI or the origin asks for it.
+    /// Rejects a request that needs TLS and cannot have it. An https origin replaces the host of an http URI.
     pub(super) fn check_scheme(&self, uri: &mut Uri) -> Result<(), &'static str> {
         if uri.scheme() == Some(&Scheme::HTTPS) {
             return if self.has_tls {
@@ -92,17 +92,20 @@ impl Endpoint {
         let mut parts = uri.clone().into_parts();
         let name = parts.authority.or_else(|| dialer.name.clone()).filter(|_| !dialer.is_reqwest);
         parts.authority = Some(name.unwrap_or_else(|| address.clone()));
-        parts.scheme.get_or_insert_with(|| dialer.scheme.clone());
+        if parts.scheme.is_none() || dialer.scheme == Scheme::HTTPS {
+            parts.scheme = Some(dialer.scheme.clone());
+        }
         parts.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
         Uri::from_parts(parts).expect("it has all three parts")
     }
 
-    /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1).
+    /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another transport may take
+    /// its address or TLS name from the URI, so there `Host` yields.
     pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let is_http2 = head.version == Version::HTTP_2;
+        let must_yield = head.version == Version::HTTP_2 && !self.0.dialer.is_direct;
         let Some((host, authority)) =
-            head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| is_http2)
+            head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| must_yield)
         else {
             return;
         };
@@ -114,15 +117,22 @@ impl Endpoint {
         }
     }
 
+    fn check_beside(&self, request: &Parts) -> Check {
+        let mut head = request.clone();
+        self.address(&mut head);
+        Check::beside(&head)
+    }
+
     pub(super) fn transport(&self) -> Arc<Transport> {
         self.0.transport.load_full()
     }
 
     /// Whether the server answers on `transport`, or on a new one if slow requests have taken all its streams.
-    pub(super) async fn answers(&self, transport: &Arc<Transport>, check: &Check) -> bool {
+    pub(super) async fn answers(&self, transport: &Arc<Transport>, request: &Parts) -> bool {
         if transport.shares_check().await {
             return true;
         }
+        let check = self.check_beside(request);
         let (request, upload) = check.request();
         let mut sending = transport.send(request);
         let result = match timeout(QUEUED_MAX, &mut sending).await {
@@ -173,8 +183,7 @@ impl Endpoint {
         let Dialer { config, is_reqwest, .. } = &*self.0.dialer;
         let (end, mut is_stale) = (deadline.min(Instant::now() + config.connect_timeout), *is_reqwest);
         while is_stale {
-            let mut check = Check::beside(request).request().0;
-            *check.uri_mut() = self.uri(check.uri());
+            let mut check = self.check_beside(request).request().0;
             check.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             let result = timeout_at(end, self.transport().send(check)).await;
             is_stale = result.is_ok_and(|result| result.is_err_and(|error| self.is_stale(&*error)));

@@ -1,13 +1,15 @@
 //! The connections to one backend.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::uri::Authority;
-use http::{Request, Response, Uri, Version};
+use http::header::HOST;
+use http::uri::{Authority, Scheme};
+use http::{Method, Request, Response, Uri, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -28,6 +30,7 @@ pub(super) type Sending = BoxFuture<Result<Response<Incoming>, BoxError>>;
 /// The default of gRPC proposal A8.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const SHARED_WITHIN: Duration = Duration::from_millis(250);
+const TLS_NAMES_MAX: usize = 64;
 
 /// Sends requests to one backend.
 pub(super) struct Transport {
@@ -98,22 +101,52 @@ impl Transport {
     }
 
     /// Two pools: requests of version 2, which include gRPC calls, need HTTP/2 even without TLS to negotiate it.
+    ///
+    /// hyper finds a connection by `:authority`. So requests that take it from `Host` have two more pools for each TLS name.
     pub(super) fn from_connector<C>(connector: C, config: &ClientConfig) -> Self
     where
         C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
         C::Response: hyper::rt::Read + hyper::rt::Write + Connection + Unpin + Send,
     {
-        let connector = Timed { connector, limit: config.connect_timeout.min(config.attempt_timeout / 2) };
+        let limit = config.connect_timeout.min(config.attempt_timeout / 2);
         let mut builder = Client::builder(TokioExecutor::new());
         let keepalive = Some(config.keepalive_interval).filter(|interval| !interval.is_zero());
         builder.http2_keep_alive_interval(keepalive).http2_keep_alive_timeout(KEEPALIVE_TIMEOUT);
-        let any = builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).build(connector.clone());
-        let http2 = builder.http2_only(true).build(connector);
-        Self::new(move |request| {
-            let response = if request.version() == Version::HTTP_2 { &http2 } else { &any }.request(request);
+        builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
+        let pools = move |server: Option<Uri>| {
+            let connector = Timed { connector: connector.clone(), limit, server };
+            [false, true].map(|is_http2| builder.clone().http2_only(is_http2).build(connector.clone()))
+        };
+        let (usual, by_name) = (pools(None), Mutex::new(BTreeMap::new()));
+        Self::new(move |mut request| {
+            let pool = usize::from(request.version() == Version::HTTP_2);
+            let response = match authority_from_host(&mut request) {
+                None => usual[pool].request(request),
+                Some(server) => {
+                    let mut by_name = lock(&by_name);
+                    if by_name.len() > TLS_NAMES_MAX {
+                        by_name.clear();
+                    }
+                    let name = (server.scheme() == Some(&Scheme::HTTPS), server.host().map(str::to_owned));
+                    by_name.entry(name).or_insert_with(|| pools(Some(server)))[pool].request(request)
+                }
+            };
             Box::pin(async move { Ok(response.await?.map(erase)) })
         })
     }
+}
+
+/// Makes `:authority` equal a differing `Host`, if the request may use HTTP/2 (RFC 9113, section 8.3.1). Returns the former URI.
+fn authority_from_host(request: &mut Request<ReplayBody>) -> Option<Uri> {
+    let host = Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok()?;
+    let may_use_http2 =
+        request.version() == Version::HTTP_2 || request.uri().scheme() == Some(&Scheme::HTTPS);
+    if !may_use_http2 || request.method() == Method::CONNECT || request.uri().authority() == Some(&host) {
+        return None;
+    }
+    let mut parts = request.uri().clone().into_parts();
+    parts.authority = Some(host);
+    Some(std::mem::replace(request.uri_mut(), Uri::from_parts(parts).ok()?))
 }
 
 fn erase(body: impl Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static) -> Incoming {
@@ -151,6 +184,8 @@ impl Service<Uri> for Connector {
 struct Timed<C> {
     connector: C,
     limit: Duration,
+    /// Replaces the request's URI, and so the name for TLS.
+    server: Option<Uri>,
 }
 
 impl<C: Service<Uri, Error: Into<BoxError>, Future: Send + 'static>> Service<Uri> for Timed<C> {
@@ -163,7 +198,7 @@ impl<C: Service<Uri, Error: Into<BoxError>, Future: Send + 'static>> Service<Uri
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let limit = self.limit;
+        let (limit, uri) = (self.limit, self.server.clone().unwrap_or(uri));
         let connecting = tokio::time::timeout(limit, self.connector.call(uri));
         Box::pin(async move { connecting.await.map_err(|_| timed_out(limit))?.map_err(Into::into) })
     }

@@ -1,20 +1,17 @@
 //! What an attempt's result says about its backend.
 
 use http::{HeaderMap, StatusCode};
-use quorate_resilience::Verdict;
 use quorate_resilience::http_middleware::internal::is_throttled;
-use tokio::time::Instant;
+use quorate_resilience::{Clock, Verdict};
 
 use crate::balancer::lock;
-use crate::results::BURST_MAX;
 use crate::{KeyHash, Pick};
 
-/// What has gone wrong since a backend's last good response.
+/// A backend's latest failures.
 #[derive(Default)]
 pub(crate) struct Trouble {
-    since: Option<Instant>,
     has_timed_out: bool,
-    /// The sessions of the latest errors. A good response keeps them.
+    /// The sessions of the latest errors.
     keys: [Option<KeyHash>; 8],
 }
 
@@ -60,7 +57,7 @@ impl<T> Pick<T> {
             // `UNIMPLEMENTED` from one backend alone is a server of another service, which passes its health checks.
             _ if grpc_status == Some(b"12") => self.record_ambiguous(origin),
             verdict => {
-                lock(&self.slot.trouble).since = None;
+                *self.slot.failing_since.lock() = None;
                 if matches!(verdict, Verdict::Failure(_)) {
                     self.note_rejection();
                 }
@@ -84,23 +81,21 @@ impl<T> Pick<T> {
 
     /// Whether the latest attempt failed.
     pub(super) fn has_just_failed(&self) -> bool {
-        lock(&self.slot.trouble).since.is_some()
+        self.slot.failing_since.lock().is_some()
     }
 
     /// Whether all attempts have failed for longer than a burst lasts.
     pub(super) fn keeps_failing(&self) -> bool {
-        lock(&self.slot.trouble).since.is_some_and(|since| since.elapsed() >= BURST_MAX)
+        self.slot.failing_since.is_lasting(self.slot.clock.now())
     }
 
     /// Whether the latest attempt timed out.
     pub(super) fn seems_frozen(&self) -> bool {
-        let trouble = lock(&self.slot.trouble);
-        trouble.since.is_some() && trouble.has_timed_out
+        self.has_just_failed() && lock(&self.slot.trouble).has_timed_out
     }
 
     fn note_trouble(&self, has_timed_out: bool) {
-        let mut trouble = lock(&self.slot.trouble);
-        trouble.since.get_or_insert_with(Instant::now);
-        trouble.has_timed_out = has_timed_out;
+        lock(&self.slot.trouble).has_timed_out = has_timed_out;
+        self.slot.failing_since.lock().get_or_insert(self.slot.clock.now());
     }
 }

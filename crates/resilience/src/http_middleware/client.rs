@@ -95,7 +95,8 @@ impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts of 10 s each within 30 s, with the default backoff and retry budget.
     ///
     /// These timeouts yield to a longer one of reqwest, and do not apply to gRPC calls through
-    /// [`with_body`](Self::with_body). An attempt then ends early only if its server stops answering.
+    /// [`with_body`](Self::with_body). An attempt then ends early only to move from a silent backend of a `Balance` to
+    /// another. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
         let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the default is valid"));
@@ -234,9 +235,10 @@ impl<B> Judge<Response<B>, BoxError> for ByResponse {
 
 fn judge_response<B>(response: &Response<B>, classify: Classifier, route: &Route) -> Verdict {
     let verdict = classify(response.status(), response.headers());
-    if let Verdict::Failure(failure) = &verdict {
-        route.record_response(failure, super::status::is_throttled(response.status(), response.headers()));
-    }
+    let failure = if let Verdict::Failure(failure) = &verdict { Some(failure) } else { None };
+    let is_throttled =
+        failure.is_some() && super::status::is_throttled(response.status(), response.headers());
+    route.record_response(failure, is_throttled);
     verdict
 }
 

@@ -3,11 +3,14 @@
 //! That is so under a longer limit of the user's, and for gRPC, where a quiet stream looks like a unary call. HTTP/2 pings would
 //! show whether the server runs, but servers close a connection that pings more often than each 5 minutes (gRPC proposal A8).
 //! So the client sends a harmless request. Any response shows that the server runs, including 404 and `UNIMPLEMENTED`.
+//!
+//! No response proves nothing, because the check may wait for a worker or an HTTP/2 stream. So a failed check counts against the
+//! backend and can move an idempotent request, but only a deadline or keepalive ends a call.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, TE};
+use http::header::{CONTENT_TYPE, HOST, TE};
 use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Request, Uri, Version};
@@ -42,10 +45,13 @@ impl Check {
 
     /// A gRPC health check or `OPTIONS /`, for the server of this request.
     pub fn beside(request: &Parts) -> Self {
-        if is_grpc(&request.headers) {
-            return Self::grpc(&request.uri, "");
-        }
-        Self { head: head(Method::OPTIONS, &request.uri, "/", request.version), body: Bytes::new() }
+        let mut check = if is_grpc(&request.headers) {
+            Self::grpc(&request.uri, "")
+        } else {
+            Self { head: head(Method::OPTIONS, &request.uri, "/", request.version), body: Bytes::new() }
+        };
+        check.head.headers.extend(request.headers.get(HOST).map(|host| (HOST, host.clone())));
+        check
     }
 
     /// The request, and its progress.
@@ -69,12 +75,12 @@ pub const CHECKED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Returns once the server has not answered a check in 5 s. That is after a third of `limit` at the earliest, within 10 to 20 s.
 ///
-/// A check can wait in a busy server's queue, so it decides only if there is no other sign of life. `may_end` is asked before
+/// A check can wait in a busy server's queue, so it decides only if there is no other sign of life. `is_suspect` is asked before
 /// and after each. It gets the time since which another response would be such a sign.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
     limit: Option<Duration>,
     upload: &Upload,
-    may_end: impl Fn(Instant) -> bool,
+    is_suspect: impl Fn(Instant) -> bool,
     mut is_answered: impl FnMut() -> F,
 ) {
     let sent = Instant::now();
@@ -92,11 +98,11 @@ pub async fn until_unresponsive<F: Future<Output = bool>>(
         }
         let start = Instant::now();
         let since = start - AT_ONCE;
-        if may_end(since) {
+        if is_suspect(since) {
             // A server that is shutting down refuses the check at once, and still finishes its requests.
             let result = timeout(CHECK_TIMEOUT, is_answered()).await;
             let is_alive = result.is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE);
-            if !is_alive && due() <= start && may_end(since) {
+            if !is_alive && due() <= start && is_suspect(since) {
                 return;
             }
         }

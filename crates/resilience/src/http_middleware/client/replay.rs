@@ -1,7 +1,7 @@
 //! Retries for requests whose bodies are not `Clone`.
 
 use std::fmt;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,7 +23,9 @@ use super::{
 };
 use crate::http_middleware::{Classifier, GuardedBody};
 use crate::route::{Route, Target};
-use crate::{CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, TokioClock, Verdict};
+use crate::{
+    CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, RetryConfig, TokioClock, Verdict,
+};
 
 /// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
 ///
@@ -99,11 +101,12 @@ where
             Some(_) => is_idempotent.then(|| now + CHECKED_WITHIN),
             None => Some(Time::MAX),
         };
+        let moves_until = is_idempotent.then(|| limit.map_or(now + TIMEOUT, |_| Time::MAX));
         let context = move |_: Time, _: &Request<Replay>| (Caller::default(), deadline);
         let (clone, route) = (self.inner.clone(), Route::default());
         let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
         let inner = Routed { inner: std::mem::replace(&mut self.inner, clone), route };
-        let attempts = Attempts { inner, wrap: *wrap, deadline, checked_until };
+        let attempts = Attempts { inner, wrap: *wrap, deadline, checked_until, moves_until };
         let layer = without_timeouts
             .unwrap_or(&layer.pipelines)
             .get(is_idempotent)
@@ -157,8 +160,10 @@ struct Attempts<S, B> {
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
-    /// An attempt that begins before then ends if its server stops answering.
+    /// An attempt that begins before then gets liveness checks, if it goes through a balancer.
     checked_until: Option<Time>,
+    /// Until then, the retry policy would repeat an attempt that fails a check.
+    moves_until: Option<Time>,
 }
 
 struct Failed {
@@ -183,7 +188,7 @@ where
     fn call(&mut self, request: Request<Replay>) -> Self::Future {
         let (parts, replay) = request.into_parts();
         let clock = TokioClock::new();
-        let (start, deadline, wrap) = (clock.now(), self.deadline, self.wrap);
+        let (start, deadline, wrap, moves_until) = (clock.now(), self.deadline, self.wrap, self.moves_until);
         let is_direct = proof::is_native_grpc(&parts.headers);
         let check = (self.checked_until > Some(start)).then(|| Check::beside(&parts));
         let (request, mut upload) = replay.request(parts, deadline.left(start));
@@ -193,16 +198,24 @@ where
             let result = {
                 let upload = &upload;
                 let mut frozen = pin!(async move {
-                    let Some((check, server)) = server else { return std::future::pending().await };
+                    let Some((check, server)) = server else { return pending().await };
                     let (limit, route) = (deadline.left(start), server.route.clone());
-                    // Under the user's limit, the attempt is left only for another backend.
                     let may_move =
-                        || replay.is_replayable() && route.target(&Failure::timeout()) != Target::Same;
-                    let may_end = |since: Instant| {
-                        !route.has_answered_within(since.elapsed()) && (limit.is_none() || may_move())
+                        || moves_until > Some(clock.now()) && replay.is_replayable() && can_fail_over(&route);
+                    let is_suspect = |since: Instant| {
+                        let is_silent = route
+                            .latest()
+                            .is_some_and(|(all, one)| !all.has_answered_within(one, since.elapsed()));
+                        is_silent && (limit.is_none() || may_move())
                     };
                     let ask = move || is_answered(server.clone(), check.request().0, wrap);
-                    until_unresponsive(limit, upload, may_end, ask).await;
+                    until_unresponsive(limit, upload, is_suspect, ask).await;
+                    if let Some((balancer, backend)) = route.latest() {
+                        balancer.record_unresponsive(backend);
+                    }
+                    if !may_move() {
+                        pending::<()>().await;
+                    }
                 });
                 let mut response = pin!(response);
                 poll_fn(|cx| {
@@ -215,11 +228,10 @@ where
                 .await
             };
             // tonic's channel and server time the call too, and report the expiry as `CANCELLED`.
-            let Some(result) = result.filter(|_| !deadline.is_past(clock.now())) else {
-                return Err(Failed {
-                    error: timed_out(clock.now().since(start)),
-                    failure: Failure::timeout(),
-                });
+            let is_past = deadline.is_past(clock.now());
+            let Some(result) = result.filter(|_| !is_past) else {
+                let failure = if is_past { Failure::timeout() } else { Failure::new(Outcome::Unknown) };
+                return Err(Failed { error: timed_out(clock.now().since(start)), failure });
             };
             let response =
                 result.map_err(|error| Failed { failure: upload.classify(&*error, is_direct), error })?;
@@ -227,6 +239,13 @@ where
             Ok(response)
         })
     }
+}
+
+/// Whether the default policy has an attempt left, and its retry would go to a backend that works, and so be free.
+fn can_fail_over(route: &Route) -> bool {
+    let attempts = route.lock().tried.len();
+    attempts < RetryConfig::default().attempts as usize
+        && route.target(&Failure::new(Outcome::Unknown)) == Target::Working
 }
 
 async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(
