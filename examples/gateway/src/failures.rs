@@ -1,22 +1,29 @@
 //! Which requests an open circuit breaker rejects.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use http::StatusCode;
+use quorate_resilience::Time;
 
 use crate::exchange::Failed;
 
 /// The paths of an upstream's latest failed requests. One faulty URL can open the breaker, but must not cut off others.
 #[derive(Default)]
-pub(crate) struct RecentFailures(Mutex<VecDeque<(String, Evidence)>>);
+pub(crate) struct RecentFailures {
+    paths: Mutex<VecDeque<(String, Evidence)>>,
+    /// Until this time in nanoseconds, a success shows that the service works.
+    works_until: AtomicU64,
+}
 
 /// What a failure says about other paths.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Evidence {
     /// A 500 or a crash comes from the handler of one path.
     None,
-    /// If several entries of a directory fail, all under it may.
+    /// If several similar paths fail and nothing succeeds, others may fail too.
     Weak,
     /// No backend could be reached.
     Strong,
@@ -37,22 +44,35 @@ impl RecentFailures {
         failures.push_front((path.to_owned(), evidence));
     }
 
+    pub(crate) fn record_success(&self, now: Time) {
+        self.works_until.store((now + WORKS_FOR).as_nanos(), Relaxed);
+    }
+
     /// Whether a request for `path` is likely to fail as well.
-    pub(crate) fn covers(&self, path: &str) -> bool {
+    pub(crate) fn covers(&self, path: &str, now: Time) -> bool {
         let failures = self.lock();
-        let has_failing_entries = |directory: &str| {
+        // Failures of `/users/N/export` say nothing about `/users/1/profile`. Those of three top directories cover all paths.
+        let has_failing_entries = |(directory, below): (&str, &str)| {
             let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak);
-            let entries = weak.filter_map(|(failed, _)| failed.strip_prefix(directory)?.split('/').next());
-            BTreeSet::from_iter(entries).len() >= 3
+            let entries = weak.filter_map(|(failed, _)| failed.strip_prefix(directory).map(split_entry));
+            let similar = entries.filter(|(_, rest)| directory == "/" || *rest == split_entry(below).1);
+            BTreeSet::from_iter(similar.map(|(entry, _)| entry)).len() >= 3
         };
-        failures.iter().any(|(failed, evidence)| failed == path || *evidence == Evidence::Strong)
-            || path.match_indices('/').any(|(at, _)| has_failing_entries(&path[..=at]))
+        failures.front().is_some_and(|(_, evidence)| *evidence == Evidence::Strong)
+            || failures.iter().any(|(failed, _)| failed == path)
+            || now.as_nanos() >= self.works_until.load(Relaxed)
+                && path.match_indices('/').any(|(at, _)| has_failing_entries(path.split_at(at + 1)))
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Evidence)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.paths.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+fn split_entry(path: &str) -> (&str, &str) {
+    path.split_once('/').unwrap_or((path, ""))
+}
+
+const WORKS_FOR: Duration = Duration::from_secs(10);
 /// Fewer than it takes to open the default breaker, so that an earlier outage is forgotten by then.
 const KEPT: usize = 8;

@@ -108,7 +108,7 @@ impl Upstream {
         let start = clock.now();
         let permit = match self.breaker.acquire(start) {
             Ok(permit) => Some(permit),
-            Err(_) if !self.failures.covers(request.head.uri.path()) => None,
+            Err(_) if !self.failures.covers(request.head.uri.path(), start) => None,
             Err(rejected) => {
                 let mut response = text(StatusCode::SERVICE_UNAVAILABLE, rejected.reason);
                 let seconds = rejected.retry_after.unwrap_or_default().as_secs() + 1;
@@ -125,6 +125,8 @@ impl Upstream {
             Ok(_) => {
                 if now.since(start) >= self.config.breaker.slow_after {
                     self.failures.record(path, &Failed::TimedOut);
+                } else {
+                    self.failures.record_success(now);
                 }
                 permit.map(|permit| permit.success(now))
             }

@@ -80,6 +80,45 @@ async fn two_urls_that_crash_or_are_unavailable_do_not_cut_off_the_others() {
 }
 
 #[tokio::test]
+async fn a_handler_that_crashes_does_not_cut_off_its_siblings() {
+    // A server in front of the handler reports its crash as 502.
+    for is_reported in [false, true] {
+        for (faulty, sibling, is_served_first) in [
+            ("/users/N/export", "/users/1/profile", false),
+            ("/users/N/export", "/users/1", false),
+            ("/users/N", "/users/me", true),
+            ("/N", "/me", true),
+        ] {
+            let app = move |request: Request<_>| async move {
+                let is_faulty = request.uri() != sibling;
+                assert!(is_reported || !is_faulty, "this handler crashes");
+                Response::builder().status(if is_faulty { 502 } else { 200 }).body(full("")).unwrap()
+            };
+            let backends = [backend(app).await, backend(app).await];
+            let gateway = Running::before(&backends.each_ref().map(Server::address), "", "").await;
+            if is_served_first {
+                gateway.get(sibling).await;
+            }
+            for index in 0..30 {
+                gateway.get(&faulty.replace('N', &index.to_string())).await;
+            }
+            assert_eq!(metric(gateway.admin.address(), "gateway_breaker_open").await, 1.0);
+            assert_eq!(gateway.get(sibling).await.status(), 200, "{sibling}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_route_that_is_unavailable_for_many_ids_is_cut_off() {
+    let backend = answering(503, "").await;
+    let gateway = Running::before(&[backend.address()], "", "").await;
+    for index in 0..20 {
+        gateway.get(&format!("/users/{index}/export")).await;
+    }
+    assert!(gateway.get("/users/other/export").await.body().contains("circuit breaker"));
+}
+
+#[tokio::test]
 async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
     let (good, frozen) = (answering(200, "").await, backend(|_| pending()).await);
     let keys = "policy = 'round_robin'\ntimeout = '1h'\nchecks = { every = '1h' }";
