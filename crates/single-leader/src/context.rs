@@ -96,6 +96,8 @@ pub(crate) enum Purpose {
     OwnCopies,
     /// A page of the keys that wait for repair.
     Repair,
+    /// The records and checksums of a key under repair, and of the corrupt keys that differ from it in one bit.
+    Recheck,
     /// A page in format 1.
     Migrate,
     /// A client's read.

@@ -116,7 +116,7 @@ pub(crate) struct Fetched {
     pub(crate) through: u64,
     pub(crate) records: Vec<(Bytes, Option<Bytes>)>,
     /// The keys of the page whose records the sender cannot read, in order, each with the checksum of an intact
-    /// copy. They are not in `records`.
+    /// copy, or an empty one if that is unknown. They are not in `records`.
     pub(crate) corrupt: Vec<(Bytes, Bytes)>,
     pub(crate) next: Option<Bytes>,
 }

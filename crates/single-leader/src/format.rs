@@ -22,24 +22,65 @@ pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
     [Write::Record { key: Key::new(RECORDS, key), record }, checksum]
 }
 
-/// The writes that make a key corrupt, because the source of a transfer could not read it: a checksum without a record.
-pub(crate) fn corrupt_writes(key: Bytes, checksum: Bytes) -> [Write; 2] {
-    let record = Write::Record { key: Key::new(RECORDS, key.clone()), record: None };
-    [record, Write::Record { key: Key::new(CHECKSUMS, key), record: Some(checksum) }]
+/// Reads the record and the checksum of each key. They alternate in the result.
+pub(crate) fn read_with_checksums(keys: &[Bytes]) -> Read {
+    let both = |key: &Bytes| [RECORDS, CHECKSUMS].map(|keyspace| Key::new(keyspace, key.clone()));
+    Read::Keys(keys.iter().flat_map(both).collect())
 }
 
-/// The checksum that identifies an intact copy of a corrupt record.
+/// A key that the source of a transfer could not read.
+pub(crate) struct Unverified {
+    /// Stored as the checksum: the expected one, or zeros. Its further byte makes it match no record.
+    marker: [u8; MARKER_BYTES],
+    /// The receiver's own record. It is never served, but may be the last copy of the current value.
+    record: Option<Bytes>,
+}
+
+impl Unverified {
+    pub(crate) fn new(expected: &[u8], record: Option<Bytes>) -> Self {
+        let mut marker = [0; MARKER_BYTES];
+        if expected.len() == TRAILER_BYTES {
+            marker[..TRAILER_BYTES].copy_from_slice(expected);
+        }
+        Self { marker, record }
+    }
+
+    pub(crate) fn writes(self, key: Bytes) -> [Write; 2] {
+        let marker = Some(Bytes::copy_from_slice(&self.marker));
+        let record = Write::Record { key: Key::new(RECORDS, key.clone()), record: self.record };
+        [record, Write::Record { key: Key::new(CHECKSUMS, key), record: marker }]
+    }
+
+    /// Stages the marker, followed by the record as a change. Release 0.1.2 takes that for a corrupt change.
+    pub(crate) fn staged_write(&self, key: Bytes) -> Write {
+        let body = [&self.marker[..], &encode_change(self.record.as_deref())].concat();
+        let record = Some(Location::record(CHECKSUMS, &key).protect(&body));
+        Write::Record { key: Key::new(STAGED, key), record }
+    }
+
+    pub(crate) fn read_staged(key: &[u8], stored: &Bytes) -> Option<Self> {
+        let body = Location::record(CHECKSUMS, key).verify(stored)?;
+        Some(Self { marker: *body.first_chunk()?, record: decode_change(&body.slice(MARKER_BYTES..))? })
+    }
+}
+
+/// The checksum that identifies an intact copy of a corrupt record. It is empty if that is unknown.
 ///
 /// A damaged value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
 /// is what is damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
+///
+/// A record or a checksum without the other identifies nothing, because it may be the remains of a deleted key.
 pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
-    let computed = record.map(|record| Location::record(RECORDS, key).trailer(record));
-    let stored = stored.map_or(&[][..], |stored| &stored[..stored.len().min(TRAILER_BYTES)]);
-    let is_near = |computed: &[u8; TRAILER_BYTES]| {
-        let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
-        bits.clone().sum::<u32>() <= 4 || bits.filter(|bits| *bits > 0).count() == 1
-    };
-    Bytes::copy_from_slice(computed.filter(is_near).as_ref().map_or(stored, |computed| &computed[..]))
+    match (record, stored) {
+        (_, Some(marker)) if marker.len() == MARKER_BYTES => marker.slice(..TRAILER_BYTES),
+        (Some(record), Some(stored)) if stored.len() == TRAILER_BYTES => {
+            let computed = Location::record(RECORDS, key).trailer(record);
+            let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
+            let is_near = bits.clone().sum::<u32>() <= 4 || bits.filter(|bits| *bits > 0).count() == 1;
+            Bytes::copy_from_slice(if is_near { &computed } else { stored })
+        }
+        _ => Bytes::new(),
+    }
 }
 
 /// Whether a record, or its absence, matches the stored checksum.
@@ -48,27 +89,23 @@ pub(crate) fn is_intact(key: &[u8], record: Option<&Bytes>, checksum: Option<&By
     expected.as_ref().map(|trailer| &trailer[..]) == checksum.map(|checksum| &checksum[..])
 }
 
-/// A staged change is the value and a one, or only a zero for a delete. The checksum follows.
+/// The checksum follows a staged change.
 pub(crate) fn staged_write(key: Bytes, value: Option<&[u8]>) -> Write {
-    let body = [value.unwrap_or_default(), &[u8::from(value.is_some())]].concat();
-    let record = Some(Location::record(STAGED, &key).protect(&body));
+    let record = Some(Location::record(STAGED, &key).protect(&encode_change(value)));
     Write::Record { key: Key::new(STAGED, key), record }
-}
-
-/// Stages [`corrupt_writes`], as the checksum that they store. Release 0.1.2 takes it for a corrupt change.
-pub(crate) fn staged_corrupt_write(key: Bytes, checksum: &[u8]) -> Write {
-    let record = Some(Location::record(CHECKSUMS, &key).protect(checksum));
-    Write::Record { key: Key::new(STAGED, key), record }
-}
-
-/// Returns the checksum of a [`staged_corrupt_write`].
-pub(crate) fn read_staged_corrupt(key: &[u8], stored: &Bytes) -> Option<Bytes> {
-    Location::record(CHECKSUMS, key).verify(stored)
 }
 
 /// Returns `None` if the change is corrupt.
 pub(crate) fn read_staged(key: &[u8], stored: &Bytes) -> Option<Option<Bytes>> {
-    let body = Location::record(STAGED, key).verify(stored)?;
+    decode_change(&Location::record(STAGED, key).verify(stored)?)
+}
+
+/// A change is the value and a one, or only a zero for a delete.
+fn encode_change(value: Option<&[u8]>) -> Vec<u8> {
+    [value.unwrap_or_default(), &[u8::from(value.is_some())]].concat()
+}
+
+fn decode_change(body: &Bytes) -> Option<Option<Bytes>> {
     let (flag, value) = body.split_last()?;
     Some((*flag == 1).then(|| body.slice(..value.len())))
 }
@@ -206,6 +243,7 @@ fn removal(index: u64) -> Write {
 /// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
 const SEGMENT_BYTES: usize = 14 << 10;
 const PAGE_BYTES: usize = 1 << 20;
+const MARKER_BYTES: usize = TRAILER_BYTES + 1;
 
 #[cfg(test)]
 mod tests {
@@ -244,6 +282,22 @@ mod tests {
             let (bit, mut stored) = (bit.index(stored.len() * 8), stored.to_vec());
             stored[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(read_staged(b"key", &stored.into()), None);
+        }
+
+        #[test]
+        fn an_unverified_key_stays_corrupt_and_passes_on_its_expected_checksum(
+            current in bytes(), own in prop::option::of(bytes()), is_known in any::<bool>(),
+        ) {
+            let checksum = Location::record(RECORDS, b"key").trailer(&current);
+            let unverified = Unverified::new(if is_known { &checksum } else { &[] }, own.clone());
+            let Write::Record { record: Some(staged), .. } = unverified.staged_write("key".into()) else { unreachable!() };
+            prop_assert_eq!(read_staged(b"key", &staged), None);
+            let writes = Unverified::read_staged(b"key", &staged).unwrap().writes("key".into());
+            let [Write::Record { record, .. }, Write::Record { record: marker, .. }] = writes else { unreachable!() };
+            prop_assert_eq!(&record, &own);
+            prop_assert!(!is_intact(b"key", record.as_ref(), marker.as_ref()));
+            let expected = expected_checksum(b"key", record.as_ref(), marker.as_ref());
+            prop_assert_eq!(is_intact(b"key", Some(&current), Some(&expected)), is_known);
         }
 
         #[test]

@@ -215,13 +215,13 @@ pub enum Event {
         reason: &'static str,
     },
     /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's copy until it gets
-    /// one. If no peer has one, put or delete the key.
+    /// one. The event repeats after each failed attempt. If no peer has a copy, put or delete the key.
     #[non_exhaustive]
     Corrupt {
         /// The record's key.
         key: Bytes,
     },
-    /// A corrupt record was replaced with a peer's copy.
+    /// A corrupt record was replaced with a peer's copy, or a flipped bit in its key was corrected.
     #[non_exhaustive]
     Repaired {
         /// The record's key.
@@ -315,7 +315,7 @@ pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
 /// The changes of a rollback or state transfer that are not installed yet, under their keys.
 pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
-/// The keys that wait for repair, with empty values. An obsolete entry costs only a needless repair.
+/// The keys that wait for repair, with empty values. An obsolete entry costs only a read.
 pub(crate) const CORRUPT: KeyspaceId = KeyspaceId::new(4);
 
 /// The cluster instance, the epoch and its leader.

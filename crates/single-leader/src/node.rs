@@ -267,6 +267,9 @@ impl Node {
                 self.puller.copies_read(cx, &mut self.records, id, &copies)
             }
             (Purpose::Repair, ReadResult::Page(page)) => self.records.repairs.marks_read(cx, id, &page),
+            (Purpose::Recheck, ReadResult::Records(stored)) => {
+                self.records.repairs.rechecked(cx, id, &stored)
+            }
             (Purpose::Entries { to, after }, ReadResult::Page(page)) => {
                 self.followers.entries_read(cx, id, to, after, &page)
             }

@@ -6,15 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::Time;
 use quorate_storage::Key;
-use quorate_storage::internal::outbox::Read;
 use quorate_storage::io::ReadId;
 
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
 use super::followers::Followers;
-use super::format::is_intact;
-use super::io::{CHECKSUMS, Freshness, RECORDS, Reply, RequestId};
+use super::format::{is_intact, read_with_checksums};
+use super::io::{Freshness, Reply, RequestId};
 use super::moment::Moment;
 use super::repair::Repairs;
 use super::sync_state::SyncState;
@@ -247,8 +246,7 @@ impl Reads {
         self.for_entries.extend(missing.map(|mark| (mark.index, id)));
         self.for_leader.extend(since.map(|since| (since, id)));
         if missing.is_none() && since.is_none() {
-            let both = |key: &Bytes| [RECORDS, CHECKSUMS].map(|keyspace| Key::new(keyspace, key.clone()));
-            let read = Read::Keys(query.keys.iter().flat_map(both).collect());
+            let read = read_with_checksums(&query.keys);
             let visibility =
                 self.tentative.visibility(cx, followers, &query.keys, query.after, query.is_strict);
             query.stage = Stage::Reading(cx.read(Purpose::Client(id), read, usize::MAX), visibility);
@@ -271,7 +269,7 @@ impl Reads {
         // Records and checksums alternate.
         let pairs = query.keys.iter().zip(values.chunks_exact(2));
         let corrupt = pairs.filter(|(key, pair)| !is_intact(key, pair[0].as_ref(), pair[1].as_ref()));
-        if corrupt.map(|(key, _)| repairs.report(cx, key.clone())).count() > 0 {
+        if corrupt.map(|(key, _)| repairs.report_wanted(cx, key.clone())).count() > 0 {
             return self.fail(cx, id, Error::Corrupt);
         }
         let mut is_record = [true, false].into_iter().cycle();

@@ -10,9 +10,7 @@ use quorate_storage::{KeyspaceId, Scanned};
 
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch};
-use super::format::{
-    corrupt_writes, read_staged, read_staged_corrupt, record_writes, staged_corrupt_write, staged_write,
-};
+use super::format::{Unverified, read_staged, record_writes, staged_write};
 use super::io::{CHECKSUMS, Event, RECORDS, STAGED};
 use super::repair::Repairs;
 use super::sync_state::SyncState;
@@ -59,11 +57,11 @@ impl Records {
     }
 
     /// Stores that the source of the current transfer could not read a key. Reads of it fail until it is repaired.
-    pub(crate) fn write_corrupt(&mut self, cx: &mut Ctx, key: Bytes, checksum: Bytes) {
+    pub(crate) fn write_corrupt(&mut self, cx: &mut Ctx, key: Bytes, unverified: Unverified) {
         if cx.is_staging {
-            cx.out.write(staged_corrupt_write(key.clone(), &checksum));
+            cx.out.write(unverified.staged_write(key.clone()));
         } else {
-            cx.out.extend(corrupt_writes(key.clone(), checksum));
+            cx.out.extend(unverified.writes(key.clone()));
         }
         self.repairs.mark(cx, key);
     }
@@ -91,9 +89,9 @@ impl Records {
         for (key, stored) in page.records {
             cx.out.remove(keyspace, key.clone());
             if keyspace == STAGED && cx.sync.is_installing() && !touched.contains(&key) {
-                match (read_staged(&key, &stored), read_staged_corrupt(&key, &stored)) {
+                match (read_staged(&key, &stored), Unverified::read_staged(&key, &stored)) {
                     (Some(record), _) => cx.out.extend(record_writes(key, record)),
-                    (None, Some(checksum)) => cx.out.extend(corrupt_writes(key, checksum)),
+                    (None, Some(unverified)) => cx.out.extend(unverified.writes(key)),
                     (None, None) => result = fail_installation(cx, key),
                 }
             }

@@ -4,6 +4,9 @@
 //! unless an entry has changed the key since the detection. Such an entry repairs the record itself.
 //!
 //! A corrupt key stays marked in [`CORRUPT`] until it is repaired. Periodic passes over the marks refill a bounded queue.
+//!
+//! A flipped bit in a stored key separates a record from its checksum, which makes two keys corrupt. Joining the two
+//! again needs no peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +20,7 @@ use quorate_storage::{Key, Scanned, Write};
 use super::context::{Ctx, Purpose};
 use super::envelope::{Fetched, Payload};
 use super::followers::Followers;
-use super::format::record_writes;
+use super::format::{is_intact, read_with_checksums, record_writes};
 use super::io::{CORRUPT, Event};
 use super::message::Wanted;
 
@@ -28,13 +31,15 @@ pub(crate) struct Repairs {
     attempt: Option<Attempt>,
     /// Where the next attempt looks for a key, so that the keys take turns.
     next_key: Bytes,
-    /// The key that was reported last, which a client may be waiting for. It gets every second attempt.
+    /// The corrupt key that a client read last. It gets every second attempt.
     wanted: Option<Bytes>,
     is_turn_of_wanted: bool,
     /// Selects the peer to ask. It advances when a peer does not answer.
     source: usize,
     succeeded: u64,
     pass: Pass,
+    /// The read of the attempt's key, and then of its neighbours. A write of any of them cancels it.
+    recheck: Option<(ReadId, Vec<Bytes>)>,
 }
 
 /// The scan of the marks.
@@ -64,7 +69,7 @@ struct Attempt {
 
 impl Repairs {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.attempt.as_ref().map(|attempt| attempt.resend_at)
+        self.attempt.as_ref().map(|attempt| attempt.resend_at).or_else(|| self.pass.deadline())
     }
 
     /// How many repairs have succeeded.
@@ -88,15 +93,21 @@ impl Repairs {
     }
 
     pub(crate) fn overwritten(&mut self, cx: &mut Ctx, key: &Bytes) {
+        self.recheck.take_if(|(_, keys)| keys.contains(key));
         if self.keys.remove(key).is_some() {
             cx.out.remove(CORRUPT, key.clone());
         }
     }
 
+    /// Reports a corrupt record that a client has read, and repairs it ahead of the others.
+    pub(crate) fn report_wanted(&mut self, cx: &mut Ctx, key: Bytes) {
+        self.wanted = Some(key.clone());
+        self.report(cx, key);
+    }
+
     /// Reports a corrupt record and schedules its repair.
     pub(crate) fn report(&mut self, cx: &mut Ctx, key: Bytes) {
         self.mark(cx, key.clone());
-        self.wanted = Some(key.clone());
         if self.keys.len() < KEYS_MAX {
             self.keys.entry(key).or_insert(cx.log.last().index);
         }
@@ -126,6 +137,29 @@ impl Repairs {
         }
     }
 
+    /// Ends the repair of a key that is intact, or whose record or checksum is stored under a neighbour.
+    pub(crate) fn rechecked(&mut self, cx: &mut Ctx, id: ReadId, stored: &[Option<Bytes>]) {
+        let Some((_, keys)) = self.recheck.take_if(|(read, _)| *read == id) else { return };
+        let mut pairs = keys.iter().zip(stored.chunks_exact(2));
+        let Some((key, own)) = pairs.next() else { return };
+        if is_intact(key, own[0].as_ref(), own[1].as_ref()) {
+            return self.overwritten(cx, key);
+        }
+        for (neighbour, theirs) in pairs {
+            let (([Some(record), None], [None, Some(checksum)])
+            | ([None, Some(checksum)], [Some(record), None])) = (own, theirs)
+            else {
+                continue;
+            };
+            for (original, flipped) in [(key, neighbour), (neighbour, key)] {
+                if is_intact(original, Some(record), Some(checksum)) {
+                    self.repair(cx, original.clone(), Some(record.clone()));
+                    return self.repair(cx, flipped.clone(), None);
+                }
+            }
+        }
+    }
+
     /// `is_matched` tells whether a follower's log is known to be a prefix of its leader's.
     pub(crate) fn advance(&mut self, cx: &mut Ctx, followers: &Followers, is_matched: bool) {
         if !cx.is_caught_up() {
@@ -137,22 +171,35 @@ impl Repairs {
             }
             let is_due = cx.now >= attempt.resend_at;
             if let Some((_, record)) = attempt.copy.take_if(|(through, _)| *through <= cx.log.last().index) {
-                self.overwritten(cx, &attempt.key);
-                self.succeeded += 1;
-                cx.out.extend(record_writes(attempt.key.clone(), record));
-                cx.event(Event::Repaired { key: attempt.key });
+                self.repair(cx, attempt.key, record);
             } else if is_due && !attempt.request_copy(cx, followers, is_matched, &mut self.source) {
                 // The next pass finds it again.
                 self.keys.remove(&attempt.key);
+                cx.event(Event::Corrupt { key: attempt.key });
             } else {
+                if is_due {
+                    self.recheck(cx, &attempt.key);
+                }
                 self.attempt = Some(attempt);
                 break;
             }
         }
-        // Pulls and their replies keep this running while there is a peer to ask.
-        if self.keys.len() <= KEYS_MAX / 2 && (is_matched || followers.matched().next().is_some()) {
+        if self.keys.len() <= KEYS_MAX / 2 {
             self.pass.advance(cx);
         }
+    }
+
+    fn repair(&mut self, cx: &mut Ctx, key: Bytes, record: Option<Bytes>) {
+        self.overwritten(cx, &key);
+        self.succeeded += 1;
+        cx.out.extend(record_writes(key.clone(), record));
+        cx.event(Event::Repaired { key });
+    }
+
+    fn recheck(&mut self, cx: &mut Ctx, key: &Bytes) {
+        let neighbours = self.keys.keys().filter(|other| differ_in_one_bit(key, other));
+        let keys: Vec<Bytes> = std::iter::once(key).chain(neighbours).cloned().collect();
+        self.recheck = Some((cx.read(Purpose::Recheck, read_with_checksums(&keys), usize::MAX), keys));
     }
 
     fn next_attempt(&mut self, cx: &mut Ctx) -> Option<Attempt> {
@@ -170,6 +217,11 @@ impl Repairs {
 }
 
 impl Pass {
+    /// When the pause after a pass that found marks ends.
+    fn deadline(&self) -> Option<Time> {
+        (self.read.is_none() && !self.is_clean && self.next_at > Time::ZERO).then_some(self.next_at)
+    }
+
     /// Reads the next page of marks, if it is due.
     fn advance(&mut self, cx: &mut Ctx) {
         if self.read.is_none() && self.cursor.is_none() && !self.is_clean && cx.now >= self.next_at {
@@ -209,6 +261,11 @@ impl Attempt {
         self.tries += 1;
         true
     }
+}
+
+fn differ_in_one_bit(one: &[u8], other: &[u8]) -> bool {
+    let mut flips = one.iter().zip(other).map(|(one, other)| one ^ other).filter(|bits| *bits != 0);
+    one.len() == other.len() && flips.next().is_some_and(u8::is_power_of_two) && flips.next().is_none()
 }
 
 /// How many corrupt keys are queued. The others wait for a pass.

@@ -299,6 +299,8 @@ impl Handle for Replica {
     ///
     /// So the loss of the leader makes all nodes unready. To keep serving stale reads then, check
     /// [`Status::is_full`] instead.
+    ///
+    /// A corrupt key has no effect, because calls for other keys succeed. [`Event::Corrupt`] repeats until it is repaired.
     fn health(&self) -> Result<(), Unhealthy> {
         self.host.health()
     }

@@ -4,8 +4,8 @@
 //! absolute values, so the records are correct once the log reaches `through`. A reply must not overwrite keys that
 //! entries changed after the request was sent.
 //!
-//! For a key that is corrupt at the source, the node keeps its own record if that has the checksum that the source
-//! expects. It may be the last intact copy.
+//! For a key that is corrupt at the source, the node keeps its own record, which may be the last intact copy. It
+//! serves that record only if it has the checksum that the source expects.
 //!
 //! A node with usable data [stages](staging) the records. Only one without any writes them in place.
 
@@ -26,7 +26,7 @@ use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch, Mark};
 use super::envelope::{Fetched, Payload};
 use super::followers::Followers;
-use super::format::{is_intact, read_staged};
+use super::format::{Unverified, is_intact, read_staged};
 use super::io::{CHECKSUMS, Event, LOG, RECORDS, STAGED};
 use super::log::Base;
 use super::records::Records;
@@ -277,9 +277,9 @@ impl Resync {
             let staged = staged.as_ref().and_then(|staged| read_staged(key, staged)?);
             let mut copies = staged.into_iter().chain(installed.clone());
             let key = Bytes::copy_from_slice(key);
-            match copies.find(|copy| is_intact(&key, Some(copy), Some(checksum))) {
+            match copies.clone().find(|copy| is_intact(&key, Some(copy), Some(checksum))) {
                 Some(copy) => records.write(cx, key, Some(copy)),
-                None => records.write_corrupt(cx, key, Bytes::copy_from_slice(checksum)),
+                None => records.write_corrupt(cx, key, Unverified::new(checksum, copies.next())),
             }
         }
         self.continue_page(cx, records, page, done + 1);

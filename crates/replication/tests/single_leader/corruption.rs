@@ -1,10 +1,15 @@
 //! Flipped bits in records, log entries and metadata.
 
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_replication::single_leader::{
-    Acknowledge, Config, Error, Event, Node, Promotion, RECORDS, Recovered,
+    Acknowledge, Config, Error, Event, Handle, Node, Promotion, RECORDS, Recovered,
 };
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
+use tokio::time::{sleep, timeout};
 
 use super::disks::{CHECKSUMS, LOG, contents, empty, filled, flipped, scan};
 use super::group::{Group, map, settle};
@@ -17,6 +22,23 @@ fn flip(mut disk: SimulatedStorage, keyspace: KeyspaceId, in_key: bool) {
     let record = (!in_key).then(|| flipped(&value, value.len() * 8 - 8));
     let moved = Write::Record { key: Key::new(keyspace, "calance"), record: in_key.then_some(value) };
     disk.write(&[Write::Record { key, record }, moved]).expect("writable");
+}
+
+fn stored(disk: &SimulatedStorage, keyspace: KeyspaceId) -> Option<Bytes> {
+    disk.get(&Key::new(keyspace, "balance")).expect("readable")
+}
+
+fn overwrite(mut disk: SimulatedStorage, keyspace: KeyspaceId, key: impl Into<Bytes>, record: Option<Bytes>) {
+    disk.write(&[Write::Record { key: Key::new(keyspace, key), record }]).expect("writable");
+}
+
+/// Inverts these bytes of the checksum of `balance`.
+fn invert_checksum(disk: SimulatedStorage, bytes: Range<usize>) {
+    let mut checksum = stored(&disk, CHECKSUMS).expect("stored").to_vec();
+    for byte in &mut checksum[bytes] {
+        *byte ^= 0xff;
+    }
+    overwrite(disk, CHECKSUMS, "balance", Some(checksum.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,12 +72,12 @@ async fn state_transfer_copies_no_corrupt_record() {
         flip(group.disk(1), RECORDS, in_key);
         group.start(2, empty(7)).await;
         settle().await;
-        if nodes == 2 {
+        if nodes == 2 && !in_key {
             // No intact copy is left, so the application has to decide.
             assert!(group.records(2).is_empty());
             assert_eq!(group.node(2).get("balance").await, Err(Error::Corrupt));
             assert!(group.saw(1, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
-            let _ = tokio::join!(group.node(1).put("balance", "100"), group.node(1).delete("calance"));
+            let _ = group.node(1).put("balance", "100").await;
         }
         group.assert_all(&[("balance", "100")]).await;
     }
@@ -64,7 +86,7 @@ async fn state_transfer_copies_no_corrupt_record() {
 /// Node 3 has the only intact copy. Node 2 is empty, or is behind the log and stages the transfer.
 #[tokio::test(start_paused = true)]
 async fn a_state_transfer_passes_a_corrupt_record_beside_a_dead_node() {
-    for (is_empty, in_key) in [(true, false), (true, true), (false, false), (false, true)] {
+    for (is_empty, is_missing) in [(true, false), (true, true), (false, false), (false, true)] {
         let config = |node| Config { log_bytes_max: 1024, ..Config::new(node, 1..=3) };
         let mut group = Group::new(config).bootstrap(100).await;
         group.node(1).put("balance", "50").await.unwrap();
@@ -74,10 +96,11 @@ async fn a_state_transfer_passes_a_corrupt_record_beside_a_dead_node() {
             group.node(1).put(key, value).await.unwrap();
         }
         group.node(3).shutdown().await;
-        flip(group.disk(1), RECORDS, in_key);
+        overwrite(group.disk(1), RECORDS, "balance", (!is_missing).then(|| "101".into()));
         group.start(2, if is_empty { empty(7) } else { group.disk(2) }).await;
         settle().await;
-        assert_eq!(group.records(2), map(&[("other", "1")]));
+        let own = if is_empty { &[][..] } else { &[("balance", "50")] };
+        assert_eq!(group.records(2), map(&[own, &[("other", "1")]].concat()));
         assert!(group.saw(2, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
         // A node with empty storage counts only once all others have confirmed the leader.
         if !is_empty {
@@ -87,7 +110,7 @@ async fn a_state_transfer_passes_a_corrupt_record_beside_a_dead_node() {
         group.start(3, group.disk(3)).await;
         for node in [1, 2] {
             settle().await;
-            let _ = group.node(node).read(["balance", "calance"]).await;
+            let _ = group.node(node).get("balance").await;
         }
         group.assert_all(&[("balance", "100"), ("other", "1")]).await;
     }
@@ -140,28 +163,149 @@ async fn a_state_transfer_keeps_the_last_intact_copy() {
             group.node(3).shutdown().await;
         }
         flip(group.disk(1), keyspace, in_key);
-        group.network.mend_all();
-        settle().await;
-        settle().await;
-        assert!(group.saw(2, |event| matches!(event, Event::Filling)));
+        assert_transferred(&group, Ok(Some("100".into()))).await;
         for node in [1, 2] {
-            assert_eq!(group.node(node).get("balance").await, Ok(Some("100".into())), "node {node}");
+            assert_eq!(group.node(node).get("calance").await, Ok(None), "node {node}");
         }
     }
 }
 
+/// Lets node 2 catch up by a state transfer, and checks what both nodes return for `balance`.
+async fn assert_transferred(group: &Group, expected: Result<Option<Bytes>, Error>) {
+    group.network.mend_all();
+    settle().await;
+    settle().await;
+    assert!(group.saw(2, |event| matches!(event, Event::Filling)));
+    for node in [1, 2] {
+        assert_eq!(group.node(node).get("balance").await, expected, "node {node}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_repairs_one_damaged_byte_of_a_checksum() {
+    for byte in 0..5 {
+        let group = behind_the_log(2, "100").await;
+        invert_checksum(group.disk(1), byte..byte + 1);
+        assert_transferred(&group, Ok(Some("100".into()))).await;
+    }
+}
+
+/// Nothing shows that the receiver's record is current, so it is not served.
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_destroys_no_copy_that_it_cannot_verify() {
+    let faults: [fn(SimulatedStorage); 4] = [
+        |disk| invert_checksum(disk, 1..3),
+        |disk| invert_checksum(disk, 0..5),
+        |disk| overwrite(disk, CHECKSUMS, "balance", None),
+        |disk| overwrite(disk, RECORDS, "balance", None),
+    ];
+    for fault in faults {
+        let group = behind_the_log(2, "100").await;
+        fault(group.disk(1));
+        assert_transferred(&group, Err(Error::Corrupt)).await;
+        assert_eq!(stored(&group.disk(2), RECORDS), Some("100".into()));
+        group.node(1).put("balance", "200").await.unwrap();
+        group.assert_all(&[("balance", "200"), ("other", "1")]).await;
+    }
+}
+
+/// Node 2 has missed the delete. The leader's disk brings back the record, the checksum, or the record and a part of it.
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_revives_no_deleted_key() {
+    for (has_record, checksum_bytes) in [(true, None), (false, Some(5)), (true, Some(0)), (true, Some(2))] {
+        let group = behind_the_log(2, "100").await;
+        let checksum = stored(&group.disk(1), CHECKSUMS).unwrap();
+        group.node(1).acknowledged(Acknowledge::Asynchronous).delete("balance").await.unwrap();
+        overwrite(group.disk(1), RECORDS, "balance", has_record.then(|| "100".into()));
+        overwrite(group.disk(1), CHECKSUMS, "balance", checksum_bytes.map(|bytes| checksum.slice(..bytes)));
+        assert_transferred(&group, Err(Error::Corrupt)).await;
+        group.node(1).delete("balance").await.unwrap();
+        group.assert_all(&[("other", "1")]).await;
+    }
+}
+
+/// The two keys are on different pages of the transfer.
+#[tokio::test(start_paused = true)]
+async fn a_flipped_bit_in_a_key_leaves_no_phantom_key() {
+    for keyspace in [RECORDS, CHECKSUMS] {
+        let config = |node| Config { log_bytes_max: 0, batch_bytes_max: 1024, ..Config::new(node, 1..=2) };
+        let mut group = Group::new(config).bootstrap(100).await;
+        group.node(1).put("balance", "100").await.unwrap();
+        for key in ["bank", "bond"] {
+            group.node(1).put(key, vec![0; 2000]).await.unwrap();
+        }
+        let intact = group.records(1);
+        flip(group.disk(1), keyspace, true);
+        group.start(2, empty(7)).await;
+        for _ in 0..3 {
+            settle().await;
+        }
+        for node in [1, 2] {
+            assert_eq!(group.records(node), intact, "node {node}");
+            let (values, _) = group.node(node).read(["balance", "calance"]).await.unwrap();
+            assert_eq!(values, [Some("100".into()), None], "node {node}");
+        }
+    }
+}
+
+/// Each attempt for the other keys waits for the dead node.
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_read_is_repaired_before_those_without_a_copy() {
+    let group = Group::of(3).await;
+    let keys: Vec<String> = (0..100).map(|key| format!("{key:03}")).collect();
+    for key in keys.iter().map(String::as_str).chain(["balance"]) {
+        group.node(1).put(key.to_owned(), "100").await.unwrap();
+    }
+    settle().await;
+    group.node(3).shutdown().await;
+    for (key, node) in keys.iter().flat_map(|key| [(key, 1), (key, 2)]) {
+        overwrite(group.disk(node), RECORDS, key.clone(), Some("wrong".into()));
+    }
+    assert_eq!(group.node(1).read(keys).await, Err(Error::Corrupt));
+    flip(group.disk(1), RECORDS, false);
+    assert_eq!(group.node(1).get("balance").await, Err(Error::Corrupt));
+    settle().await;
+    assert_eq!(group.node(1).get("balance").await, Ok(Some("100".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_without_a_copy_is_reported_until_it_is_written_and_the_node_stays_healthy() {
+    for nodes in [1, 2] {
+        let mut group = Group::of(nodes).await;
+        group.node(1).put("balance", "100").await.unwrap();
+        settle().await;
+        (1..=nodes).for_each(|node| flip(group.disk(node), RECORDS, false));
+        assert_eq!(group.node(1).get("balance").await, Err(Error::Corrupt));
+        group.node(1).put("other", "1").await.unwrap();
+        group.start(1, group.disk(1)).await;
+        for _ in 0..3 {
+            sleep(Duration::from_secs(30)).await;
+            assert!(is_reported(&group).await);
+            assert_eq!(group.node(1).health(), Ok(()));
+        }
+        group.node(1).put("balance", "200").await.unwrap();
+        assert!(!is_reported(&group).await);
+    }
+}
+
+/// Whether node 1 names `balance` as corrupt within 20 s.
+async fn is_reported(group: &Group) -> bool {
+    let mut events = group.node(1).events();
+    let report = async {
+        while !matches!(events.next().await.expect("it runs"), Ok(Event::Corrupt { key, .. }) if key == "balance")
+        {
+        }
+    };
+    timeout(Duration::from_secs(20), report).await.is_ok()
+}
+
 /// The flipped bit turns the leader's record into the old value "101".
 #[tokio::test(start_paused = true)]
-async fn a_state_transfer_keeps_no_outdated_copy() {
+async fn a_state_transfer_serves_no_outdated_copy() {
     for (old, keyspace) in [("101", RECORDS), ("101", CHECKSUMS), ("", RECORDS)] {
         let group = behind_the_log(2, old).await;
         flip(group.disk(1), keyspace, false);
-        group.network.mend_all();
-        settle().await;
-        settle().await;
-        for node in [1, 2] {
-            assert_eq!(group.node(node).get("balance").await, Err(Error::Corrupt), "node {node}");
-        }
+        assert_transferred(&group, Err(Error::Corrupt)).await;
     }
 }
 
@@ -175,7 +319,7 @@ async fn corrupt_records_are_repaired_without_a_read_when_a_peer_returns() {
         for _ in 0..3 {
             settle().await;
         }
-        assert_eq!(group.records(2), map(&[("other", "1")]));
+        assert_eq!(group.node(2).get("balance").await, Err(Error::Corrupt));
         for node in if restarts { 1..=3 } else { 3..=3 } {
             group.start(node, group.disk(node)).await;
         }
