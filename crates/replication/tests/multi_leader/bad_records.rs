@@ -88,7 +88,7 @@ async fn siblings_that_exceed_a_message_delay_only_their_key() {
 
     use quorate_core::{ClusterId, StoreId};
     use quorate_replication::SimulatedStorage;
-    use quorate_replication::multi_leader::{Error, MULTI_LEADER_PROTOCOL, Site};
+    use quorate_replication::multi_leader::{Error, Handle, MULTI_LEADER_PROTOCOL, Site};
     use quorate_transport::MemoryNetwork;
 
     for topology in [Topology::Star, Topology::Mesh, Topology::Line] {
@@ -118,8 +118,12 @@ async fn siblings_that_exceed_a_message_delay_only_their_key() {
         }
         if topology == Topology::Star {
             let names_key = |event: &Event| matches!(event, Event::Oversized { key, .. } if key == "large");
-            assert!(events.lock().unwrap().iter().any(names_key));
-            assert!(matches!(sites[1].catch_up_with(1, PAUSE).await, Err(Error::Behind { .. })));
+            for _ in 0..3 {
+                events.lock().unwrap().clear();
+                assert!(matches!(sites[1].catch_up_with(1, PAUSE).await, Err(Error::Behind { .. })));
+                assert!(events.lock().unwrap().iter().any(names_key));
+                assert!(sites.iter().all(|site| site.health().is_ok()));
+            }
         }
 
         sites[0].put("large", "small").await.unwrap();
