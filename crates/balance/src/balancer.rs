@@ -378,8 +378,14 @@ impl<T> Balancer<T> {
             id: pick.slot.id,
             address: Arc::as_ptr(&pick.slot).addr(),
         });
-        (history.may_eject, history.failing_since) = (may_eject, Some(pick.slot.failing_since.clone()));
+        history.may_eject = may_eject;
         history.latest = Some((self.shared.erased.clone(), self.shared.clock.now()));
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn has_alternative(&self, tried: &Tried) -> bool {
+        let shared = &self.shared;
+        shared.registry().has_alternative(shared.clock.now(), |id| tried.contains(id), &shared.config)
     }
 
     #[cfg(feature = "client")]

@@ -71,8 +71,6 @@ pub(crate) struct Slot<T> {
     pub(crate) shared: Weak<Shared<T>>,
     #[cfg(feature = "http")]
     pub(crate) trouble: std::sync::Mutex<crate::retry::Trouble>,
-    #[cfg(feature = "tower")]
-    pub(crate) failing_since: Arc<quorate_resilience::route::FailingSince>,
 }
 
 impl<T> Pick<T> {

@@ -170,7 +170,7 @@ impl<T> Registry<T> {
     ) -> Target {
         let mut target = Target::Same;
         for entry in self.entries.values_mut().filter(|entry| !tried.contains(&entry.slot.id)) {
-            if matches!(entry.state(), BackendState::Healthy | BackendState::Unchecked) {
+            if entry.is_in_service() {
                 entry.report_successes(&mut self.health, now, config);
                 let results = &entry.results;
                 let is_sound = results.failures_in_a_row == 0 && !results.is_error_prone();
@@ -181,6 +181,19 @@ impl<T> Registry<T> {
             }
         }
         target
+    }
+
+    /// Whether an untried backend is in service and not silent, so that a request can move there.
+    pub(crate) fn has_alternative(
+        &mut self,
+        now: Time,
+        is_tried: impl Fn(NodeId) -> bool,
+        config: &Config,
+    ) -> bool {
+        self.entries.values_mut().filter(|entry| !is_tried(entry.slot.id)).any(|entry| {
+            entry.report_successes(&mut self.health, now, config);
+            entry.is_in_service() && !entry.is_failing && !entry.results.is_silent(config.silence_max)
+        })
     }
 
     /// Records an error that is no reason for an ejection. It cannot change the routes.
@@ -197,6 +210,15 @@ impl<T> Registry<T> {
             slot.suspicion.fetch_max(Suspicion::ErrorProne as u8, Relaxed);
         }
         Some(&mut entry.results)
+    }
+
+    /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the backend serves
+    /// next to nothing else.
+    pub(crate) fn keeps_shedding(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> bool {
+        entry_of(&mut self.entries, slot).is_some_and(|entry| {
+            entry.report_successes(&mut self.health, now, config);
+            entry.results.shed(now)
+        })
     }
 
     /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.
@@ -360,6 +382,10 @@ impl<T> Entry<T> {
         if self.slot.has_responded.swap(false, Relaxed) || successes > 0 {
             self.results.answered(now, successes as u32);
         }
+    }
+
+    fn is_in_service(&self) -> bool {
+        matches!(self.state(), BackendState::Healthy | BackendState::Unchecked)
     }
 
     fn has_answered_since(&self, since: Time) -> bool {

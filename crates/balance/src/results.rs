@@ -25,6 +25,15 @@ pub(crate) struct Results {
     /// When an answer was last reported, which is up to one report after it arrived.
     pub(crate) answered_at: Time,
     silence: Option<Silence>,
+    shedding: Option<Shedding>,
+}
+
+/// A time in which a retry layer has seen little else than requests to come back later.
+struct Shedding {
+    since: Time,
+    shed: u32,
+    /// All responses. `Balance` and the layer report at different times, so the two counts can be a little apart.
+    total: u32,
 }
 
 /// The requests that callers have given up on since the backend's last answer.
@@ -44,6 +53,7 @@ impl Results {
         if successes > 0 {
             self.failures_in_a_row = 0;
             self.counts.add(0, successes);
+            self.shedding.iter_mut().for_each(|it| it.total = it.total.saturating_add(successes));
             self.failure_rate *= KEPT.powf(successes as f32);
         }
     }
@@ -58,6 +68,16 @@ impl Results {
         self.failure_rate = self.failure_rate * KEPT + (1.0 - KEPT);
     }
 
+    /// Records that a response which counted as a success asked the caller to come back later. Returns whether that has
+    /// lasted longer than a burst.
+    pub(crate) fn shed(&mut self, now: Time) -> bool {
+        self.shedding
+            .take_if(|shedding| shedding.total.saturating_sub(shedding.shed) > 1 + shedding.shed / 8);
+        let shedding = self.shedding.get_or_insert(Shedding { since: now, shed: 0, total: 1 });
+        shedding.shed = shedding.shed.saturating_add(1);
+        now.since(shedding.since) >= BURST_MAX
+    }
+
     /// Records a request that its caller gave up on. Returns when the silence began, once it has lasted `silence_max`.
     pub(crate) fn abandoned(&mut self, sent: Time, now: Time, silence_max: Duration) -> Option<Time> {
         let since = sent.max(self.answered_at);
@@ -68,13 +88,18 @@ impl Results {
         (silence.waited >= silence_max).then_some(silence.since)
     }
 
+    pub(crate) fn is_silent(&self, silence_max: Duration) -> bool {
+        self.silence.as_ref().is_some_and(|silence| silence.waited >= silence_max)
+    }
+
     pub(crate) fn take_abandoned(&mut self) -> u32 {
         self.silence.as_mut().map_or(0, |silence| std::mem::take(&mut silence.requests))
     }
 
     /// Gives a backend that is back in service a new start. It stays error-prone until requests succeed.
     pub(crate) fn recovered(&mut self) {
-        (self.failures_in_a_row, self.counts, self.silence) = (0, Counts::default(), None);
+        (self.failures_in_a_row, self.counts) = (0, Counts::default());
+        (self.silence, self.shedding) = (None, None);
     }
 
     pub(crate) fn is_error_prone(&self) -> bool {
@@ -82,5 +107,7 @@ impl Results {
     }
 }
 
+/// Trouble that lasts this long is not a burst.
+pub(crate) const BURST_MAX: Duration = Duration::from_secs(1);
 /// The average covers about 16 requests: two failures close together make a backend error-prone, and one does not.
 const KEPT: f32 = 15.0 / 16.0;

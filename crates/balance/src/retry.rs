@@ -77,6 +77,8 @@ pub struct Retries<'a, T> {
     has_resent: bool,
     /// A new connection has broken, so the request may crash its handler.
     may_crash: bool,
+    /// The current attempt was left after a failed liveness check.
+    is_moving: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -132,7 +134,7 @@ impl<T> Retrier<T> {
     pub fn begin(&self, tried: Tried) -> Retries<'_, T> {
         let attempts =
             self.policy.begin(TokioClock::new().now(), Time::MAX, Rng::from_seed(self.balancer.random()));
-        let (next, refusal, has_resent, may_crash) = Default::default();
+        let (next, refusal, has_resent, may_crash, is_moving) = Default::default();
         Retries {
             retrier: self,
             attempts,
@@ -143,6 +145,7 @@ impl<T> Retrier<T> {
             refusal,
             has_resent,
             may_crash,
+            is_moving,
         }
     }
 
@@ -159,7 +162,7 @@ impl<T> Retries<'_, T> {
     ///
     /// [`NoBackend`] if the list is empty, or each backend is draining.
     pub fn pick(&mut self) -> Result<Pick<T>, NoBackend> {
-        (self.refusal, self.has_resent) = (None, false);
+        (self.refusal, self.has_resent, self.is_moving) = (None, false, false);
         let pick =
             self.next.take().map_or_else(|| self.retrier.balancer.pick_last_resort(&mut self.tried), Ok)?;
         self.tried.insert(pick.slot.id);
@@ -238,6 +241,7 @@ impl<T> Retries<'_, T> {
         let mut next = self.pick_another();
         let target = match &next {
             _ if self.refusal.is_some_and(|refusal| refusal.is_throttled) => Target::Same,
+            Some(_) if self.is_moving => Target::Working,
             // Health lags behind a restart, and a proxy cannot wait for it.
             Some(_) if *is_proxy && !is_sent => Target::Working,
             Some(pick) if !pick.has_just_failed() && (*has_budget || !is_proxy) => Target::Working,
@@ -273,10 +277,20 @@ impl<T> Retries<'_, T> {
         self.origin
     }
 
-    /// Whether a retry would go to a backend that works, and so be free.
     #[cfg(feature = "client")]
-    pub(crate) fn can_fail_over(&self) -> bool {
-        self.pick_another().is_some_and(|pick| !pick.has_just_failed())
+    pub(crate) fn has_attempts_left(&self) -> bool {
+        self.attempts.has_attempts_left()
+    }
+
+    #[cfg(feature = "client")]
+    pub(crate) fn has_alternative(&self) -> bool {
+        self.retrier.balancer.has_alternative(&self.tried)
+    }
+
+    /// Notes that the attempt was left for an [alternative](Self::has_alternative). That retry is free.
+    #[cfg(feature = "client")]
+    pub(crate) fn note_move(&mut self) {
+        self.is_moving = true;
     }
 
     fn suspect_crash(&mut self) {

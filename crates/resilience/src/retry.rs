@@ -265,6 +265,12 @@ impl Attempts<'_> {
         self.state.made
     }
 
+    /// Whether the attempt limit allows another attempt.
+    #[doc(hidden)]
+    pub fn has_attempts_left(&self) -> bool {
+        self.state.has_attempts_left(self.policy)
+    }
+
     /// Returns the cutoff for retries: the earlier of the deadline and the end of [`RetryConfig::total`].
     pub fn end(&self) -> Time {
         self.state.end

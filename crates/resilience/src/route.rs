@@ -32,27 +32,14 @@ pub trait Backends: Send + Sync {
     /// Whether the backend has sent a response in this time, up to now.
     fn has_answered_within(&self, backend: Backend, time: Duration) -> bool;
 
-    /// Records a response that the layer has classified as a failure.
-    fn record_error(&self, backend: Backend, may_eject: bool);
+    /// Whether a backend outside `tried` is in service and not silent.
+    fn has_alternative(&self, tried: &[NodeId]) -> bool;
 
-    /// Records that the backend has failed a liveness check.
-    fn record_unresponsive(&self, backend: Backend);
-}
+    /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
+    fn record_error(&self, backend: Backend, may_eject: bool, is_shed: bool);
 
-/// Since when a backend has served nothing but failures.
-#[derive(Debug, Default)]
-pub struct FailingSince(Mutex<Option<Time>>);
-
-impl FailingSince {
-    /// The time, or `None` after a good response.
-    pub fn lock(&self) -> MutexGuard<'_, Option<Time>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether the failures have lasted longer than a burst.
-    pub fn is_lasting(&self, now: Time) -> bool {
-        self.lock().is_some_and(|since| now.since(since) >= Duration::from_secs(1))
-    }
+    /// Records a failed liveness check, for a request that has waited since `sent`.
+    fn record_unresponsive(&self, backend: Backend, sent: Time);
 }
 
 /// One stay of a backend in the list. One that leaves and returns has other connections.
@@ -77,12 +64,14 @@ pub struct History {
     pub latest: Option<(Weak<dyn Backends>, Time)>,
     /// The backend of the latest attempt.
     pub backend: Option<Backend>,
-    /// That backend's run of failures.
-    pub failing_since: Option<Arc<FailingSince>>,
     /// The only backend that the request may go to.
     pub required: Option<Backend>,
     /// Whether the layer's classification may eject a backend.
     pub may_eject: bool,
+    /// The attempt limit allows no further attempt.
+    pub(crate) is_last_attempt: bool,
+    /// The latest attempt was left after a failed liveness check, for an alternative. That retry is free.
+    is_moving: bool,
     /// The latest response asked this caller to slow down, so another backend is no remedy.
     is_throttled: bool,
 }
@@ -100,7 +89,9 @@ impl Route {
 
     /// Offers the route to a balancer that `send` calls.
     pub fn offer<T>(&self, send: impl FnOnce() -> T) -> T {
-        self.lock().is_throttled = false;
+        let mut history = self.lock();
+        (history.is_throttled, history.is_moving) = (false, false);
+        drop(history);
         let outer = CURRENT.replace(Some(self.clone()));
         let result = send();
         CURRENT.set(outer);
@@ -114,27 +105,44 @@ impl Route {
         Self(Arc::new(Mutex::new(History { required, ..History::default() })))
     }
 
-    /// Tells the balancer whether the latest attempt's response is a failure.
-    pub fn record_response(&self, failure: Option<&Failure>, is_throttled: bool) {
+    /// Tells the balancer that the latest attempt's response is a failure.
+    pub fn record_response(&self, failure: &Failure, is_throttled: bool) {
         let mut history = self.lock();
         history.is_throttled = is_throttled;
-        let Some(failing_since) = &history.failing_since else { return };
-        let Some(failure) = failure.filter(|_| !is_throttled) else {
-            *failing_since.lock() = None;
-            return;
-        };
-        if let Some(((balancer, start), backend)) = history.balancer().zip(history.backend) {
-            failing_since.lock().get_or_insert(start);
-            // A backend that sheds a burst is working. After the first attempt, a response may be that of a hedge.
-            let is_burst = failure.hint().is_some() && !failing_since.is_lasting(start);
-            balancer.record_error(backend, history.may_eject && !is_burst && history.tried.len() == 1);
+        if let (Some((balancer, _)), Some(backend), false) =
+            (history.balancer(), history.backend, is_throttled)
+        {
+            // After the first attempt, a response may be that of a hedge.
+            let may_eject = history.may_eject && history.tried.len() == 1;
+            balancer.record_error(backend, may_eject, failure.hint().is_some());
         }
     }
 
-    /// The balancer and the backend of the latest attempt.
-    pub fn latest(&self) -> Option<(Arc<dyn Backends>, Backend)> {
+    /// Whether the latest attempt's backend has answered another request in this time, up to now.
+    pub fn has_answered_within(&self, time: Duration) -> bool {
         let history = self.lock();
-        Some((history.balancer()?.0, history.backend?))
+        history
+            .balancer()
+            .zip(history.backend)
+            .is_some_and(|((all, _), one)| all.has_answered_within(one, time))
+    }
+
+    /// Whether the request could leave its backend for one that answers.
+    pub fn has_alternative(&self) -> bool {
+        let history = self.lock();
+        !history.is_last_attempt
+            && history.balancer().is_some_and(|(all, _)| all.has_alternative(&history.tried))
+    }
+
+    /// Tells the balancer that the latest attempt's backend has failed a liveness check. Returns whether the request moves.
+    pub fn record_unresponsive(&self, may_move: bool) -> bool {
+        let moves = may_move && self.has_alternative();
+        let mut history = self.lock();
+        if let Some(((balancer, sent), backend)) = history.balancer().zip(history.backend) {
+            balancer.record_unresponsive(backend, sent);
+        }
+        history.is_moving = moves;
+        moves
     }
 
     /// Its content.
@@ -144,6 +152,9 @@ impl Route {
 
     pub(crate) fn target(&self, failure: &Failure) -> Target {
         let history = self.lock();
+        if history.is_moving {
+            return Target::Working;
+        }
         let Some((balancer, start)) = history.balancer().filter(|_| !history.is_throttled) else {
             return Target::Same;
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures_util::future::join_all;
 use http::{Request, Response};
-use quorate_balance::{Backend, Balance, KeyHash, Policy};
+use quorate_balance::{Backend, Balance, Balancer, KeyHash, Policy};
 use quorate_resilience::http_middleware::ClientLayer;
 use tokio::time::sleep;
 use tower::{Layer, ServiceExt};
@@ -101,4 +101,57 @@ async fn the_layer_ejects_a_backend_that_sheds_everything_and_no_other() {
         }
         assert_eq!(ejected(&balancer) == ["a"], is_ejected, "{shed} of {out_of}, {at_once} at once");
     }
+}
+
+/// Backend a fails as the path says, and b always works.
+fn failing_by_path() -> Balancer<Mock> {
+    mock_backends(&["a", "b"], |name, request| {
+        let (fails, path) = (name == "a", request.uri().path().to_owned());
+        async move {
+            sleep(u32::from(path == "/shed/slowly") * 2 * SECOND).await;
+            if fails && path.starts_with("/shed") {
+                return Response::builder()
+                    .status(503)
+                    .header("retry-after", "1")
+                    .body(Body::empty())
+                    .unwrap();
+            }
+            status(if fails && path == "/500" { 500 } else { 200 })
+        }
+    })
+}
+
+async fn post_at_once(balancer: &Balancer<Mock>, path: &str, count: usize) {
+    let service = ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone()));
+    join_all((0..count).map(|_| service.clone().oneshot(Request::post(path).body(Body::empty()).unwrap())))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_earlier_failure_does_not_make_a_burst_of_rejections_eject_its_backend() {
+    for (earlier, successes) in [("/500", 0), ("/shed", 40), ("/shed/slowly", 19)] {
+        let balancer = failing_by_path();
+        tokio::join!(post_at_once(&balancer, earlier, 2), async {
+            for _ in 0..successes {
+                sleep(SECOND / 10).await;
+                Balance::new(balancer.clone()).oneshot(Request::new(Body::empty())).await.unwrap();
+            }
+        });
+        sleep(u32::from(successes == 0) * 600 * SECOND).await;
+        post_at_once(&balancer, "/shed", 60).await;
+        assert_eq!(ejected(&balancer), NONE, "{earlier}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backend_that_sheds_nearly_all_is_ejected_and_then_starts_anew() {
+    let balancer = failing_by_path();
+    for round in 1..=500 {
+        post_at_once(&balancer, if round % 50 == 0 { "/" } else { "/shed" }, 2).await;
+        sleep(SECOND / 100).await;
+    }
+    assert_eq!(ejected(&balancer), ["a"]);
+    sleep(200 * SECOND).await;
+    post_at_once(&balancer, "/shed", 60).await;
+    assert_eq!(ejected(&balancer), NONE);
 }

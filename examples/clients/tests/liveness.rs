@@ -25,15 +25,6 @@ fn is_check<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS || request.uri().path().ends_with("/Check")
 }
 
-fn grpc(deadline: Option<&str>, body: Body) -> Request<Body> {
-    let request = Request::post("/shop.Orders/Get").header("content-type", "application/grpc");
-    deadline
-        .into_iter()
-        .fold(request, |request, limit| request.header("grpc-timeout", limit))
-        .body(body)
-        .unwrap()
-}
-
 fn layer() -> ReplayLayer<Body> {
     ClientLayer::new().with_body(Body::new).idempotent_if(|_| true)
 }

@@ -121,6 +121,48 @@ async fn a_host_header_lends_no_connection_to_another_tls_name() {
     }
 }
 
+#[tokio::test]
+async fn a_malformed_host_header_does_not_become_the_authority() {
+    let log = Log::<Parts>::default();
+    let client = Client::builder().http2_only().origin("http://orders.test");
+    let client = client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
+    for host in ["shop.test/x", "user@shop.test"] {
+        client.send(Request::get("/").header("host", host).body(String::new()).unwrap()).await.unwrap();
+        let head = log.lock().unwrap().remove(0);
+        assert_eq!(head.uri.authority().unwrap(), "orders.test");
+        assert_eq!([&head.headers["host"], &head.headers["x-forwarded-host"]], ["orders.test", host]);
+    }
+}
+
+#[tokio::test]
+async fn connections_do_not_grow_with_the_number_of_hosts() {
+    let (opened, closed) = (Count::default(), Count::default());
+    let counts = (opened.clone(), closed.clone());
+    let address = raw(move |stream| {
+        let (opened, closed) = counts.clone();
+        async move {
+            opened.add();
+            let service = TowerToHyperService::new(axum::Router::new());
+            let _ = Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
+            closed.add();
+        }
+    });
+    let client = Client::builder().http2_only().backends([address.await]).unwrap();
+    for index in 0..100 {
+        let request = Request::get("/").header("host", format!("{index}.shop.test"));
+        client.send(request.body(String::new()).unwrap()).await.unwrap();
+    }
+    until(|| opened.get() - closed.get() <= 64).await;
+}
+
+#[tokio::test]
+async fn a_transport_that_replaces_the_tls_connector_gets_no_plain_text() {
+    let log = Log::<Parts>::default();
+    let client = Client::builder().tls(tls::wrap).reqwest(reqwest_client());
+    client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap().get("/").await.unwrap_err();
+    assert!(log.lock().unwrap().is_empty());
+}
+
 fn for_shop(uri: &str) -> Request<String> {
     Request::get(uri).header("host", "shop.test").body(String::new()).unwrap()
 }

@@ -161,6 +161,15 @@ pub(crate) fn status(code: u16) -> Response<Body> {
     Response::builder().status(code).body(Body::empty()).unwrap()
 }
 
+pub(crate) fn grpc(deadline: Option<&str>, body: Body) -> Request {
+    let request = http::Request::post("/shop.Orders/Get").header("content-type", "application/grpc");
+    deadline
+        .into_iter()
+        .fold(request, |request, limit| request.header("grpc-timeout", limit))
+        .body(body)
+        .unwrap()
+}
+
 pub(crate) fn post(body: &'static str) -> Request<Full<Bytes>> {
     Request::post("/orders").body(body.into()).unwrap()
 }

@@ -114,8 +114,6 @@ impl<T> Shared<T> {
             idle: Notify::new(),
             #[cfg(feature = "http")]
             trouble: Mutex::default(),
-            #[cfg(feature = "tower")]
-            failing_since: Arc::default(),
             shared: Arc::downgrade(self),
         });
         self.apply(&mut registry);
@@ -148,18 +146,11 @@ impl<T> Shared<T> {
         (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
     }
 
-    /// Records that the caller gave up on a request that had waited since `sent`.
+    /// Records that the caller gave up on a request that had waited since `sent`, or on its liveness check.
     pub(crate) fn record_abandoned(&self, slot: &Arc<Slot<T>>, sent: Time) {
         if !self.config.silence_max.is_zero() {
             let failures = self.registry().record_abandoned(self.clock.now(), slot, sent, &self.config);
             (0..failures.unwrap_or(0)).for_each(|_| self.record_failure(slot));
-        }
-    }
-
-    /// Records a failed liveness check.
-    pub(crate) fn record_unresponsive(&self, slot: &Arc<Slot<T>>) {
-        if !self.config.silence_max.is_zero() {
-            self.record_failure(slot);
         }
     }
 
@@ -190,18 +181,24 @@ impl<T: Send + Sync> Backends for Shared<T> {
         self.registry().answered_at(now, &slot, &self.config).is_some_and(|at| now.since(at) < time)
     }
 
-    fn record_error(&self, backend: route::Backend, may_eject: bool) {
+    fn has_alternative(&self, tried: &[NodeId]) -> bool {
+        self.registry().has_alternative(self.clock.now(), |id| tried.contains(&id), &self.config)
+    }
+
+    fn record_error(&self, backend: route::Backend, may_eject: bool, is_shed: bool) {
         let Some(slot) = self.slot(backend) else { return };
-        if may_eject {
+        // A backend that sheds a burst is working.
+        let is_burst = is_shed && !self.registry().keeps_shedding(self.clock.now(), &slot, &self.config);
+        if may_eject && !is_burst {
             Self::record_error(self, &slot, true);
         } else {
             self.registry().record_rejection(self.clock.now(), &slot, &self.config);
         }
     }
 
-    fn record_unresponsive(&self, backend: route::Backend) {
+    fn record_unresponsive(&self, backend: route::Backend, sent: Time) {
         if let Some(slot) = self.slot(backend) {
-            Self::record_unresponsive(self, &slot);
+            self.record_abandoned(&slot, sent);
         }
     }
 }

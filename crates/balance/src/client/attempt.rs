@@ -6,7 +6,7 @@ use std::sync::Arc;
 use http::Response;
 use http_body::Body;
 use quorate_resilience::http_middleware::internal::{self, CHECKED_WITHIN, Upload};
-use quorate_resilience::{Failure, Outcome, Verdict};
+use quorate_resilience::{Clock, Failure, Outcome, Verdict};
 use tokio::time::{Instant, timeout_at};
 
 use super::body::{Broken, Terms};
@@ -87,7 +87,10 @@ impl Call<'_> {
                 pick.reconnect(&transport);
             }
             let may_repeat = self.may_repeat(failure.outcome());
-            if !pick.is_stale(&*error) {
+            if is_frozen && self.retries.has_alternative() {
+                self.retries.note_move();
+            }
+            if failure.is_timeout() || !pick.is_stale(&*error) {
                 tracing::debug!(backend = pick.name(), %error, "an attempt failed");
                 self.retries.record_failure(&mut pick, failure);
             } else if self.retries.record_stale(&mut pick, may_repeat) {
@@ -104,26 +107,27 @@ impl Call<'_> {
             && (self.limit().is_none() || self.is_idempotent && self.start.elapsed() < CHECKED_WITHIN)
     }
 
-    /// Returns once the server has failed a liveness check, if the request can move. Otherwise only later requests avoid it.
+    /// Returns once the attempt should end because its server fails liveness checks.
     async fn until_frozen(&self, slot: &Arc<Slot<Endpoint>>, transport: &Arc<Transport>, upload: &Upload) {
+        let sent = slot.clock.now();
         let is_suspect =
             |since| !transport.has_answered(since) && (self.limit().is_none() || self.may_move(transport));
         let ask = || slot.value.answers(transport, &self.head);
-        internal::until_unresponsive(self.limit(), upload, is_suspect, ask).await;
-        if !self.may_move(transport) {
+        let moves = || {
             slot.value.reconnect(transport);
             if let Some(shared) = slot.shared.upgrade() {
-                shared.record_unresponsive(slot);
+                shared.record_abandoned(slot, sent);
             }
-            pending::<()>().await;
-        }
+            self.may_move(transport)
+        };
+        internal::until_unresponsive(self.limit(), upload, is_suspect, ask, moves).await;
     }
 
     /// Whether a better attempt can follow: on another backend, or on a new HTTP/2 connection if keepalive would be too late.
     fn may_move(&self, transport: &Transport) -> bool {
         self.may_repeat(Outcome::Unknown)
-            && self.attempts < self.config.attempts
-            && (self.retries.can_fail_over() || self.limit().is_some() && transport.is_http2())
+            && self.retries.has_attempts_left()
+            && (self.retries.has_alternative() || self.limit().is_some() && transport.is_http2())
     }
 
     /// Waits for the response head, until a timeout.

@@ -35,6 +35,8 @@ pub struct Builder {
     key: fn(&Parts) -> Option<KeyHash>,
     connect: Connect,
     kind: Kind,
+    /// The default scheme. It stays https if a later call replaces the TLS connector.
+    scheme: Scheme,
     is_http2_only: bool,
 }
 
@@ -122,7 +124,7 @@ impl Builder {
     {
         let connect: Connect =
             Arc::new(move |address, config| Transport::from_connector(wrap(Connector::new(address)), config));
-        Self { connect, kind: Kind::Tls, ..self }
+        Self { connect, kind: Kind::Tls, scheme: Scheme::HTTPS, ..self }
     }
 
     /// Sends requests through your own service for each backend, such as a tonic channel.
@@ -233,13 +235,14 @@ impl Builder {
             key,
             connect,
             kind,
+            scheme,
             is_http2_only,
         } = self;
         config.check()?;
         config.yield_defaults(if let Kind::Reqwest(timeout) = kind { timeout } else { None });
         let (scheme, name) = match origin {
             Some(origin) => parse_origin(&origin).map(|(scheme, name)| (scheme, Some(name)))?,
-            None => (if kind == Kind::Tls { Scheme::HTTPS } else { Scheme::HTTP }, None),
+            None => (scheme, None),
         };
         if kind == Kind::Plain && scheme == Scheme::HTTPS {
             return Err(Error::Config {
@@ -300,6 +303,7 @@ impl Default for Builder {
             key: |_| None,
             connect: Arc::new(|address, config| Transport::from_connector(Connector::new(address), config)),
             kind: Kind::Plain,
+            scheme: Scheme::HTTP,
             is_http2_only: false,
         }
     }

@@ -34,8 +34,8 @@ pub struct ClientConfig {
     /// How long a response body of unknown length may be silent, up to 1 day. Default: zero, which allows any pause, as
     /// event streams need.
     pub stream_idle_timeout: Duration,
-    /// How long an HTTP/2 connection with open streams may be silent before a ping, 10 s to 1 day. Its streams fail unless
-    /// the server answers within 20 s. Zero sends no pings. Your own transport has its
+    /// How long an HTTP/2 connection may be silent before a ping, 10 s to 1 day. Its streams fail unless the server answers
+    /// within 20 s. One without streams is closed after 90 s. Zero sends no pings. Your own transport has its
     /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
     pub keepalive_interval: Duration,
     /// The retry budget. A retry on an untried backend whose latest attempt did not fail is free, so the budget limits the

@@ -16,7 +16,7 @@ use quorate_resilience::http_middleware::internal::{Check, causes};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::ClientConfig;
-use super::transport::{Connect, Transport};
+use super::transport::{Connect, Transport, valid_host};
 use crate::balancer::lock;
 
 /// A backend of a [`Client`](super::Client), with its connections.
@@ -100,10 +100,11 @@ impl Endpoint {
     }
 
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another transport may take
-    /// its address or TLS name from the URI, so there `Host` yields.
+    /// its address or TLS name from the URI, so there `Host` yields, as a malformed one does.
     pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let must_yield = head.version == Version::HTTP_2 && !self.0.dialer.is_direct;
+        let must_yield = head.version == Version::HTTP_2
+            && (!self.0.dialer.is_direct || valid_host(&head.headers).is_none());
         let Some((host, authority)) =
             head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| must_yield)
         else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::HOST;
 use http::uri::{Authority, Scheme};
-use http::{Method, Request, Response, Uri, Version};
+use http::{HeaderMap, Method, Request, Response, Uri, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -30,16 +30,19 @@ pub(super) type Sending = BoxFuture<Result<Response<Incoming>, BoxError>>;
 /// The default of gRPC proposal A8.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const SHARED_WITHIN: Duration = Duration::from_millis(250);
-const TLS_NAMES_MAX: usize = 64;
+/// How many values of `Host` keep connections of their own.
+const HOSTS_MAX: usize = 64;
 
 /// Sends requests to one backend.
 pub(super) struct Transport {
-    send: Box<dyn Fn(Request<ReplayBody>) -> Sending + Send + Sync>,
+    send: Box<SendFn>,
     /// The time and version of the latest response.
     answered: Mutex<Option<(Instant, Version)>>,
     /// When the latest liveness check began.
     checked: Mutex<Option<Instant>>,
 }
+
+type SendFn = dyn Fn(&Transport, Request<ReplayBody>) -> Sending + Send + Sync;
 
 /// Creates the transport for an address.
 pub(super) type Connect = Arc<dyn Fn(&Authority, &ClientConfig) -> Transport + Send + Sync>;
@@ -54,12 +57,12 @@ pub struct Connector {
 }
 
 impl Transport {
-    fn new(send: impl Fn(Request<ReplayBody>) -> Sending + Send + Sync + 'static) -> Self {
+    fn new(send: impl Fn(&Self, Request<ReplayBody>) -> Sending + Send + Sync + 'static) -> Self {
         Self { send: Box::new(send), answered: Mutex::default(), checked: Mutex::default() }
     }
 
     pub(super) fn send(&self, request: Request<ReplayBody>) -> Sending {
-        (self.send)(request)
+        (self.send)(self, request)
     }
 
     pub(super) fn note_answer(&self, version: Version) {
@@ -72,6 +75,12 @@ impl Transport {
 
     pub(super) fn is_http2(&self) -> bool {
         lock(&self.answered).is_some_and(|(_, version)| version == Version::HTTP_2)
+    }
+
+    fn may_use_http2(&self, request: &Request<ReplayBody>) -> bool {
+        request.version() == Version::HTTP_2
+            || request.uri().scheme() == Some(&Scheme::HTTPS)
+                && lock(&self.answered).is_none_or(|(_, version)| version == Version::HTTP_2)
     }
 
     /// Waits briefly for a liveness check that has just begun. Returns whether that makes another needless.
@@ -91,7 +100,7 @@ impl Transport {
         S: Clone + Send + Sync + 'static,
         B: Body<Data = Bytes, Error: Into<BoxError>> + Send + 'static,
     {
-        Self::new(move |request| {
+        Self::new(move |_, request| {
             let mut service = service.clone();
             Box::pin(async move {
                 poll_fn(|cx| service.poll_ready(cx)).await.map_err(Into::into)?;
@@ -102,7 +111,7 @@ impl Transport {
 
     /// Two pools: requests of version 2, which include gRPC calls, need HTTP/2 even without TLS to negotiate it.
     ///
-    /// hyper finds a connection by `:authority`. So requests that take it from `Host` have two more pools for each TLS name.
+    /// hyper finds a connection by `:authority`. So requests that take it from `Host` have two more pools for each host and TLS name.
     pub(super) fn from_connector<C>(connector: C, config: &ClientConfig) -> Self
     where
         C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,
@@ -112,23 +121,28 @@ impl Transport {
         let mut builder = Client::builder(TokioExecutor::new());
         let keepalive = Some(config.keepalive_interval).filter(|interval| !interval.is_zero());
         builder.http2_keep_alive_interval(keepalive).http2_keep_alive_timeout(KEEPALIVE_TIMEOUT);
+        // hyper takes a connection with one stream for idle once it has left the pool.
+        builder.http2_keep_alive_while_idle(true);
         builder.timer(TokioTimer::new()).pool_timer(TokioTimer::new());
         let pools = move |server: Option<Uri>| {
             let connector = Timed { connector: connector.clone(), limit, server };
             [false, true].map(|is_http2| builder.clone().http2_only(is_http2).build(connector.clone()))
         };
-        let (usual, by_name) = (pools(None), Mutex::new(BTreeMap::new()));
-        Self::new(move |mut request| {
+        let (usual, by_host) = (pools(None), Mutex::new(BTreeMap::new()));
+        Self::new(move |transport, mut request| {
             let pool = usize::from(request.version() == Version::HTTP_2);
-            let response = match authority_from_host(&mut request) {
+            let server = transport.may_use_http2(&request).then(|| authority_from_host(&mut request));
+            let response = match server.flatten() {
                 None => usual[pool].request(request),
                 Some(server) => {
-                    let mut by_name = lock(&by_name);
-                    if by_name.len() > TLS_NAMES_MAX {
-                        by_name.clear();
+                    let host = request.uri().authority().map(Authority::to_string);
+                    let key =
+                        (server.scheme() == Some(&Scheme::HTTPS), server.host().map(str::to_owned), host);
+                    let mut by_host = lock(&by_host);
+                    if by_host.len() == HOSTS_MAX && !by_host.contains_key(&key) {
+                        by_host.pop_first();
                     }
-                    let name = (server.scheme() == Some(&Scheme::HTTPS), server.host().map(str::to_owned));
-                    by_name.entry(name).or_insert_with(|| pools(Some(server)))[pool].request(request)
+                    by_host.entry(key).or_insert_with(|| pools(Some(server)))[pool].request(request)
                 }
             };
             Box::pin(async move { Ok(response.await?.map(erase)) })
@@ -136,12 +150,15 @@ impl Transport {
     }
 }
 
-/// Makes `:authority` equal a differing `Host`, if the request may use HTTP/2 (RFC 9113, section 8.3.1). Returns the former URI.
+/// A `Host` header that can serve as `:authority`.
+pub(super) fn valid_host(headers: &HeaderMap) -> Option<Authority> {
+    Authority::try_from(headers.get(HOST)?.as_bytes()).ok().filter(|host| !host.as_str().contains('@'))
+}
+
+/// Makes `:authority` equal a differing `Host` (RFC 9113, section 8.3.1). Returns the former URI.
 fn authority_from_host(request: &mut Request<ReplayBody>) -> Option<Uri> {
-    let host = Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok()?;
-    let may_use_http2 =
-        request.version() == Version::HTTP_2 || request.uri().scheme() == Some(&Scheme::HTTPS);
-    if !may_use_http2 || request.method() == Method::CONNECT || request.uri().authority() == Some(&host) {
+    let host = valid_host(request.headers())?;
+    if request.method() == Method::CONNECT || request.uri().authority() == Some(&host) {
         return None;
     }
     let mut parts = request.uri().clone().into_parts();

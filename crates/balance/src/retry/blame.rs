@@ -1,17 +1,20 @@
 //! What an attempt's result says about its backend.
 
 use http::{HeaderMap, StatusCode};
+use quorate_resilience::Verdict;
 use quorate_resilience::http_middleware::internal::is_throttled;
-use quorate_resilience::{Clock, Verdict};
+use tokio::time::Instant;
 
 use crate::balancer::lock;
+use crate::results::BURST_MAX;
 use crate::{KeyHash, Pick};
 
-/// A backend's latest failures.
+/// What has gone wrong since a backend's last good response.
 #[derive(Default)]
 pub(crate) struct Trouble {
+    since: Option<Instant>,
     has_timed_out: bool,
-    /// The sessions of the latest errors.
+    /// The sessions of the latest errors. A good response keeps them.
     keys: [Option<KeyHash>; 8],
 }
 
@@ -57,7 +60,7 @@ impl<T> Pick<T> {
             // `UNIMPLEMENTED` from one backend alone is a server of another service, which passes its health checks.
             _ if grpc_status == Some(b"12") => self.record_ambiguous(origin),
             verdict => {
-                *self.slot.failing_since.lock() = None;
+                lock(&self.slot.trouble).since = None;
                 if matches!(verdict, Verdict::Failure(_)) {
                     self.note_rejection();
                 }
@@ -81,21 +84,23 @@ impl<T> Pick<T> {
 
     /// Whether the latest attempt failed.
     pub(super) fn has_just_failed(&self) -> bool {
-        self.slot.failing_since.lock().is_some()
+        lock(&self.slot.trouble).since.is_some()
     }
 
     /// Whether all attempts have failed for longer than a burst lasts.
     pub(super) fn keeps_failing(&self) -> bool {
-        self.slot.failing_since.is_lasting(self.slot.clock.now())
+        lock(&self.slot.trouble).since.is_some_and(|since| since.elapsed() >= BURST_MAX)
     }
 
     /// Whether the latest attempt timed out.
     pub(super) fn seems_frozen(&self) -> bool {
-        self.has_just_failed() && lock(&self.slot.trouble).has_timed_out
+        let trouble = lock(&self.slot.trouble);
+        trouble.since.is_some() && trouble.has_timed_out
     }
 
     fn note_trouble(&self, has_timed_out: bool) {
-        lock(&self.slot.trouble).has_timed_out = has_timed_out;
-        self.slot.failing_since.lock().get_or_insert(self.slot.clock.now());
+        let mut trouble = lock(&self.slot.trouble);
+        trouble.since.get_or_insert_with(Instant::now);
+        trouble.has_timed_out = has_timed_out;
     }
 }

@@ -96,7 +96,7 @@ impl ClientLayer {
     ///
     /// These timeouts yield to a longer one of reqwest, and do not apply to gRPC calls through
     /// [`with_body`](Self::with_body). An attempt then ends early only to move from a silent backend of a `Balance` to
-    /// another. Set a deadline on each unary call, and keepalive on the channel.
+    /// another, or if its server answers nothing for 6 minutes. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
         let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the default is valid"));
@@ -235,10 +235,9 @@ impl<B> Judge<Response<B>, BoxError> for ByResponse {
 
 fn judge_response<B>(response: &Response<B>, classify: Classifier, route: &Route) -> Verdict {
     let verdict = classify(response.status(), response.headers());
-    let failure = if let Verdict::Failure(failure) = &verdict { Some(failure) } else { None };
-    let is_throttled =
-        failure.is_some() && super::status::is_throttled(response.status(), response.headers());
-    route.record_response(failure, is_throttled);
+    if let Verdict::Failure(failure) = &verdict {
+        route.record_response(failure, super::status::is_throttled(response.status(), response.headers()));
+    }
     verdict
 }
 

@@ -4,8 +4,8 @@
 //! show whether the server runs, but servers close a connection that pings more often than each 5 minutes (gRPC proposal A8).
 //! So the client sends a harmless request. Any response shows that the server runs, including 404 and `UNIMPLEMENTED`.
 //!
-//! No response proves nothing, because the check may wait for a worker or an HTTP/2 stream. So a failed check counts against the
-//! backend and can move an idempotent request, but only a deadline or keepalive ends a call.
+//! A missing response proves little, because the check may wait for a worker or an HTTP/2 stream. So one failed check counts against
+//! the backend and can move an idempotent request. Only minutes of them end a call, in case its transport has no keepalive.
 
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ use super::proof::is_grpc;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const AT_ONCE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// How long checks may fail before a call without a limit ends. The client's default keepalive acts first.
+const FAILING_MAX: Duration = Duration::from_secs(330);
 
 /// A harmless request to a server.
 #[derive(Clone, Debug)]
@@ -73,17 +75,19 @@ fn head(method: Method, server: &Uri, path: &'static str, version: Version) -> P
 /// the next attempt must then have the rest of the time.
 pub const CHECKED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Returns once the server has not answered a check in 5 s. That is after a third of `limit` at the earliest, within 10 to 20 s.
+/// Checks a server until the request should leave it. The first check can fail after a third of `limit`, within 10 to 20 s.
 ///
-/// A check can wait in a busy server's queue, so it decides only if there is no other sign of life. `is_suspect` is asked before
-/// and after each. It gets the time since which another response would be such a sign.
+/// A check can wait in a busy server's queue, so it fails only if there is no other sign of life. `is_suspect` is asked before
+/// and after each. It gets the time since which another response would be such a sign. `moves` is called for each failed
+/// check, and says whether the request goes elsewhere.
 pub async fn until_unresponsive<F: Future<Output = bool>>(
     limit: Option<Duration>,
     upload: &Upload,
     is_suspect: impl Fn(Instant) -> bool,
     mut is_answered: impl FnMut() -> F,
+    moves: impl Fn() -> bool,
 ) {
-    let sent = Instant::now();
+    let (sent, mut failing_since) = (Instant::now(), None);
     // An upload that advances is another sign. A stream whose caller has nothing to send gets longer.
     let due = || match upload.waiting_since(sent) {
         Some(since) => since + CHECK_TIMEOUT,
@@ -97,13 +101,16 @@ pub async fn until_unresponsive<F: Future<Output = bool>>(
             sleep_until(due()).await;
         }
         let start = Instant::now();
-        let since = start - AT_ONCE;
+        let since = failing_since.take().unwrap_or(start - AT_ONCE);
         if is_suspect(since) {
             // A server that is shutting down refuses the check at once, and still finishes its requests.
             let result = timeout(CHECK_TIMEOUT, is_answered()).await;
             let is_alive = result.is_ok_and(|is_answered| is_answered || start.elapsed() < AT_ONCE);
             if !is_alive && due() <= start && is_suspect(since) {
-                return;
+                if moves() || limit.is_none() && since.elapsed() >= FAILING_MAX {
+                    return;
+                }
+                failing_since = Some(since);
             }
         }
         pause = limit.map_or(PAUSE_MAX.min(2 * pause), |_| pause);

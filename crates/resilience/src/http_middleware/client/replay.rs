@@ -22,10 +22,8 @@ use super::{
     TIMEOUT, judge_response, proof,
 };
 use crate::http_middleware::{Classifier, GuardedBody};
-use crate::route::{Route, Target};
-use crate::{
-    CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, RetryConfig, TokioClock, Verdict,
-};
+use crate::route::Route;
+use crate::{CallError, CallErrorKind, Caller, Clock, Deadline, Failure, Judge, TokioClock, Verdict};
 
 /// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
 ///
@@ -160,7 +158,7 @@ struct Attempts<S, B> {
     wrap: fn(ReplayBody) -> B,
     /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
     deadline: Deadline,
-    /// An attempt that begins before then gets liveness checks, if it goes through a balancer.
+    /// An attempt that begins before then gets liveness checks.
     checked_until: Option<Time>,
     /// Until then, the retry policy would repeat an attempt that fails a check.
     moves_until: Option<Time>,
@@ -200,22 +198,14 @@ where
                 let mut frozen = pin!(async move {
                     let Some((check, server)) = server else { return pending().await };
                     let (limit, route) = (deadline.left(start), server.route.clone());
-                    let may_move =
-                        || moves_until > Some(clock.now()) && replay.is_replayable() && can_fail_over(&route);
+                    let may_move = || moves_until > Some(clock.now()) && replay.is_replayable();
                     let is_suspect = |since: Instant| {
-                        let is_silent = route
-                            .latest()
-                            .is_some_and(|(all, one)| !all.has_answered_within(one, since.elapsed()));
-                        is_silent && (limit.is_none() || may_move())
+                        !route.has_answered_within(since.elapsed())
+                            && (limit.is_none() || may_move() && route.has_alternative())
                     };
                     let ask = move || is_answered(server.clone(), check.request().0, wrap);
-                    until_unresponsive(limit, upload, is_suspect, ask).await;
-                    if let Some((balancer, backend)) = route.latest() {
-                        balancer.record_unresponsive(backend);
-                    }
-                    if !may_move() {
-                        pending::<()>().await;
-                    }
+                    let moves = || route.record_unresponsive(may_move());
+                    until_unresponsive(limit, upload, is_suspect, ask, moves).await;
                 });
                 let mut response = pin!(response);
                 poll_fn(|cx| {
@@ -228,10 +218,11 @@ where
                 .await
             };
             // tonic's channel and server time the call too, and report the expiry as `CANCELLED`.
-            let is_past = deadline.is_past(clock.now());
-            let Some(result) = result.filter(|_| !is_past) else {
-                let failure = if is_past { Failure::timeout() } else { Failure::new(Outcome::Unknown) };
-                return Err(Failed { error: timed_out(clock.now().since(start)), failure });
+            let Some(result) = result.filter(|_| !deadline.is_past(clock.now())) else {
+                return Err(Failed {
+                    error: timed_out(clock.now().since(start)),
+                    failure: Failure::timeout(),
+                });
             };
             let response =
                 result.map_err(|error| Failed { failure: upload.classify(&*error, is_direct), error })?;
@@ -239,13 +230,6 @@ where
             Ok(response)
         })
     }
-}
-
-/// Whether the default policy has an attempt left, and its retry would go to a backend that works, and so be free.
-fn can_fail_over(route: &Route) -> bool {
-    let attempts = route.lock().tried.len();
-    attempts < RetryConfig::default().attempts as usize
-        && route.target(&Failure::new(Outcome::Unknown)) == Target::Working
 }
 
 async fn is_answered<S: Service<Request<B>, Error: Into<BoxError>>, B>(

@@ -146,6 +146,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.retry.end = self.call.end.min(self.call.entered() + policy.config().total);
         match self.retry.retry(&policy, now, failure, target, || pipeline.fork_rng()) {
             Ok(pause) => {
+                if let Some(route) = &self.route {
+                    route.lock().is_last_attempt = !self.retry.has_attempts_left(&policy);
+                }
                 self.tell(EventKind::Retrying { attempt: self.retry.made, pause });
                 let error = if let Tried::Failed(result) = tried { result.err() } else { None };
                 Next::Again(now + pause, error)

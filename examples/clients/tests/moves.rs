@@ -1,0 +1,148 @@
+//! Where an idempotent call goes after a failed liveness check.
+
+use std::future::pending;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+use axum::body::Body;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use http::{Request, Response};
+use quorate_balance::client::ReplayBody;
+use quorate_balance::{Balance, Balancer, Policy};
+use quorate_resilience::http_middleware::{ClientLayer, ReplayService};
+use tokio::time::{sleep, timeout};
+use tower::{Layer, ServiceExt, service_fn};
+
+use crate::support::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn answer(is_frozen: bool) -> Response<Body> {
+    if is_frozen { pending().await } else { status(200) }
+}
+
+fn backend(role: &'static str) -> Mock {
+    Mock::new(service_fn(move |_| async move {
+        match role {
+            "down" => Err(io::Error::from(ErrorKind::ConnectionRefused).into()),
+            _ => Ok(answer(role == "frozen").await),
+        }
+    }))
+}
+
+fn layered(balancer: &Balancer<Mock>) -> ReplayService<Balance<Mock, Request<Body>>, Body> {
+    let layer = ClientLayer::new().with_body(Body::new).idempotent_if(|head| head.uri != "/bad");
+    layer.layer(Balance::new(balancer.clone()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_moves_to_a_backend_that_arrives_later() {
+    let lists = stream::iter([(0, "frozen:1"), (12, "good:1")]).then(async |(after, address)| {
+        sleep(after * SECOND).await;
+        [address]
+    });
+    let client = mock(round_robin().idempotent_if(|_| true), |host, _| answer(host == "frozen"));
+    let client = client.follow::<&str, _>(lists).unwrap();
+    timeout(30 * SECOND, client.send(grpc(None, Body::empty()))).await.unwrap().unwrap();
+
+    let balancer = Balancer::new(Policy::RoundRobin).unwrap();
+    balancer.update_with(["frozen"], backend).unwrap();
+    let call = tokio::spawn(layered(&balancer).oneshot(grpc(None, Body::empty())));
+    sleep(12 * SECOND).await;
+    balancer.update_with(["good"], backend).unwrap();
+    timeout(18 * SECOND, call).await.unwrap().unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_connections_do_not_use_up_the_moves() {
+    // The backends take these roles in the order of their first requests.
+    let connector = || {
+        let seen = Log::<String>::default();
+        move |name: String| {
+            let seen = seen.clone();
+            Mock::new(service_fn(move |request| {
+                let mut seen = seen.lock().unwrap();
+                if !seen.contains(&name) {
+                    seen.push(name.clone());
+                }
+                let position = seen.iter().position(|other| *other == name).unwrap();
+                backend(["down", "down", "frozen", "good"][position]).oneshot(request)
+            }))
+        }
+    };
+    let names = ["a:1", "b:1", "c:1", "d:1"];
+    for deadline in [None, Some("60S")] {
+        let connect = connector();
+        let client = round_robin().idempotent_if(|_| true).transport(move |address| {
+            connect(address.to_string()).map_request(|request: Request<ReplayBody>| request.map(Body::new))
+        });
+        let call = client.backends(names).unwrap().send(grpc(deadline, Body::empty()));
+        timeout(21 * SECOND, call).await.unwrap().unwrap();
+
+        let (balancer, connect) = (Balancer::new(Policy::RoundRobin).unwrap(), connector());
+        balancer.update_with(names, |name: &str| connect(name.into())).unwrap();
+        timeout(21 * SECOND, layered(&balancer).oneshot(grpc(deadline, Body::empty())))
+            .await
+            .unwrap()
+            .unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_calls_move_to_a_backend_with_old_errors() {
+    let respond = async |is_frozen, is_bad| match is_bad {
+        true => status(if is_frozen { 200 } else { 500 }),
+        false => answer(is_frozen).await,
+    };
+    let bad = || Request::post("/bad").body(Body::empty()).unwrap();
+    for deadline in [None, Some("60S")] {
+        let balancer =
+            mock_backends(&["a", "b"], move |name, request| respond(name == "a", request.uri() == "/bad"));
+        let client = round_robin().idempotent_if(|head| head.uri != "/bad");
+        let client = mock(client, move |host, request| respond(host == "a", request.uri().path() == "/bad"));
+        let (client, service) = (client.backends(["a:1", "b:1"]).unwrap(), layered(&balancer));
+        for _ in 0..4 {
+            client.send(bad()).await.unwrap();
+            service.clone().oneshot(bad()).await.unwrap();
+        }
+        sleep(600 * SECOND).await;
+        let calls = (0..100).map(async |_| {
+            let request = || grpc(deadline, Body::empty());
+            tokio::try_join!(client.send(request()), service.clone().oneshot(request())).unwrap();
+        });
+        timeout(21 * SECOND, join_all(calls)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_leave_a_busy_backend_for_an_ejected_one() {
+    let client = mock(round_robin().idempotent_if(|head| head.uri == "/read"), |host, request| {
+        let (is_frozen, is_slow) = (host == "b", request.uri().path() != "/shop.Orders/Get");
+        async move {
+            sleep(u32::from(is_slow) * 15 * SECOND).await;
+            answer(is_frozen).await
+        }
+    });
+    let client = client.backends(["a:1", "b:1"]).unwrap();
+    for _ in 0..12 {
+        tokio::spawn(client.send(grpc(None, Body::empty())));
+    }
+    sleep(11 * SECOND).await;
+    assert_eq!(ejected(client.balancer()), ["b:1"]);
+    let mut read = grpc(None, Body::empty());
+    *read.uri_mut() = "/read".parse().unwrap();
+    timeout(16 * SECOND, client.send(read)).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn equally_busy_backends_are_not_ejected() {
+    let balancer = mock_backends(&["a", "b", "c"], |_, _| async {
+        sleep(20 * SECOND).await;
+        status(200)
+    });
+    let service = ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone()));
+    let results = join_all((0..15).map(|_| service.clone().oneshot(grpc(None, Body::empty())))).await;
+    assert!(results.iter().all(Result::is_ok));
+    assert!(ejected(&balancer).is_empty());
+}
