@@ -51,17 +51,11 @@ impl RecentFailures {
     /// Whether a request for `path` is likely to fail as well.
     pub(crate) fn covers(&self, path: &str, now: Time) -> bool {
         let failures = self.lock();
-        // Failures of `/users/N/export` say nothing about `/users/1/profile`. Those of three top directories cover all paths.
-        let has_failing_entries = |(directory, below): (&str, &str)| {
-            let weak = failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak);
-            let entries = weak.filter_map(|(failed, _)| failed.strip_prefix(directory).map(split_entry));
-            let similar = entries.filter(|(_, rest)| directory == "/" || *rest == split_entry(below).1);
-            BTreeSet::from_iter(similar.map(|(entry, _)| entry)).len() >= 3
-        };
+        let weak =
+            failures.iter().filter(|(_, evidence)| *evidence == Evidence::Weak).map(|(path, _)| &**path);
         failures.front().is_some_and(|(_, evidence)| *evidence == Evidence::Strong)
             || failures.iter().any(|(failed, _)| failed == path)
-            || now.as_nanos() >= self.works_until.load(Relaxed)
-                && path.match_indices('/').any(|(at, _)| has_failing_entries(path.split_at(at + 1)))
+            || now.as_nanos() >= self.works_until.load(Relaxed) && resembles(path, &weak.collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(String, Evidence)>> {
@@ -69,10 +63,20 @@ impl RecentFailures {
     }
 }
 
-fn split_entry(path: &str) -> (&str, &str) {
-    path.split_once('/').unwrap_or((path, ""))
+/// Whether `path` fits the pattern of the `failed` paths. Failures of `/users/N/export` say nothing about `/users/1/profile`.
+fn resembles(path: &str, failed: &BTreeSet<&str>) -> bool {
+    let depth = |path: &str| path.matches('/').count();
+    let peers = Vec::from_iter(failed.iter().filter(|other| depth(other) == depth(path)));
+    let fits = |(at, segment)| {
+        let values = BTreeSet::from_iter(peers.iter().filter_map(|other| other.split('/').nth(at)));
+        values.len() >= VARIED || values.contains(segment)
+    };
+    let top_directories = BTreeSet::from_iter(failed.iter().filter_map(|other| other.split('/').nth(1)));
+    top_directories.len() >= VARIED || peers.len() >= VARIED && path.split('/').enumerate().all(fits)
 }
 
+/// So many different values stand for any value.
+const VARIED: usize = 3;
 const WORKS_FOR: Duration = Duration::from_secs(10);
 /// Fewer than it takes to open the default breaker, so that an earlier outage is forgotten by then.
 const KEPT: usize = 8;

@@ -88,6 +88,7 @@ async fn a_handler_that_crashes_does_not_cut_off_its_siblings() {
             ("/users/N/export", "/users/1", false),
             ("/users/N", "/users/me", true),
             ("/N", "/me", true),
+            ("/N/export", "/1/profile", true),
         ] {
             let app = move |request: Request<_>| async move {
                 let is_faulty = request.uri() != sibling;
@@ -110,12 +111,14 @@ async fn a_handler_that_crashes_does_not_cut_off_its_siblings() {
 
 #[tokio::test]
 async fn a_route_that_is_unavailable_for_many_ids_is_cut_off() {
-    let backend = answering(503, "").await;
-    let gateway = Running::before(&[backend.address()], "", "").await;
-    for index in 0..20 {
-        gateway.get(&format!("/users/{index}/export")).await;
+    for route in ["/users/N/export", "/users/N/orders/N"] {
+        let backend = answering(503, "").await;
+        let gateway = Running::before(&[backend.address()], "", "").await;
+        for index in 0..20 {
+            gateway.get(&route.replace('N', &index.to_string())).await;
+        }
+        assert!(gateway.get(&route.replace('N', "other")).await.body().contains("circuit breaker"));
     }
-    assert!(gateway.get("/users/other/export").await.body().contains("circuit breaker"));
 }
 
 #[tokio::test]
