@@ -96,7 +96,7 @@ pub(crate) enum Purpose {
     OwnCopies,
     /// A page of the keys that wait for repair.
     Repair,
-    /// The records and checksums of a key under repair, and of the corrupt keys that differ from it in one bit.
+    /// The record and checksum of a key under repair.
     Recheck,
     /// A page in format 1.
     Migrate,

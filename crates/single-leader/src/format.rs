@@ -69,10 +69,10 @@ impl Unverified {
 /// A damaged value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
 /// is what is damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
 ///
-/// A record or a checksum without the other identifies nothing, because it may be the remains of a deleted key.
+/// A record without a checksum, or a checksum or marker without a record, identifies nothing: the key may have been deleted.
 pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
     match (record, stored) {
-        (_, Some(marker)) if marker.len() == MARKER_BYTES => marker.slice(..TRAILER_BYTES),
+        (Some(_), Some(marker)) if marker.len() == MARKER_BYTES => marker.slice(..TRAILER_BYTES),
         (Some(record), Some(stored)) if stored.len() == TRAILER_BYTES => {
             let computed = Location::record(RECORDS, key).trailer(record);
             let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
@@ -285,7 +285,7 @@ mod tests {
         }
 
         #[test]
-        fn an_unverified_key_stays_corrupt_and_passes_on_its_expected_checksum(
+        fn an_unverified_key_stays_corrupt_and_passes_on_its_expected_checksum_only_with_a_record(
             current in bytes(), own in prop::option::of(bytes()), is_known in any::<bool>(),
         ) {
             let checksum = Location::record(RECORDS, b"key").trailer(&current);
@@ -297,7 +297,7 @@ mod tests {
             prop_assert_eq!(&record, &own);
             prop_assert!(!is_intact(b"key", record.as_ref(), marker.as_ref()));
             let expected = expected_checksum(b"key", record.as_ref(), marker.as_ref());
-            prop_assert_eq!(is_intact(b"key", Some(&current), Some(&expected)), is_known);
+            prop_assert_eq!(is_intact(b"key", Some(&current), Some(&expected)), is_known && own.is_some());
         }
 
         #[test]

@@ -221,7 +221,7 @@ pub enum Event {
         /// The record's key.
         key: Bytes,
     },
-    /// A corrupt record was replaced with a peer's copy, or a flipped bit in its key was corrected.
+    /// A corrupt record was replaced with a peer's copy.
     #[non_exhaustive]
     Repaired {
         /// The record's key.

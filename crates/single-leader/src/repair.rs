@@ -4,9 +4,6 @@
 //! unless an entry has changed the key since the detection. Such an entry repairs the record itself.
 //!
 //! A corrupt key stays marked in [`CORRUPT`] until it is repaired. Periodic passes over the marks refill a bounded queue.
-//!
-//! A flipped bit in a stored key separates a record from its checksum, which makes two keys corrupt. Joining the two
-//! again needs no peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +30,15 @@ pub(crate) struct Repairs {
     next_key: Bytes,
     /// The corrupt key that a client read last. It gets every second attempt.
     wanted: Option<Bytes>,
+    /// The corrupt key that a follower asked for last. It gets those attempts that `wanted` leaves.
+    requested: Option<Bytes>,
     is_turn_of_wanted: bool,
     /// Selects the peer to ask. It advances when a peer does not answer.
     source: usize,
     succeeded: u64,
     pass: Pass,
-    /// The read of the attempt's key, and then of its neighbours. A write of any of them cancels it.
-    recheck: Option<(ReadId, Vec<Bytes>)>,
+    /// The read of the attempt's key, whose mark may be obsolete. A write of the key cancels it.
+    recheck: Option<(ReadId, Bytes)>,
 }
 
 /// The scan of the marks.
@@ -93,7 +92,7 @@ impl Repairs {
     }
 
     pub(crate) fn overwritten(&mut self, cx: &mut Ctx, key: &Bytes) {
-        self.recheck.take_if(|(_, keys)| keys.contains(key));
+        self.recheck.take_if(|(_, read)| read == key);
         if self.keys.remove(key).is_some() {
             cx.out.remove(CORRUPT, key.clone());
         }
@@ -105,8 +104,14 @@ impl Repairs {
         self.report(cx, key);
     }
 
+    /// Reports a corrupt record that a follower has asked for. A client of that follower may be waiting for it.
+    pub(crate) fn report_requested(&mut self, cx: &mut Ctx, key: Bytes) {
+        self.requested = Some(key.clone());
+        self.report(cx, key);
+    }
+
     /// Reports a corrupt record and schedules its repair.
-    pub(crate) fn report(&mut self, cx: &mut Ctx, key: Bytes) {
+    fn report(&mut self, cx: &mut Ctx, key: Bytes) {
         self.mark(cx, key.clone());
         if self.keys.len() < KEYS_MAX {
             self.keys.entry(key).or_insert(cx.log.last().index);
@@ -137,26 +142,11 @@ impl Repairs {
         }
     }
 
-    /// Ends the repair of a key that is intact, or whose record or checksum is stored under a neighbour.
+    /// Ends the repair of a key that is intact.
     pub(crate) fn rechecked(&mut self, cx: &mut Ctx, id: ReadId, stored: &[Option<Bytes>]) {
-        let Some((_, keys)) = self.recheck.take_if(|(read, _)| *read == id) else { return };
-        let mut pairs = keys.iter().zip(stored.chunks_exact(2));
-        let Some((key, own)) = pairs.next() else { return };
-        if is_intact(key, own[0].as_ref(), own[1].as_ref()) {
-            return self.overwritten(cx, key);
-        }
-        for (neighbour, theirs) in pairs {
-            let (([Some(record), None], [None, Some(checksum)])
-            | ([None, Some(checksum)], [Some(record), None])) = (own, theirs)
-            else {
-                continue;
-            };
-            for (original, flipped) in [(key, neighbour), (neighbour, key)] {
-                if is_intact(original, Some(record), Some(checksum)) {
-                    self.repair(cx, original.clone(), Some(record.clone()));
-                    return self.repair(cx, flipped.clone(), None);
-                }
-            }
+        let Some((_, key)) = self.recheck.take_if(|(read, _)| *read == id) else { return };
+        if matches!(stored, [record, checksum] if is_intact(&key, record.as_ref(), checksum.as_ref())) {
+            self.overwritten(cx, &key);
         }
     }
 
@@ -171,7 +161,10 @@ impl Repairs {
             }
             let is_due = cx.now >= attempt.resend_at;
             if let Some((_, record)) = attempt.copy.take_if(|(through, _)| *through <= cx.log.last().index) {
-                self.repair(cx, attempt.key, record);
+                self.overwritten(cx, &attempt.key);
+                self.succeeded += 1;
+                cx.out.extend(record_writes(attempt.key.clone(), record));
+                cx.event(Event::Repaired { key: attempt.key });
             } else if is_due && !attempt.request_copy(cx, followers, is_matched, &mut self.source) {
                 // The next pass finds it again.
                 self.keys.remove(&attempt.key);
@@ -189,24 +182,17 @@ impl Repairs {
         }
     }
 
-    fn repair(&mut self, cx: &mut Ctx, key: Bytes, record: Option<Bytes>) {
-        self.overwritten(cx, &key);
-        self.succeeded += 1;
-        cx.out.extend(record_writes(key.clone(), record));
-        cx.event(Event::Repaired { key });
-    }
-
     fn recheck(&mut self, cx: &mut Ctx, key: &Bytes) {
-        let neighbours = self.keys.keys().filter(|other| differ_in_one_bit(key, other));
-        let keys: Vec<Bytes> = std::iter::once(key).chain(neighbours).cloned().collect();
-        self.recheck = Some((cx.read(Purpose::Recheck, read_with_checksums(&keys), usize::MAX), keys));
+        let read = read_with_checksums(std::slice::from_ref(key));
+        self.recheck = Some((cx.read(Purpose::Recheck, read, usize::MAX), key.clone()));
     }
 
     fn next_attempt(&mut self, cx: &mut Ctx) -> Option<Attempt> {
         let next = self.keys.range(self.next_key.clone()..).chain(&self.keys).next()?;
         self.is_turn_of_wanted = !self.is_turn_of_wanted;
-        let wanted =
-            self.wanted.take_if(|_| self.is_turn_of_wanted).and_then(|key| self.keys.get_key_value(&key));
+        let wanted = [&mut self.wanted, &mut self.requested]
+            .into_iter()
+            .find_map(|key| self.keys.get_key_value(&key.take_if(|_| self.is_turn_of_wanted)?));
         if wanted.is_none() {
             self.next_key = after(next.0);
         }
@@ -261,11 +247,6 @@ impl Attempt {
         self.tries += 1;
         true
     }
-}
-
-fn differ_in_one_bit(one: &[u8], other: &[u8]) -> bool {
-    let mut flips = one.iter().zip(other).map(|(one, other)| one ^ other).filter(|bits| *bits != 0);
-    one.len() == other.len() && flips.next().is_some_and(u8::is_power_of_two) && flips.next().is_none()
 }
 
 /// How many corrupt keys are queued. The others wait for a pass.

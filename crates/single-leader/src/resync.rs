@@ -5,7 +5,7 @@
 //! entries changed after the request was sent.
 //!
 //! For a key that is corrupt at the source, the node keeps its own record, which may be the last intact copy. It
-//! serves that record only if it has the checksum that the source expects.
+//! serves that record only if it came from the log during the transfer, or has the checksum that the source expects.
 //!
 //! A node with usable data [stages](staging) the records. Only one without any writes them in place.
 
@@ -270,16 +270,23 @@ impl Resync {
         id: ReadId,
         copies: &[Option<Bytes>],
     ) {
-        let (Some(fetch), [staged, installed]) = (&mut self.fetch, copies) else { return };
+        let (Some(fetch), [staged, installed, own_checksum]) = (&mut self.fetch, copies) else { return };
         let Some(HeldPage { page, done, .. }) = fetch.reply.take_if(|held| held.read == id) else { return };
         let (key, checksum) = &page.corrupt[done];
-        if !fetch.touched.contains(key) {
-            let staged = staged.as_ref().and_then(|staged| read_staged(key, staged)?);
-            let mut copies = staged.into_iter().chain(installed.clone());
-            let key = Bytes::copy_from_slice(key);
-            match copies.clone().find(|copy| is_intact(&key, Some(copy), Some(checksum))) {
-                Some(copy) => records.write(cx, key, Some(copy)),
-                None => records.write_corrupt(cx, key, Unverified::new(checksum, copies.next())),
+        // The transfer's destination began empty, so what is intact there came from the log and is current.
+        let is_current = if cx.is_staging {
+            staged.as_ref().is_some_and(|staged| read_staged(key, staged).is_some())
+        } else {
+            matches!(cx.sync, SyncState::Transferring { .. })
+                && installed.is_some()
+                && is_intact(key, installed.as_ref(), own_checksum.as_ref())
+        };
+        if !is_current && !fetch.touched.contains(key) {
+            let (key, copy) = (Bytes::copy_from_slice(key), installed.clone());
+            if is_intact(&key, copy.as_ref(), Some(checksum)) {
+                records.write(cx, key, copy);
+            } else {
+                records.write_corrupt(cx, key, Unverified::new(checksum, copy));
             }
         }
         self.continue_page(cx, records, page, done + 1);
@@ -288,7 +295,7 @@ impl Resync {
     /// Reads the copies of the page's next corrupt key. After the last one, writes its records and moves past it.
     fn continue_page(&mut self, cx: &mut Ctx, records: &mut Records, page: Fetched, done: usize) {
         if let (Some(fetch), Some((key, _))) = (&mut self.fetch, page.corrupt.get(done)) {
-            let keys = [STAGED, RECORDS].map(|keyspace| Key::new(keyspace, key.clone()));
+            let keys = [STAGED, RECORDS, CHECKSUMS].map(|keyspace| Key::new(keyspace, key.clone()));
             let read = cx.read(Purpose::OwnCopies, Read::Keys(keys.into()), usize::MAX);
             fetch.reply = Some(HeldPage { page, done, read });
             return;

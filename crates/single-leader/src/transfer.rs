@@ -148,7 +148,7 @@ impl Transfers {
             _ => return *page = Page::Settled,
         };
         // If a follower asked its leader back at once, the two would ask each other without a pause.
-        let report = if cx.is_leader() { Repairs::report } else { Repairs::mark };
+        let report = if cx.is_leader() { Repairs::report_requested } else { Repairs::mark };
         corrupt.iter().for_each(|(key, _)| report(repairs, cx, key.clone()));
         if self.progress.0 != repairs.succeeded() {
             (self.progress, self.no_wait_until) = ((repairs.succeeded(), cx.now), cx.now);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_replication::single_leader::{
-    Acknowledge, Config, Error, Event, Handle, Node, Promotion, RECORDS, Recovered,
+    Acknowledge, Change, Config, Error, Event, Handle, Node, Promotion, RECORDS, Recovered,
 };
 use quorate_replication::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::disks::{CHECKSUMS, LOG, contents, empty, filled, flipped, scan};
+use super::disks::{CHECKSUMS, LOG, STAGED, contents, empty, filled, flipped, scan};
 use super::group::{Group, map, settle};
 use crate::leaders_driver::Warnings;
 
@@ -72,12 +72,16 @@ async fn state_transfer_copies_no_corrupt_record() {
         flip(group.disk(1), RECORDS, in_key);
         group.start(2, empty(7)).await;
         settle().await;
-        if nodes == 2 && !in_key {
+        if nodes == 2 {
             // No intact copy is left, so the application has to decide.
             assert!(group.records(2).is_empty());
             assert_eq!(group.node(2).get("balance").await, Err(Error::Corrupt));
             assert!(group.saw(1, |event| matches!(event, Event::Corrupt { key, .. } if key == "balance")));
             let _ = group.node(1).put("balance", "100").await;
+            if in_key {
+                assert_eq!(group.node(2).get("calance").await, Err(Error::Corrupt));
+                group.node(1).delete("calance").await.unwrap();
+            }
         }
         group.assert_all(&[("balance", "100")]).await;
     }
@@ -142,10 +146,7 @@ async fn behind_the_log(nodes: u64, old: &'static str) -> Group {
     if old != "100" {
         leader.put("balance", "100").await.expect("it succeeds");
     }
-    for _ in 0..100 {
-        leader.put("other", "1").await.expect("it succeeds");
-    }
-    settle().await;
+    outrun_the_log(&group).await;
     group
 }
 
@@ -163,9 +164,12 @@ async fn a_state_transfer_keeps_the_last_intact_copy() {
             group.node(3).shutdown().await;
         }
         flip(group.disk(1), keyspace, in_key);
-        assert_transferred(&group, Ok(Some("100".into()))).await;
+        // A flipped key separates the source's record from its checksum, so nothing verifies the copy.
+        let served = |value| if in_key { Err(Error::Corrupt) } else { Ok(value) };
+        assert_transferred(&group, served(Some("100".into()))).await;
+        assert_eq!(stored(&group.disk(2), RECORDS), Some("100".into()));
         for node in [1, 2] {
-            assert_eq!(group.node(node).get("calance").await, Ok(None), "node {node}");
+            assert_eq!(group.node(node).get("calance").await, served(None), "node {node}");
         }
     }
 }
@@ -224,27 +228,155 @@ async fn a_state_transfer_revives_no_deleted_key() {
     }
 }
 
-/// The two keys are on different pages of the transfer.
+/// The two keys are on different pages of the transfer. Only a third node has an intact copy.
 #[tokio::test(start_paused = true)]
-async fn a_flipped_bit_in_a_key_leaves_no_phantom_key() {
-    for keyspace in [RECORDS, CHECKSUMS] {
-        let config = |node| Config { log_bytes_max: 0, batch_bytes_max: 1024, ..Config::new(node, 1..=2) };
+async fn a_flipped_bit_in_a_key_makes_two_keys_corrupt_until_a_peer_or_a_write_repairs_them() {
+    for (nodes, keyspace) in [(2, RECORDS), (2, CHECKSUMS), (3, RECORDS), (3, CHECKSUMS)] {
+        let config =
+            move |node| Config { log_bytes_max: 0, batch_bytes_max: 1024, ..Config::new(node, 1..=nodes) };
         let mut group = Group::new(config).bootstrap(100).await;
         group.node(1).put("balance", "100").await.unwrap();
         for key in ["bank", "bond"] {
             group.node(1).put(key, vec![0; 2000]).await.unwrap();
         }
+        settle().await;
         let intact = group.records(1);
         flip(group.disk(1), keyspace, true);
         group.start(2, empty(7)).await;
-        for _ in 0..3 {
-            settle().await;
+        sleep(Duration::from_secs(30)).await;
+        if nodes == 2 {
+            for (node, name) in [(1, "balance"), (1, "calance"), (2, "balance"), (2, "calance")] {
+                assert!(group.saw(node, |event| matches!(event, Event::Corrupt { key, .. } if key == name)));
+                assert_eq!(group.node(node).get(name).await, Err(Error::Corrupt));
+            }
+            group.node(1).put("balance", "100").await.unwrap();
+            group.node(1).delete("calance").await.unwrap();
         }
-        for node in [1, 2] {
+        for node in 1..=nodes {
             assert_eq!(group.records(node), intact, "node {node}");
             let (values, _) = group.node(node).read(["balance", "calance"]).await.unwrap();
             assert_eq!(values, [Some("100".into()), None], "node {node}");
         }
+    }
+}
+
+/// `balance` has only its checksum and `calance` only an equal record, as after a flipped bit. But `calance` is a live key,
+/// and `balance` is live too or was renamed to it.
+#[tokio::test(start_paused = true)]
+async fn lost_writes_that_look_like_a_flipped_key_delete_no_key_and_revive_none() {
+    for keys in [["balance", "calance"], ["calance", "balance"]] {
+        for is_renamed in [false, true] {
+            let group = Group::of(3).await;
+            group.node(1).put("balance", "100").await.unwrap();
+            let checksum = stored(&group.disk(1), CHECKSUMS);
+            let value = (!is_renamed).then(|| "100".into());
+            let changes = vec![Change { key: "balance".into(), value }, Change::put("calance", "100")];
+            group.node(1).write(changes).await.unwrap();
+            settle().await;
+            overwrite(group.disk(1), RECORDS, "balance", None);
+            overwrite(group.disk(1), CHECKSUMS, "balance", checksum);
+            overwrite(group.disk(1), CHECKSUMS, "calance", None);
+            group.delay(1, 1);
+            assert_eq!(group.node(1).read(keys).await, Err(Error::Corrupt));
+            group.assert_all(&[("balance", "100"), ("calance", "100")][usize::from(is_renamed)..]).await;
+            group.node(1).read(keys).await.unwrap();
+        }
+    }
+}
+
+/// Node 2 gets a change of `balance` from the log before the page with that key. Then the leader's disk fails.
+#[tokio::test(start_paused = true)]
+async fn a_state_transfer_keeps_what_the_receiver_got_from_the_log() {
+    let faults: [fn(SimulatedStorage, Option<Bytes>); 3] = [
+        |disk, old_checksum| overwrite(disk, CHECKSUMS, "balance", old_checksum),
+        |disk, _| overwrite(disk, CHECKSUMS, "balance", None),
+        |disk, _| overwrite(disk, RECORDS, "balance", None),
+    ];
+    let cases = [(STAGED, Some("200")), (STAGED, None), (RECORDS, Some("200"))];
+    for ((destination, value), fault) in cases.into_iter().flat_map(|case| faults.map(|it| (case, it))) {
+        let config = |node| Config { log_bytes_max: 1024, batch_bytes_max: 1024, ..Config::new(node, 1..=2) };
+        let mut group = Group::new(config).bootstrap(100).await;
+        for key in 0..40 {
+            group.node(1).put(key.to_string(), vec![0; 900]).await.unwrap();
+        }
+        group.node(1).put("balance", "100").await.unwrap();
+        let old_checksum = stored(&group.disk(1), CHECKSUMS);
+        group.network.isolate(NodeId::new(2));
+        outrun_the_log(&group).await;
+        group.delay(1, 20);
+        if destination == RECORDS {
+            group.start(2, empty(7)).await;
+        }
+        group.network.mend_all();
+        while scan(&group.disk(2), destination).len() < 3 {
+            sleep(Duration::from_millis(5)).await;
+        }
+        let value = value.map(Bytes::from);
+        let changes = vec![Change { key: "balance".into(), value: value.clone() }];
+        group.node(1).acknowledged(Acknowledge::Asynchronous).write(changes).await.unwrap();
+        sleep(Duration::from_millis(200)).await;
+        assert!(stored(&group.disk(2), destination).is_some() && !group.node(2).status().is_full);
+        fault(group.disk(1), old_checksum);
+        sleep(Duration::from_secs(60)).await;
+        for node in [1, 2] {
+            assert_eq!(group.node(node).get("balance").await, Ok(value.clone()), "node {node}");
+        }
+    }
+}
+
+/// Puts the nodes that are cut off behind the log of node 1.
+async fn outrun_the_log(group: &Group) {
+    let leader = group.node(1).acknowledged(Acknowledge::Asynchronous);
+    for _ in 0..100 {
+        leader.put("other", "1").await.expect("it succeeds");
+    }
+    settle().await;
+}
+
+/// Node 2 receives `balance` as corrupt, and its disk later loses the removal of that marker. Node 3 misses the delete.
+#[tokio::test(start_paused = true)]
+async fn a_leftover_marker_revives_no_deleted_key() {
+    let group = behind_the_log(3, "50").await;
+    group.network.isolate(NodeId::new(3));
+    flip(group.disk(1), RECORDS, false);
+    group.network.mend(NodeId::new(1), NodeId::new(2));
+    sleep(Duration::from_secs(30)).await;
+    let marker = stored(&group.disk(2), CHECKSUMS);
+    assert_eq!(marker.as_ref().map(Bytes::len), Some(6));
+    group.node(1).delete("balance").await.unwrap();
+    outrun_the_log(&group).await;
+    group.node(1).shutdown().await;
+    overwrite(group.disk(2), CHECKSUMS, "balance", marker);
+    group.network.mend_all();
+    group.node(2).promote(Promotion::Forced).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    for node in [2, 3] {
+        assert_eq!(group.node(node).get("balance").await, Err(Error::Corrupt), "node {node}");
+    }
+}
+
+/// Only node 3 has `balance`. Each of the leader's attempts for the other keys waits for the dead node 4.
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_read_on_a_follower_is_repaired_before_those_without_a_copy() {
+    let group = behind_the_log(4, "50").await;
+    let keys: Vec<String> = (0..100).map(|key| format!("{key:03}")).collect();
+    for key in &keys {
+        group.node(1).put(key.clone(), "100").await.unwrap();
+    }
+    settle().await;
+    group.node(4).shutdown().await;
+    for (key, node) in keys.iter().flat_map(|key| [(key, 1), (key, 3)]) {
+        overwrite(group.disk(node), RECORDS, key.clone(), Some("wrong".into()));
+    }
+    flip(group.disk(1), RECORDS, false);
+    group.network.mend_all();
+    while !group.saw(2, |event| matches!(event, Event::Filling)) || !group.node(2).status().is_full {
+        sleep(Duration::from_millis(100)).await;
+    }
+    let began = Instant::now();
+    while group.node(2).get("balance").await != Ok(Some("100".into())) {
+        assert!(began.elapsed() < Duration::from_secs(30));
+        sleep(Duration::from_secs(1)).await;
     }
 }
 

@@ -1,20 +1,21 @@
 //! A group of [`Replica`]s on an in-memory network, for tests on Tokio's paused clock.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 use quorate_replication::single_leader::{Config, Event, RECORDS, Replica, SINGLE_LEADER_PROTOCOL};
 use quorate_replication::{SimulatedStorage, StartError};
-use quorate_transport::MemoryNetwork;
+use quorate_transport::{Faults, Faulty, MemoryNetwork};
 
 use super::disks;
 
 pub(super) struct Group {
     pub(super) network: MemoryNetwork,
     nodes: BTreeMap<u64, (Replica, SimulatedStorage)>,
+    links: BTreeMap<u64, Weak<Faulty>>,
     config: Box<dyn Fn(u64) -> Config>,
     events: Arc<Mutex<Vec<(u64, Event)>>>,
 }
@@ -22,7 +23,13 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(config: impl Fn(u64) -> Config + 'static) -> Self {
         let network = MemoryNetwork::new(ClusterId::new(1));
-        Self { network, nodes: BTreeMap::new(), config: Box::new(config), events: Arc::default() }
+        Self {
+            network,
+            nodes: BTreeMap::new(),
+            links: BTreeMap::new(),
+            config: Box::new(config),
+            events: Arc::default(),
+        }
     }
 
     /// Starts all members, with node 1 as the leader and store IDs above `stores`.
@@ -50,7 +57,8 @@ impl Group {
             replica.shutdown().await;
         }
         let observer = move |event: &Event| events.lock().expect("no panic").push((node, event.clone()));
-        let transport = Arc::new(self.network.join(NodeId::new(node)));
+        let transport = Arc::new(Faulty::new(Arc::new(self.network.join(NodeId::new(node))), node));
+        self.links.insert(node, Arc::downgrade(&transport));
         let replica =
             Replica::start_observed(transport, SINGLE_LEADER_PROTOCOL, disk.clone(), config, observer);
         self.nodes.insert(node, (replica.await?, disk));
@@ -59,6 +67,13 @@ impl Group {
 
     pub(super) async fn start(&mut self, node: u64, disk: SimulatedStorage) {
         self.try_start((self.config)(node), disk).await.expect("it starts");
+    }
+
+    /// Delays what a running node sends.
+    pub(super) fn delay(&self, node: u64, millis: u64) {
+        let mut faults = Faults::default();
+        faults.delay = Duration::from_millis(millis);
+        self.links[&node].upgrade().expect("it runs").set(faults);
     }
 
     pub(super) fn node(&self, node: u64) -> &Replica {
