@@ -66,6 +66,11 @@ impl Cursor {
         self.lacking.first().cloned().or_else(|| Some(Key::new(*keyspace()?, self.from.clone())))
     }
 
+    /// Whether this source has listed the keys with which the other's next page begins.
+    fn is_ahead_of(&self, other: &Self) -> bool {
+        self.is_at_end || (self.keyspace, &self.from) > (other.keyspace, &other.from)
+    }
+
     /// The lacking keys that one pull asks for, which the last of them ends.
     fn batch(&self) -> impl Iterator<Item = &Key> {
         let (keyspace, mut bytes) = (self.lacking.first().map(|first| first.keyspace), 0);
@@ -103,14 +108,14 @@ impl Transfer {
         let has_local = |(zone, spare)| missing().filter(|member| member.zone == zone).count() <= spare;
         let is_accepted = (missing().count() <= self.spare && self.local.is_none_or(has_local))
             || self.unfinished().all(|(node, _)| forsaken.contains(node));
+        // Silent sources are asked in turn, so their silences together measure the wait.
+        let silences: u64 = self.unfinished().map(|(_, cursor)| u64::from(cursor.silences)).sum();
         // A source that may have the only intact copy of a write is given up only if it leaves and seems dead.
         let may_skip = |(node, cursor): (&NodeId, &Cursor)| {
             let leaves = cx.view.next.as_ref().is_some_and(|next| next.iter().all(|it| it.node != *node));
             cursor.silences >= SILENCES_MAX
                 && (forsaken.contains(node)
-                    || (leaves
-                        && cursor.silences >= SILENCES_OF_DEAD
-                        && !self.set_aside.depends_on(cx, *node))
+                    || (leaves && silences >= SILENCES_OF_DEAD && !self.set_aside.depends_on(cx, *node))
                     || !self.set_aside.needs(cx, *node, &has_answered))
         };
         is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || self.unfinished().all(may_skip))
@@ -140,9 +145,11 @@ impl Transfer {
         true
     }
 
-    /// Pulls from the same source until it is finished or silent, and then from the next.
+    /// Pulls from the same source until it is finished or has missed [`TRIES`] pulls, and then from the next.
     pub(super) fn pull(&mut self, cx: &mut Ctx, peers: &Peers, silent: Option<NodeId>) {
-        let next = self.unfinished().find(|(node, _)| **node >= self.source && Some(**node) != silent);
+        let next = self.unfinished().find(|(node, cursor)| {
+            **node >= self.source && (Some(**node) != silent || cursor.silences < TRIES)
+        });
         let Some((&node, cursor)) = next.or_else(|| self.unfinished().next()) else { return };
         if silent.is_some() {
             register(cx);
@@ -150,7 +157,7 @@ impl Transfer {
         let scope = if node != cx.config.node && !peers.exchanges_digests(node) {
             Scope::Legacy
         } else if cursor.lacking.is_empty() {
-            let holders = self.sources.iter().filter(|(_, cursor)| cursor.is_done()).map(|(node, _)| *node);
+            let holders = self.sources.iter().filter(|(_, it)| it.is_ahead_of(cursor)).map(|(node, _)| *node);
             let holders = holders.chain(cx.standing.is_full.then_some(cx.config.node)).collect();
             // After an accepted loss, a replica that stays may be among the few that lack a write.
             let is_whole = cx.forsaken_for(cx.config.node).is_empty()
@@ -243,10 +250,12 @@ fn answers<'a>(
     }
 }
 
-/// How many resend intervals a pull may take before another source is tried.
+/// How many resend intervals a pull may take before it counts as unanswered.
 const PULL_TIMEOUT: u32 = 5;
-/// How many consecutive pulls a source must leave unanswered before it may be skipped, and before it counts as dead.
-const SILENCES_MAX: u32 = 3;
-const SILENCES_OF_DEAD: u32 = 40;
+/// How many consecutive pulls a source must leave unanswered before another is tried, and before it may be skipped.
+const TRIES: u32 = 2;
+const SILENCES_MAX: u32 = TRIES + 2;
+/// How many pulls the silent sources together must leave unanswered before they count as dead.
+const SILENCES_OF_DEAD: u64 = 40;
 /// The most bytes of keys in one pull.
 const BATCH_BYTES: usize = 64 << 10;

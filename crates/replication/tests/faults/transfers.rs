@@ -7,6 +7,7 @@ use bytes::Bytes;
 use quorate_replication::quorum::procedure::{MemberChange, ProcedureError};
 use quorate_replication::wire::record_version;
 use quorate_replication::{Key, Recovered, Scanned, StorageError, Write};
+use quorate_transport::{Faults, Faulty};
 use tokio::time::sleep;
 
 use super::*;
@@ -320,6 +321,65 @@ async fn a_dead_source_does_not_delay_each_page_of_the_others() {
     let began = tokio::time::Instant::now();
     stores[1].replace_node(1, 4).await.unwrap();
     assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
+}
+
+/// Adds node 4 to three members, and returns the records that it receives as a percentage of those that it stores.
+/// If `outage` is not zero, the link to its first source fails for that long in the middle of the transfer.
+async fn received_in_growth(seed: u64, loss: u32, delay: Duration, outage: Duration) -> usize {
+    let (network, disk) = (Network::new(), disk(14));
+    let stores = paged_cluster(&network, 3, &Arc::default()).await;
+    stores[3].shutdown().await;
+    // The records are too old for a handover.
+    sleep(GRACE).await;
+    let config = Config { fill_bytes_max: 1024, ..config(4, &view(3)) };
+    let link = Arc::new(Faulty::new(Arc::new(network.links.join(config.node)), seed));
+    let builder = Store::builder(link.clone(), disk.clone(), config).wall(network.wall);
+    let new = builder.start().await.expect("the node starts");
+    let mut faults = Faults::default();
+    (faults.loss, faults.delay) = (loss, delay);
+    link.set(faults);
+    let interrupt = async {
+        while records(&disk) < MANY / 2 {
+            sleep(Duration::from_millis(1)).await;
+        }
+        if !outage.is_zero() {
+            network.links.cut(NodeId::new(1), NodeId::new(4));
+            sleep(outage).await;
+            network.links.mend_all();
+        }
+    };
+    tokio::join!(stores[1].add_node(4), interrupt).0.expect("the change completes");
+    100 * new.progress().transferred as usize / records(&disk)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_times_out_does_not_make_the_others_send_its_records_again() {
+    let cases = [(20_000, 1, 0), (100_000, 1, 0), (0, 5, 100), (0, 5, 5_000), (0, 700, 0)];
+    for (seed, (loss, delay, outage)) in (1..).zip(cases) {
+        let [delay, outage] = [delay, outage].map(Duration::from_millis);
+        let percent = received_in_growth(seed, loss, delay, outage).await;
+        assert!((95..110).contains(&percent), "seed {seed}: {percent}%");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_leaving_nodes_beside_a_corrupt_record_share_one_wait() {
+    for dead in 1..=3 {
+        let (network, lock, nodes) = (Network::new(), Key::new(LOCKS, "lock"), 2 * dead + 1);
+        let disks: Vec<_> = (1..=nodes).map(|node| disk(node.into())).collect();
+        let stores = network.bootstrap(&disks, &View::new(nodes as u8, members(1..=nodes))).await;
+        stores[0].consensus(LOCKS).unwrap().set("lock", "held").await.unwrap();
+        settle().await;
+        let mut change = MemberChange::new();
+        for node in nodes - dead + 1..=nodes {
+            stores[node as usize - 1].shutdown().await;
+            change = change.remove_node(node);
+        }
+        corrupt(&disks[0], &lock);
+        let began = tokio::time::Instant::now();
+        assert_eq!(stores[0].change_members(change).await.unwrap().lost_keys, [lock]);
+        assert!((19..25).contains(&began.elapsed().as_secs()), "{dead} dead: {:?}", began.elapsed());
+    }
 }
 
 #[tokio::test(start_paused = true)]
