@@ -35,7 +35,7 @@ struct Operator {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn operator_errors_and_bit_flips_neither_lose_nor_invent_data() {
-    seeds(0..400).check(|run| scenario(run, false));
+    seeds(0..800).check(|run| scenario(run, false));
 }
 
 #[test]
@@ -167,10 +167,16 @@ impl Operator {
             self.ask(node, Request::Read { keys: keys.clone(), freshness: Freshness::ANY });
             self.run(500)?;
             if disks::scan(&self.disk(node), RECORDS) == disks::scan(&self.disk(other), RECORDS) {
-                break;
+                return Ok(());
             }
         }
-        Ok(())
+        // If state transfers have made a key corrupt on all nodes, only a write repairs it.
+        let everywhere = (1..=self.nodes).map(|node| self.corrupt_keys(NodeId::new(node)));
+        let keys = everywhere.reduce(|all, keys| &all & &keys).unwrap_or_default();
+        if let Some(leader) = self.statuses().iter().find(|status| status.leads) {
+            self.rewrite(leader.node, keys);
+        }
+        self.run(1_600)
     }
 
     /// The leader has corrupt records, a follower has missed writes, and another is dead. The clocks are days apart.
@@ -238,11 +244,20 @@ impl Operator {
     fn rewrite_corrupt_keys(&mut self) {
         let full: Vec<Status> = self.statuses().into_iter().filter(|status| status.is_full).collect();
         let [Status { node, leads: true, .. }] = full[..] else { return };
+        self.rewrite(node, self.corrupt_keys(node));
+    }
+
+    /// The keys that a node has reported as corrupt.
+    fn corrupt_keys(&self, node: NodeId) -> BTreeSet<Bytes> {
         let corrupt = |(at, event): &(NodeId, Event)| match event {
             Event::Corrupt { key, .. } if *at == node => Some(key.clone()),
             _ => None,
         };
-        let keys: BTreeSet<Bytes> = self.book.borrow().events.iter().filter_map(corrupt).collect();
+        self.book.borrow().events.iter().filter_map(corrupt).collect()
+    }
+
+    /// Puts the acknowledged keys again, and deletes the others.
+    fn rewrite(&mut self, node: NodeId, keys: BTreeSet<Bytes>) {
         let known = acknowledged(&self.book);
         for key in keys {
             let value = known.contains_key(&key).then(|| key.clone());
