@@ -383,9 +383,9 @@ impl<T> Balancer<T> {
     }
 
     #[cfg(feature = "client")]
-    pub(crate) fn has_alternative(&self, tried: &Tried) -> bool {
+    pub(crate) fn to_avoid(&self, tried: &Tried) -> Option<Vec<quorate_resilience::NodeId>> {
         let shared = &self.shared;
-        shared.registry().has_alternative(shared.clock.now(), |id| tried.contains(id), &shared.config)
+        shared.registry().to_avoid(shared.clock.now(), |id| tried.contains(id), &shared.config)
     }
 
     #[cfg(feature = "client")]

@@ -183,17 +183,19 @@ impl<T> Registry<T> {
         target
     }
 
-    /// Whether an untried backend is in service and not silent, so that a request can move there.
-    pub(crate) fn has_alternative(
+    /// The backends that a moving request must avoid, because they are out of service or silent. `None` if no untried one is left.
+    pub(crate) fn to_avoid(
         &mut self,
         now: Time,
         is_tried: impl Fn(NodeId) -> bool,
         config: &Config,
-    ) -> bool {
-        self.entries.values_mut().filter(|entry| !is_tried(entry.slot.id)).any(|entry| {
-            entry.report_successes(&mut self.health, now, config);
-            entry.is_in_service() && !entry.is_failing && !entry.results.is_silent(config.silence_max)
-        })
+    ) -> Option<Vec<NodeId>> {
+        self.record_successes(now, config);
+        let untried = self.entries.values().filter(|entry| !is_tried(entry.slot.id));
+        let (fit, unfit): (Vec<_>, Vec<_>) = untried.partition(|entry| {
+            entry.is_in_service() && !entry.is_failing && !entry.results.is_silent(now, config.silence_max)
+        });
+        (!fit.is_empty()).then(|| unfit.iter().map(|entry| entry.slot.id).collect())
     }
 
     /// Records an error that is no reason for an ejection. It cannot change the routes.

@@ -34,6 +34,8 @@ struct Shedding {
     shed: u32,
     /// All responses. `Balance` and the layer report at different times, so the two counts can be a little apart.
     total: u32,
+    /// The time of the latest such request, and the total then.
+    latest: (Time, u32),
 }
 
 /// The requests that callers have given up on since the backend's last answer.
@@ -71,10 +73,13 @@ impl Results {
     /// Records that a response which counted as a success asked the caller to come back later. Returns whether that has
     /// lasted longer than a burst.
     pub(crate) fn shed(&mut self, now: Time) -> bool {
-        self.shedding
-            .take_if(|shedding| shedding.total.saturating_sub(shedding.shed) > 1 + shedding.shed / 8);
-        let shedding = self.shedding.get_or_insert(Shedding { since: now, shed: 0, total: 1 });
-        shedding.shed = shedding.shed.saturating_add(1);
+        self.shedding.take_if(|&mut Shedding { shed, total, latest: (at, total_then), .. }| {
+            let has_recovered = now.since(at) >= BURST_MAX && total - total_then > 2;
+            has_recovered || total.saturating_sub(shed) > 1 + shed / 8
+        });
+        let shedding =
+            self.shedding.get_or_insert(Shedding { since: now, shed: 0, total: 1, latest: (now, 1) });
+        (shedding.shed, shedding.latest) = (shedding.shed.saturating_add(1), (now, shedding.total));
         now.since(shedding.since) >= BURST_MAX
     }
 
@@ -88,8 +93,11 @@ impl Results {
         (silence.waited >= silence_max).then_some(silence.since)
     }
 
-    pub(crate) fn is_silent(&self, silence_max: Duration) -> bool {
-        self.silence.as_ref().is_some_and(|silence| silence.waited >= silence_max)
+    /// An old silence says nothing, because an idle backend has had no chance to end it.
+    pub(crate) fn is_silent(&self, now: Time, silence_max: Duration) -> bool {
+        self.silence
+            .as_ref()
+            .is_some_and(|it| it.waited >= silence_max && now.since(it.until) < SILENCE_LASTS)
     }
 
     pub(crate) fn take_abandoned(&mut self) -> u32 {
@@ -109,5 +117,7 @@ impl Results {
 
 /// Trouble that lasts this long is not a burst.
 pub(crate) const BURST_MAX: Duration = Duration::from_secs(1);
+/// Longer than the pause between two liveness checks.
+const SILENCE_LASTS: Duration = Duration::from_secs(70);
 /// The average covers about 16 requests: two failures close together make a backend error-prone, and one does not.
 const KEPT: f32 = 15.0 / 16.0;

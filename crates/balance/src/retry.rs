@@ -39,7 +39,7 @@ use std::time::Duration;
 use http::{HeaderMap, StatusCode};
 pub use quorate_resilience::http_middleware::Classifier;
 use quorate_resilience::http_middleware::{ByStatus, internal};
-use quorate_resilience::route::Target;
+use quorate_resilience::route::{Move, Target};
 use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
 #[doc(no_inline)]
 pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
@@ -77,8 +77,7 @@ pub struct Retries<'a, T> {
     has_resent: bool,
     /// A new connection has broken, so the request may crash its handler.
     may_crash: bool,
-    /// The current attempt was left after a failed liveness check.
-    is_moving: bool,
+    moving: Move,
 }
 
 #[derive(Clone, Copy)]
@@ -134,7 +133,7 @@ impl<T> Retrier<T> {
     pub fn begin(&self, tried: Tried) -> Retries<'_, T> {
         let attempts =
             self.policy.begin(TokioClock::new().now(), Time::MAX, Rng::from_seed(self.balancer.random()));
-        let (next, refusal, has_resent, may_crash, is_moving) = Default::default();
+        let (next, refusal, has_resent, may_crash, moving) = Default::default();
         Retries {
             retrier: self,
             attempts,
@@ -145,7 +144,7 @@ impl<T> Retrier<T> {
             refusal,
             has_resent,
             may_crash,
-            is_moving,
+            moving,
         }
     }
 
@@ -162,7 +161,7 @@ impl<T> Retries<'_, T> {
     ///
     /// [`NoBackend`] if the list is empty, or each backend is draining.
     pub fn pick(&mut self) -> Result<Pick<T>, NoBackend> {
-        (self.refusal, self.has_resent, self.is_moving) = (None, false, false);
+        (self.refusal, self.has_resent) = (None, false);
         let pick =
             self.next.take().map_or_else(|| self.retrier.balancer.pick_last_resort(&mut self.tried), Ok)?;
         self.tried.insert(pick.slot.id);
@@ -241,7 +240,6 @@ impl<T> Retries<'_, T> {
         let mut next = self.pick_another();
         let target = match &next {
             _ if self.refusal.is_some_and(|refusal| refusal.is_throttled) => Target::Same,
-            Some(_) if self.is_moving => Target::Working,
             // Health lags behind a restart, and a proxy cannot wait for it.
             Some(_) if *is_proxy && !is_sent => Target::Working,
             Some(pick) if !pick.has_just_failed() && (*has_budget || !is_proxy) => Target::Working,
@@ -254,6 +252,7 @@ impl<T> Retries<'_, T> {
             None if self.tried.is_empty() => Target::Missing,
             None => Target::Same,
         };
+        let target = self.moving.adjust(target, &failure);
         let left = deadline.saturating_duration_since(Instant::now());
         // For a proxy, any pause is too long.
         let left = if *is_proxy { left.min(Duration::from_nanos(1)) } else { left };
@@ -284,13 +283,20 @@ impl<T> Retries<'_, T> {
 
     #[cfg(feature = "client")]
     pub(crate) fn has_alternative(&self) -> bool {
-        self.retrier.balancer.has_alternative(&self.tried)
+        self.retrier.balancer.to_avoid(&self.tried).is_some()
     }
 
-    /// Notes that the attempt was left for an [alternative](Self::has_alternative). That retry is free.
+    /// Prepares a free retry after a failed liveness check. Returns whether it is on another backend; otherwise it has used an attempt.
     #[cfg(feature = "client")]
-    pub(crate) fn note_move(&mut self) {
-        self.is_moving = true;
+    pub(crate) fn begin_move(&mut self, from: &Pick<T>) -> bool {
+        let Some(avoided) = self.retrier.balancer.to_avoid(&self.tried) else {
+            self.count_resend();
+            return false;
+        };
+        from.note_trouble(true);
+        avoided.into_iter().for_each(|id| self.tried.insert(id));
+        self.moving = Move::Leaving;
+        true
     }
 
     fn suspect_crash(&mut self) {

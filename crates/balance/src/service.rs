@@ -188,7 +188,9 @@ impl<S: Service<R>, R> Balance<S, R> {
             return self.balancer.pick_again(backend);
         }
         let mut tried = self.history(request);
-        route.lock().tried.iter().for_each(|id| tried.insert(*id));
+        let history = route.lock();
+        history.tried.iter().chain(&history.avoided).for_each(|id| tried.insert(*id));
+        drop(history);
         self.balancer.choose(&tried).or_else(|_| self.pick_uncached(request))
     }
 

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use quorate_core::{NodeId, Time};
+use quorate_core::{NodeId, Outcome, Time};
 
 use crate::Failure;
 
@@ -24,6 +24,36 @@ pub enum Target {
     Missing,
 }
 
+/// Where a request is in leaving a backend that has failed a liveness check.
+///
+/// That backend might still have answered, so the budget must refuse neither the move nor the way back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Move {
+    /// It is not moving.
+    #[default]
+    None,
+    /// Its attempt has just been ended.
+    Leaving,
+    /// No other backend has received it yet.
+    Left,
+}
+
+impl Move {
+    /// The target to charge for the retry after `failure`.
+    pub fn adjust(&mut self, target: Target, failure: &Failure) -> Target {
+        let is_unsent = failure.outcome() == Outcome::NotDone;
+        let (next, is_free) = match *self {
+            Self::Leaving => (Self::Left, true),
+            Self::Left if is_unsent => {
+                (if target == Target::Working { Self::Left } else { Self::None }, true)
+            }
+            _ => (Self::None, false),
+        };
+        *self = next;
+        if is_free { Target::Working } else { target }
+    }
+}
+
 /// A balancer, whatever its backends' type.
 pub trait Backends: Send + Sync {
     /// The best backend outside `tried`. With `since`, one works only if it has answered since then.
@@ -32,8 +62,8 @@ pub trait Backends: Send + Sync {
     /// Whether the backend has sent a response in this time, up to now.
     fn has_answered_within(&self, backend: Backend, time: Duration) -> bool;
 
-    /// Whether a backend outside `tried` is in service and not silent.
-    fn has_alternative(&self, tried: &[NodeId]) -> bool;
+    /// The backends that a moving request must avoid. `None` if no other is left outside `tried`.
+    fn to_avoid(&self, tried: &[NodeId]) -> Option<Vec<NodeId>>;
 
     /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
     fn record_error(&self, backend: Backend, may_eject: bool, is_shed: bool);
@@ -70,8 +100,9 @@ pub struct History {
     pub may_eject: bool,
     /// The attempt limit allows no further attempt.
     pub(crate) is_last_attempt: bool,
-    /// The latest attempt was left after a failed liveness check, for an alternative. That retry is free.
-    is_moving: bool,
+    /// The backends that were out of service or silent at the request's latest move.
+    pub avoided: Vec<NodeId>,
+    moving: Move,
     /// The latest response asked this caller to slow down, so another backend is no remedy.
     is_throttled: bool,
 }
@@ -89,9 +120,7 @@ impl Route {
 
     /// Offers the route to a balancer that `send` calls.
     pub fn offer<T>(&self, send: impl FnOnce() -> T) -> T {
-        let mut history = self.lock();
-        (history.is_throttled, history.is_moving) = (false, false);
-        drop(history);
+        self.lock().is_throttled = false;
         let outer = CURRENT.replace(Some(self.clone()));
         let result = send();
         CURRENT.set(outer);
@@ -118,31 +147,29 @@ impl Route {
         }
     }
 
-    /// Whether the latest attempt's backend has answered another request in this time, up to now.
-    pub fn has_answered_within(&self, time: Duration) -> bool {
+    /// Whether the latest attempt's backend has answered another request in this time, up to now. `None` without a balancer.
+    pub fn has_answered_within(&self, time: Duration) -> Option<bool> {
         let history = self.lock();
-        history
-            .balancer()
-            .zip(history.backend)
-            .is_some_and(|((all, _), one)| all.has_answered_within(one, time))
+        history.balancer().zip(history.backend).map(|((all, _), one)| all.has_answered_within(one, time))
     }
 
     /// Whether the request could leave its backend for one that answers.
     pub fn has_alternative(&self) -> bool {
-        let history = self.lock();
-        !history.is_last_attempt
-            && history.balancer().is_some_and(|(all, _)| all.has_alternative(&history.tried))
+        self.lock().to_avoid().is_some()
     }
 
-    /// Tells the balancer that the latest attempt's backend has failed a liveness check. Returns whether the request moves.
+    /// Notes that the latest attempt's backend has failed a liveness check. Returns whether the request moves.
     pub fn record_unresponsive(&self, may_move: bool) -> bool {
-        let moves = may_move && self.has_alternative();
         let mut history = self.lock();
+        // The balancer counts a request that moves when its attempt is dropped.
+        if let Some(avoided) = history.to_avoid().filter(|_| may_move) {
+            (history.avoided, history.moving) = (avoided, Move::Leaving);
+            return true;
+        }
         if let Some(((balancer, sent), backend)) = history.balancer().zip(history.backend) {
             balancer.record_unresponsive(backend, sent);
         }
-        history.is_moving = moves;
-        moves
+        false
     }
 
     /// Its content.
@@ -151,19 +178,21 @@ impl Route {
     }
 
     pub(crate) fn target(&self, failure: &Failure) -> Target {
-        let history = self.lock();
-        if history.is_moving {
-            return Target::Working;
-        }
-        let Some((balancer, start)) = history.balancer().filter(|_| !history.is_throttled) else {
-            return Target::Same;
-        };
-        // The balancer does not see the layer's timeouts, so each backend may be frozen.
-        balancer.target(&history.tried, failure.is_timeout().then_some(start))
+        let mut history = self.lock();
+        let target =
+            history.balancer().filter(|_| !history.is_throttled).map_or(Target::Same, |(balancer, start)| {
+                // The balancer does not see the layer's timeouts, so each backend may be frozen.
+                balancer.target(&history.tried, failure.is_timeout().then_some(start))
+            });
+        history.moving.adjust(target, failure)
     }
 }
 
 impl History {
+    fn to_avoid(&self) -> Option<Vec<NodeId>> {
+        self.balancer().filter(|_| !self.is_last_attempt)?.0.to_avoid(&self.tried)
+    }
+
     fn balancer(&self) -> Option<(Arc<dyn Backends>, Time)> {
         self.latest.as_ref().and_then(|(balancer, start)| Some((balancer.upgrade()?, *start)))
     }

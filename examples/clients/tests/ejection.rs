@@ -155,3 +155,15 @@ async fn a_backend_that_sheds_nearly_all_is_ejected_and_then_starts_anew() {
     post_at_once(&balancer, "/shed", 60).await;
     assert_eq!(ejected(&balancer), NONE);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_second_burst_after_some_successes_ejects_nobody() {
+    let balancer = failing_by_path();
+    post_at_once(&balancer, "/shed", 1000).await;
+    for _ in 0..10 {
+        sleep(SECOND).await;
+        post_at_once(&balancer, "/", 2).await;
+    }
+    post_at_once(&balancer, "/shed", 60).await;
+    assert_eq!(ejected(&balancer), NONE);
+}

@@ -4,9 +4,12 @@ use std::future::pending;
 use std::time::Duration;
 
 use axum::body::Body;
-use http::Response;
+use futures_util::FutureExt;
+use futures_util::future::try_join;
+use http::{Request, Response};
 use http_body_util::BodyExt;
-use quorate_balance::Client;
+use quorate_balance::client::ClientConfig;
+use quorate_balance::{Balance, Client};
 use quorate_resilience::http_middleware::ClientLayer;
 use tokio::time::{Instant, sleep, timeout};
 use tower::{BoxError, Layer, ServiceExt, service_fn};
@@ -49,7 +52,7 @@ async fn the_default_keepalive_ends_a_sole_stream_whose_connection_has_left_the_
 #[tokio::test(start_paused = true)]
 async fn a_keepalive_timeout_uses_an_attempt() {
     step_clock();
-    let mut config = quorate_balance::client::ClientConfig::default();
+    let mut config = ClientConfig::default();
     config.attempts = 1;
     let client = Client::builder().config(config).idempotent_if(|_| true);
     let client = client.backends([stops_after_one_head().await]).unwrap();
@@ -75,11 +78,57 @@ async fn without_keepalive_a_call_ends_after_six_minutes_of_failed_checks() {
 async fn rare_answers_to_other_requests_keep_a_quiet_call_open() {
     let answer = |is_quiet| async move { if is_quiet { pending().await } else { status(200) } };
     let balancer = mock_backends(&["a"], move |_, request| answer(request.uri() != "/other"));
-    let service = ClientLayer::new().with_body(Body::new).layer(quorate_balance::Balance::new(balancer));
+    let service = ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer));
     let quiet = tokio::spawn(service.clone().oneshot(grpc(None, Body::empty())));
     for _ in 0..10 {
         sleep(200 * SECOND).await;
-        service.clone().oneshot(http::Request::get("/other").body(Body::empty()).unwrap()).await.unwrap();
+        service.clone().oneshot(Request::get("/other").body(Body::empty()).unwrap()).await.unwrap();
     }
     assert!(!quiet.is_finished());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_call_stays_open_on_a_server_that_is_too_slow_for_checks() {
+    let respond = async |is_long| {
+        sleep(if is_long { 600 } else { 6 } * SECOND).await;
+        status(200)
+    };
+    let client = mock(round_robin(), move |_, request| respond(request.uri().path() == "/shop.Orders/Get"));
+    let channel = Mock::new(service_fn(move |request: Request<_>| {
+        respond(request.uri() == "/shop.Orders/Get").map(Ok)
+    }));
+    let (client, layered) =
+        (client.backends(["a:1"]).unwrap(), ClientLayer::new().with_body(Body::new).layer(channel));
+    let others = async {
+        loop {
+            sleep(12 * SECOND).await;
+            let other = || Request::new(Body::empty());
+            tokio::try_join!(client.send(other()), layered.clone().oneshot(other())).unwrap();
+        }
+    };
+    let long = || grpc(None, Body::empty());
+    tokio::select! {
+        _ = others => {}
+        result = try_join(client.send(long()), layered.clone().oneshot(long())) => drop(result.unwrap()),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_advances_ends_a_run_of_failed_checks() {
+    let client = mock(round_robin(), |_, request| {
+        let is_check = request.uri().path().ends_with("/Check");
+        async move {
+            request.into_body().collect().await.unwrap();
+            sleep(if is_check { 1000 } else { 20 } * SECOND).await;
+            status(200)
+        }
+    });
+    let (parts, body) = stream();
+    tokio::spawn(async move {
+        for pause in [35].into_iter().chain([2; 300]) {
+            parts.send(Ok("part")).await.unwrap();
+            sleep(pause * SECOND).await;
+        }
+    });
+    client.backends(["a:1"]).unwrap().send(grpc(None, body)).await.unwrap();
 }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use axum::body::Body;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use quorate_balance::client::ReplayBody;
-use quorate_balance::{Balance, Balancer, Policy};
+use quorate_balance::{Backend, Balance, Balancer, Policy};
 use quorate_resilience::http_middleware::{ClientLayer, ReplayService};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tower::{Layer, ServiceExt, service_fn};
 
 use crate::support::*;
@@ -29,6 +29,13 @@ fn backend(role: &'static str) -> Mock {
             _ => Ok(answer(role == "frozen").await),
         }
     }))
+}
+
+/// A gRPC call that is not idempotent.
+fn write() -> Request<Body> {
+    let mut call = grpc(None, Body::empty());
+    *call.uri_mut() = "/bad".parse().unwrap();
+    call
 }
 
 fn layered(balancer: &Balancer<Mock>) -> ReplayService<Balance<Mock, Request<Body>>, Body> {
@@ -144,5 +151,64 @@ async fn equally_busy_backends_are_not_ejected() {
     let service = ClientLayer::new().with_body(Body::new).layer(Balance::new(balancer.clone()));
     let results = join_all((0..15).map(|_| service.clone().oneshot(grpc(None, Body::empty())))).await;
     assert!(results.iter().all(Result::is_ok));
+    assert!(ejected(&balancer).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_moves_past_a_silent_backend() {
+    for shift in 0..3 {
+        let balancer = mock_backends(&["a", "b", "c"], |name, _| answer(name != "c"));
+        let client = round_robin().idempotent_if(|head| head.uri != "/bad");
+        let client = mock(client, |host, _| answer(host != "c"));
+        let (client, service) = (client.backends(["a:1", "b:1", "c:1"]).unwrap(), layered(&balancer));
+        for _ in 0..3 {
+            tokio::spawn(client.send(write()));
+            tokio::spawn(service.clone().oneshot(write()));
+        }
+        sleep(11 * SECOND).await;
+        (0..shift).for_each(|_| drop((balancer.pick(), client.balancer().pick())));
+        let read = || grpc(Some("20S"), Body::empty());
+        tokio::try_join!(client.send(read()), service.oneshot(read())).unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_moves_to_a_backend_whose_last_call_was_given_up_long_ago() {
+    let balancer = mock_backends(&["a", "b"], |name, request| answer(name == "a" || request.uri() == "/bad"));
+    join_all((0..2).map(|_| timeout(2 * SECOND, layered(&balancer).oneshot(write())))).await;
+    sleep(600 * SECOND).await;
+    // The next call then goes to a.
+    while balancer.pick().unwrap().name() != "b" {}
+    layered(&balancer).oneshot(grpc(Some("60S"), Body::empty())).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_ends_no_call_that_has_left_a_paused_backend() {
+    let standby = Backend::from("down:1").with_priority(1);
+    for (backends, deadline) in [(vec!["a:1".into()], Some("60S")), (vec!["a:1".into(), standby], None)] {
+        let resumes = Instant::now() + 25 * SECOND;
+        let client = round_robin().idempotent_if(|_| true).transport(move |address| {
+            let is_down = address.host() == "down";
+            service_fn(move |request: Request<ReplayBody>| async move {
+                if is_down {
+                    sleep(SECOND / 500).await;
+                    return Err(io::Error::from(ErrorKind::ConnectionRefused));
+                } else if request.uri().path() != "/bad" {
+                    sleep_until(resumes).await;
+                }
+                Ok(Response::builder().version(Version::HTTP_2).body(Body::empty()).unwrap())
+            })
+        });
+        let client = client.backends::<&str>(backends).unwrap();
+        client.send(write()).await.unwrap();
+        let results = join_all((0..500).map(|_| client.send(grpc(deadline, Body::empty())))).await;
+        assert!(results.iter().all(Result::is_ok));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_moves_counts_once_against_its_backend() {
+    let balancer = mock_backends(&["a", "b"], |name, _| answer(name == "a"));
+    join_all((0..6).map(|_| layered(&balancer).oneshot(grpc(None, Body::empty())))).await;
     assert!(ejected(&balancer).is_empty());
 }

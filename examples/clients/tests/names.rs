@@ -124,9 +124,11 @@ async fn a_host_header_lends_no_connection_to_another_tls_name() {
 #[tokio::test]
 async fn a_malformed_host_header_does_not_become_the_authority() {
     let log = Log::<Parts>::default();
-    let client = Client::builder().http2_only().origin("http://orders.test");
-    let client = client.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
-    for host in ["shop.test/x", "user@shop.test"] {
+    let plain = Client::builder().http2_only().origin("http://orders.test");
+    let plain = plain.backends([scripted(Script::Work, false, log.clone()).await]).unwrap();
+    let secure = Client::builder().tls(tls::wrap).origin("https://orders.test");
+    let secure = secure.backends([scripted(Script::Work, true, log.clone()).await]).unwrap();
+    for (client, host) in [(&plain, "shop.test/x"), (&plain, "user@shop.test"), (&secure, "user@shop.test")] {
         client.send(Request::get("/").header("host", host).body(String::new()).unwrap()).await.unwrap();
         let head = log.lock().unwrap().remove(0);
         assert_eq!(head.uri.authority().unwrap(), "orders.test");
@@ -148,10 +150,12 @@ async fn connections_do_not_grow_with_the_number_of_hosts() {
         }
     });
     let client = Client::builder().http2_only().backends([address.await]).unwrap();
-    for index in 0..100 {
+    // The last two hosts keep their connections.
+    for index in (2..100).chain([0, 1].repeat(10)) {
         let request = Request::get("/").header("host", format!("{index}.shop.test"));
         client.send(request.body(String::new()).unwrap()).await.unwrap();
     }
+    assert_eq!(opened.get(), 100);
     until(|| opened.get() - closed.get() <= 64).await;
 }
 

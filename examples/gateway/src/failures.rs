@@ -72,7 +72,10 @@ fn resembles(path: &str, failed: &BTreeSet<&str>) -> bool {
         values.len() >= VARIED || values.contains(segment)
     };
     let top_directories = BTreeSet::from_iter(failed.iter().filter_map(|other| other.split('/').nth(1)));
-    top_directories.len() >= VARIED || peers.len() >= VARIED && path.split('/').enumerate().all(fits)
+    let siblings = failed.iter().filter(|other| other.split('/').nth(1) == path.split('/').nth(1));
+    let depths = BTreeSet::from_iter(siblings.map(|other| depth(other)));
+    top_directories.len().max(depths.len()) >= VARIED
+        || peers.len() >= VARIED && path.split('/').enumerate().all(fits)
 }
 
 /// So many different values stand for any value.

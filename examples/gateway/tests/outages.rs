@@ -122,6 +122,16 @@ async fn a_route_that_is_unavailable_for_many_ids_is_cut_off() {
 }
 
 #[tokio::test]
+async fn a_directory_that_is_unavailable_at_many_depths_is_cut_off() {
+    let backend = answering(503, "").await;
+    let gateway = Running::before(&[backend.address()], "", "").await;
+    for index in 0..20 {
+        gateway.get(&format!("/files{}/{index}", "/below".repeat(index % 4))).await;
+    }
+    assert!(gateway.get("/files/other").await.body().contains("circuit breaker"));
+}
+
+#[tokio::test]
 async fn abandoned_requests_are_counted_and_eject_a_frozen_backend() {
     let (good, frozen) = (answering(200, "").await, backend(|_| pending()).await);
     let keys = "policy = 'round_robin'\ntimeout = '1h'\nchecks = { every = '1h' }";

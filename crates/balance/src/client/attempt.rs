@@ -87,8 +87,13 @@ impl Call<'_> {
                 pick.reconnect(&transport);
             }
             let may_repeat = self.may_repeat(failure.outcome());
-            if is_frozen && self.retries.has_alternative() {
-                self.retries.note_move();
+            // The failed check has counted against the backend.
+            if is_frozen && self.may_move(&transport) {
+                if self.retries.begin_move(&pick) {
+                    return Err(Failed { result: Err(error), failure });
+                }
+                self.attempts += 1;
+                continue;
             }
             if failure.is_timeout() || !pick.is_stale(&*error) {
                 tracing::debug!(backend = pick.name(), %error, "an attempt failed");
@@ -110,8 +115,10 @@ impl Call<'_> {
     /// Returns once the attempt should end because its server fails liveness checks.
     async fn until_frozen(&self, slot: &Arc<Slot<Endpoint>>, transport: &Arc<Transport>, upload: &Upload) {
         let sent = slot.clock.now();
+        // A request that cannot move stays while its backend answers on the connections that have replaced its own.
+        let may_end = |since| self.limit().is_none() && !slot.value.transport().has_answered(since);
         let is_suspect =
-            |since| !transport.has_answered(since) && (self.limit().is_none() || self.may_move(transport));
+            |since| !transport.has_answered(since) && (may_end(since) || self.may_move(transport));
         let ask = || slot.value.answers(transport, &self.head);
         let moves = || {
             slot.value.reconnect(transport);

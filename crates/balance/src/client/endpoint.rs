@@ -103,8 +103,10 @@ impl Endpoint {
     /// its address or TLS name from the URI, so there `Host` yields, as a malformed one does.
     pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
-        let must_yield = head.version == Version::HTTP_2
-            && (!self.0.dialer.is_direct || valid_host(&head.headers).is_none());
+        let (is_http2, is_https) =
+            (head.version == Version::HTTP_2, head.uri.scheme() == Some(&Scheme::HTTPS));
+        let must_yield = is_http2 && !self.0.dialer.is_direct
+            || (is_http2 || is_https) && valid_host(&head.headers).is_none();
         let Some((host, authority)) =
             head.headers.get_mut(HOST).zip(head.uri.authority()).filter(|_| must_yield)
         else {

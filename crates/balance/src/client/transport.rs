@@ -1,6 +1,6 @@
 //! The connections to one backend.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -128,7 +128,7 @@ impl Transport {
             let connector = Timed { connector: connector.clone(), limit, server };
             [false, true].map(|is_http2| builder.clone().http2_only(is_http2).build(connector.clone()))
         };
-        let (usual, by_host) = (pools(None), Mutex::new(BTreeMap::new()));
+        let (usual, by_host) = (pools(None), Mutex::new(VecDeque::new()));
         Self::new(move |transport, mut request| {
             let pool = usize::from(request.version() == Version::HTTP_2);
             let server = transport.may_use_http2(&request).then(|| authority_from_host(&mut request));
@@ -139,10 +139,12 @@ impl Transport {
                     let key =
                         (server.scheme() == Some(&Scheme::HTTPS), server.host().map(str::to_owned), host);
                     let mut by_host = lock(&by_host);
-                    if by_host.len() == HOSTS_MAX && !by_host.contains_key(&key) {
-                        by_host.pop_first();
-                    }
-                    by_host.entry(key).or_insert_with(|| pools(Some(server)))[pool].request(request)
+                    // The most recently used come first.
+                    let known =
+                        by_host.iter().position(|(other, _)| *other == key).and_then(|at| by_host.remove(at));
+                    by_host.truncate(HOSTS_MAX - 1);
+                    by_host.push_front(known.unwrap_or_else(|| (key, pools(Some(server)))));
+                    by_host[0].1[pool].request(request)
                 }
             };
             Box::pin(async move { Ok(response.await?.map(erase)) })

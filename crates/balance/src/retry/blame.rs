@@ -98,7 +98,7 @@ impl<T> Pick<T> {
         trouble.since.is_some() && trouble.has_timed_out
     }
 
-    fn note_trouble(&self, has_timed_out: bool) {
+    pub(super) fn note_trouble(&self, has_timed_out: bool) {
         let mut trouble = lock(&self.slot.trouble);
         trouble.since.get_or_insert_with(Instant::now);
         trouble.has_timed_out = has_timed_out;

@@ -101,7 +101,10 @@ pub async fn until_unresponsive<F: Future<Output = bool>>(
             sleep_until(due()).await;
         }
         let start = Instant::now();
-        let since = failing_since.take().unwrap_or(start - AT_ONCE);
+        let since = failing_since
+            .take()
+            .filter(|since| upload.last_frame() <= Some(*since))
+            .unwrap_or(start - AT_ONCE);
         if is_suspect(since) {
             // A server that is shutting down refuses the check at once, and still finishes its requests.
             let result = timeout(CHECK_TIMEOUT, is_answered()).await;

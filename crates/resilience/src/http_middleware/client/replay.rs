@@ -3,6 +3,8 @@
 use std::fmt;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -59,7 +61,7 @@ impl<S, B> Layer<S> for ReplayLayer<B> {
     type Service = ReplayService<S, B>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        ReplayService { inner, layer: self.clone() }
+        ReplayService { inner, layer: self.clone(), answered_at: Arc::default() }
     }
 }
 
@@ -67,6 +69,8 @@ impl<S, B> Layer<S> for ReplayLayer<B> {
 pub struct ReplayService<S, B> {
     inner: S,
     layer: ReplayLayer<B>,
+    /// When a clone last got a response, in nanoseconds. Without a balancer, it is the only sign that the server runs.
+    answered_at: Arc<AtomicU64>,
 }
 
 impl<S, B: 'static, Out: Body + Send + 'static> ReplayService<S, B>
@@ -104,7 +108,14 @@ where
         let (clone, route) = (self.inner.clone(), Route::default());
         let judge = ByAttempt { body: body.clone(), route: route.clone(), classify: layer.classify };
         let inner = Routed { inner: std::mem::replace(&mut self.inner, clone), route };
-        let attempts = Attempts { inner, wrap: *wrap, deadline, checked_until, moves_until };
+        let attempts = Attempts {
+            inner,
+            wrap: *wrap,
+            deadline,
+            checked_until,
+            moves_until,
+            answered_at: self.answered_at.clone(),
+        };
         let layer = without_timeouts
             .unwrap_or(&layer.pipelines)
             .get(is_idempotent)
@@ -162,6 +173,7 @@ struct Attempts<S, B> {
     checked_until: Option<Time>,
     /// Until then, the retry policy would repeat an attempt that fails a check.
     moves_until: Option<Time>,
+    answered_at: Arc<AtomicU64>,
 }
 
 struct Failed {
@@ -192,15 +204,19 @@ where
         let (request, mut upload) = replay.request(parts, deadline.left(start));
         let response = self.inner.call(request.map(wrap));
         let server = check.map(|check| (check, self.inner.clone()));
+        let answered_at = self.answered_at.clone();
         Box::pin(async move {
             let result = {
-                let upload = &upload;
+                let (upload, answered_at) = (&upload, &answered_at);
                 let mut frozen = pin!(async move {
                     let Some((check, server)) = server else { return pending().await };
                     let (limit, route) = (deadline.left(start), server.route.clone());
                     let may_move = || moves_until > Some(clock.now()) && replay.is_replayable();
                     let is_suspect = |since: Instant| {
-                        !route.has_answered_within(since.elapsed())
+                        let any = || {
+                            clock.now().since(Time::from_nanos(answered_at.load(Relaxed))) < since.elapsed()
+                        };
+                        !route.has_answered_within(since.elapsed()).unwrap_or_else(any)
                             && (limit.is_none() || may_move() && route.has_alternative())
                     };
                     let ask = move || is_answered(server.clone(), check.request().0, wrap);
@@ -227,6 +243,7 @@ where
             let response =
                 result.map_err(|error| Failed { failure: upload.classify(&*error, is_direct), error })?;
             upload.answered();
+            answered_at.store(clock.now().as_nanos(), Relaxed);
             Ok(response)
         })
     }
@@ -280,13 +297,13 @@ impl<B> Clone for ReplayLayer<B> {
 
 impl<S: Clone, B> Clone for ReplayService<S, B> {
     fn clone(&self) -> Self {
-        self.layer.layer(self.inner.clone())
+        Self { inner: self.inner.clone(), layer: self.layer.clone(), answered_at: self.answered_at.clone() }
     }
 }
 
 impl<S: Clone, B> Clone for Attempts<S, B> {
     fn clone(&self) -> Self {
-        Self { inner: self.inner.clone(), ..*self }
+        Self { inner: self.inner.clone(), answered_at: self.answered_at.clone(), ..*self }
     }
 }
 
