@@ -43,7 +43,7 @@ pub struct Config {
     pub split_bytes: u64,
     /// A partition is cold only at or below this size. Default: 64 MiB.
     pub merge_bytes: u64,
-    /// A partition that stays above this many requests a second splits. Default: 2,500.
+    /// A partition that stays above this many requests a second, on average, splits. Default: 2,500.
     pub split_load: u64,
     /// A partition is cold only at or below this many requests a second. Default: 250.
     pub merge_load: u64,
@@ -141,6 +141,8 @@ struct Watch {
     /// its number.
     sample: Vec<(u64, Vec<u8>)>,
     sampled: u64,
+    /// The requests above `split_load` since it became hot, less those below. They bridge the lulls between bursts.
+    surplus: f64,
     hot_for: Duration,
     cold_for: Duration,
     silent_until: Duration,
@@ -192,7 +194,8 @@ impl Detector {
         let sustained = |time: Duration| !time.is_zero() && time >= config.sustain;
         let by_size = (bytes > config.split_bytes).then(|| halve(partition, sizes, 1.0, Advice::SplitBySize));
         let by_load = || watch.advise(partition);
-        let Some(advice) = by_size.flatten().or_else(|| sustained(watch.hot_for).then(by_load)?) else {
+        let is_hot = sustained(watch.hot_for) && watch.load > config.split_load;
+        let Some(advice) = by_size.flatten().or_else(|| is_hot.then(by_load)?) else {
             return sustained(watch.cold_for).then_some(Advice::Cold);
         };
         watch.silent_until = now.saturating_add(config.cooldown);
@@ -240,7 +243,10 @@ impl Watch {
             self.load = (self.requests as f64 / elapsed.as_secs_f64()).round() as u64;
             let extend =
                 |time: Duration, holds| if holds { time.saturating_add(elapsed) } else { Duration::ZERO };
-            self.hot_for = extend(self.hot_for, self.load > config.split_load);
+            let threshold = config.split_load as f64;
+            let surplus = self.surplus + (self.load as f64 - threshold) * elapsed.as_secs_f64();
+            self.surplus = surplus.clamp(0.0, threshold * config.sustain.as_secs_f64());
+            self.hot_for = extend(self.hot_for, surplus > 0.0);
             self.cold_for =
                 extend(self.cold_for, self.load <= config.merge_load && bytes <= config.merge_bytes);
         }

@@ -76,7 +76,7 @@ pub struct Config {
     /// How long a fetch may take. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_timeout: Duration,
-    /// How long calls avoid a node that has failed a request. One call then tries it again. Default: 5 s.
+    /// How long calls avoid a node that has failed a request. One call then refreshes the map, and tries it again. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub avoid_for: Duration,
     /// Seeds the jitter. Give each process its own seed. Default: 0.
@@ -222,7 +222,15 @@ impl<S: MapSource> Router<S> {
         if self.cache().take_outdated(key) {
             refresh = self.refresh().await.err();
         }
-        let mut route = self.cache().dispatch(key, None);
+        let (mut route, is_retrial) = self.cache().dispatch(key, None);
+        // A node that was removed sends no redirect, so only the source can tell.
+        if is_retrial {
+            refresh = self.refresh().await.err();
+            let mut cache = self.cache();
+            if cache.route(key, None).partition != route.partition {
+                route = cache.dispatch(key, None).0;
+            }
+        }
         loop {
             let mut attempt = Attempt { cache: &self.0.cache, route: &route, is_answered: false };
             let answer = send(route.clone()).await.map_err(CallError::Request)?;
@@ -262,7 +270,7 @@ impl<S: MapSource> Router<S> {
             }
             // Once the others have been tried, a suspect may be the only replica that can serve.
             let mut cache = self.cache();
-            route = cache.dispatch(key, Some(&last));
+            route = cache.dispatch(key, Some(&last)).0;
             if !untried(&route) && !matches!(last, Redirect::NotLeader(Some(leader)) if leader == route.node)
             {
                 route.node = route.partition.replicas[redirects as usize % route.partition.replicas.len()];

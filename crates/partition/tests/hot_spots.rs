@@ -71,6 +71,20 @@ fn bursts_and_lulls_give_no_advice() {
 }
 
 #[test]
+fn bursts_that_are_hot_on_average_split_but_a_single_one_does_not() {
+    let (mut node, mut advice) = (Node::new(), Vec::new());
+    for rate in [250, 250, 250, 150].repeat(4) {
+        advice.extend(node.serve(&whole(), 1, rate, |request| request));
+    }
+    assert!(matches!(advice[..], [(11, Advice::SplitByLoad(_))]), "{advice:?}");
+
+    let mut node = Node::new();
+    node.serve(&whole(), 1, 0, |request| request);
+    (0..100_000_u32).for_each(|request| node.detector.record(&whole(), &request.to_le_bytes()));
+    assert_eq!(node.serve(&whole(), 60, 100, |request| request), []);
+}
+
+#[test]
 fn hot_key_is_unsplittable_and_reported_once_per_cooldown() {
     let mut node = Node::new();
     let advice = node.serve(&whole(), 80, 250, |request| if request % 10 == 0 { request } else { 7 });

@@ -240,6 +240,18 @@ async fn a_dead_node_is_avoided_for_all_partitions_until_it_answers_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_was_removed_is_called_once() {
+    let (router, authority) = router(&map_on([[1, 2, 3], [1, 2, 3], [1, 2, 3]]), 0);
+    (1..=3).for_each(|id| drop(authority.map.lock().unwrap().set_replicas(p(id), [2, 3, 4]).unwrap()));
+    let mut asked = Vec::new();
+    for key in 0..3 {
+        asked.extend(call(&router, &[key], only(2, Redirect::Unavailable)).await.unwrap());
+        sleep(Config::default().avoid_for).await;
+    }
+    assert_eq!(asked, [1, 2, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_that_its_caller_times_out_counts_against_the_node() {
     let ((router, _), mut served) = (router(&map_on([[0, 1, 2]]), 0), 0);
     for _ in 0..100 {

@@ -47,7 +47,7 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
             let gain = (high - low) * entry.cost as f64;
             if high > low * (1.0 + tolerance)
                 && best.is_none_or(|(best, _)| gain > best)
-                && relieves(source, &layout.hosts[to], entry)
+                && relieves(source, &layout.hosts[to], entry, layout.existence)
             {
                 best = Some((gain, Shift { shard, from: Some(host), to: Some(to) }));
                 if layout.uniform && low == lowest {
@@ -63,12 +63,19 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
     best.map(|(_, shift)| shift)
 }
 
-/// Moving an idle replica takes no load off its node, so it has to even out the bytes.
-fn relieves(source: &Host, target: &Host, shard: &Shard) -> bool {
-    let half = (shard.cost - shard.load) as f64 / 2.0;
-    let stored =
-        |host: &Host, change: f64| ((host.cost - host.load) as f64 + change) / f64::from(host.weight);
-    shard.load >= shard.cost / 16 || stored(source, -half) > stored(target, half)
+/// Moving an idle replica takes no load off its node, so it has to even out the bytes. Moving an empty one has to even out the
+/// number of replicas.
+fn relieves(source: &Host, target: &Host, shard: &Shard, existence: u64) -> bool {
+    let evens_out = |measure: fn(&Host) -> u64, moved: u64| {
+        let level = |host: &Host, sign: f64| {
+            (measure(host) as f64 + sign * moved as f64 / 2.0) / f64::from(host.weight)
+        };
+        level(source, -1.0) > level(target, 1.0)
+    };
+    if shard.cost == existence {
+        return evens_out(|host| host.shards.len() as u64, 1);
+    }
+    shard.load >= shard.cost / 16 || evens_out(|host| host.cost - host.load, shard.cost - shard.load)
 }
 
 const CANDIDATES: usize = 8;

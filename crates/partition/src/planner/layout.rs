@@ -25,6 +25,8 @@ pub(super) struct Layout {
     original: Places,
     mean_cost: u64,
     pub(super) cost_min: u64,
+    /// The cost of an empty, idle partition, unless all are alike.
+    pub(super) existence: u64,
     /// The lowest and highest weight of the nodes that accept replicas.
     weights: [f64; 2],
     bytes_min: u64,
@@ -90,6 +92,7 @@ impl Layout {
             map.iter().map(|partition| partition.replicas.len()).fold(planner.replicas, Ord::max);
         let weights = hosts.iter().filter(|host| host.accepts()).map(|host| host.weight);
         let weights = [weights.clone().min(), weights.max()].map(|weight| f64::from(weight.unwrap_or(1)));
+        let existence = share(1, 16 * usage.len() as u128).max(1);
         let mut layout = Self {
             targets: Ranking::new(hosts.len(), names.len()),
             hosts,
@@ -105,11 +108,11 @@ impl Layout {
             original: Places::new(0, 0),
             mean_cost: 0,
             cost_min: 0,
+            existence,
             weights,
             bytes_min: usage.iter().map(|usage| usage.bytes).min().unwrap_or(0),
         };
         let ids = Vec::from_iter(layout.hosts.iter().map(|host| host.id));
-        let existence = share(1, 16 * usage.len() as u128).max(1);
         for (partition, usage) in map.iter().zip(&usage) {
             let load = if uniform { 0 } else { share(usage.load, load) };
             let cost = if uniform { 1 } else { share(usage.bytes, bytes) + load + existence };

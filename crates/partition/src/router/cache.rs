@@ -65,11 +65,12 @@ impl Cache {
         Route { node: *node.unwrap_or(&replicas[first]), partition: partition.clone() }
     }
 
-    /// Like `route`, for a request that is sent. Other calls go on avoiding a suspect until it has answered.
-    pub(super) fn dispatch(&mut self, key: &[u8], last: Option<&Redirect>) -> Route {
+    /// Like `route`, for a request that is sent. Also returns whether it gives a suspect another try. Other calls go on avoiding
+    /// that node until it has answered.
+    pub(super) fn dispatch(&mut self, key: &[u8], last: Option<&Redirect>) -> (Route, bool) {
         let route = self.route(key, last);
-        self.suspects.entry(route.node).and_modify(|since| *since = Instant::now());
-        route
+        let tried = self.suspects.get_mut(&route.node).map(|since| std::mem::replace(since, Instant::now()));
+        (route, tried.is_some_and(|at| at.elapsed() >= self.avoid_for))
     }
 
     pub(super) fn take_outdated(&mut self, key: &[u8]) -> bool {
