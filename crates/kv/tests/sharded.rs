@@ -51,3 +51,25 @@ async fn entries_keep_their_revisions_through_splits_and_merges_and_transactions
     assert!(kv.txn(both()).await.unwrap().revision > last.mod_revision && last.value == "new");
     assert_eq!(kv.scan(Keys::all(), 1000).await.unwrap().len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_users_keys_stay_in_one_range() {
+    let (network, mut config) = (MemoryNetwork::new(1.into()), Config::new(1, Seed::new("memory:1", 1)));
+    (config.replicas, config.simulation_seed) = (1, Some(1));
+    (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (300, 0);
+    config.colocation = Some(|key| key.split_inclusive(|byte| *byte == b'/').next().unwrap_or(key));
+    let log = Log::with_disk(SimulatedDisk::new(1), quorate_wal::Config::default()).unwrap();
+    let server = Server::start(config, log, Arc::new(network.join(1.into()))).await.unwrap();
+    let kv = ShardedKv::from(server.client());
+    let puts = |user| ["city", "email", "name"].map(|field| Op::put(format!("{user}/{field}"), [0; 200]));
+    let write = |user| kv.txn(puts(user).into_iter().fold(Txn::new(), Txn::then));
+    for user in 0..12 {
+        write(user).await.unwrap();
+    }
+    until_ranges(&server, |ranges| ranges == 12).await;
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    for user in 0..12 {
+        write(user).await.unwrap();
+        assert_eq!(kv.delete(Keys::prefix(format!("{user}/"))).await.unwrap(), 3);
+    }
+}

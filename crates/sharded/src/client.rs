@@ -159,10 +159,12 @@ impl<S: Shard> Client<S> {
     /// If the future is dropped, the command may still be applied, once.
     #[doc(alias("write", "execute"))]
     pub async fn propose(&self, key: impl AsRef<[u8]>, command: S::Command) -> Result<S::Response, Error> {
+        let version = S::required_version(&command);
         let (key, body) = self.0.prepare(key.as_ref(), command)?;
         let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
-        let call =
-            async move { shared.within_timeout(&attempts, shared.propose(key, body, &attempts)).await };
+        let call = async move {
+            shared.within_timeout(&attempts, shared.propose(key, body, version, &attempts)).await
+        };
         let response = detached(call).await?;
         response.and_then(|bytes| decode(&bytes)).map_err(Error::ResponseLost)
     }
@@ -176,8 +178,9 @@ impl<S: Shard> Client<S> {
     pub async fn query(&self, key: impl AsRef<[u8]>, query: S::Query) -> Result<S::Answer, Error> {
         let (key, body) = self.0.prepare(key.as_ref(), query)?;
         let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
-        let call =
-            async move { shared.within_timeout(&attempts, shared.send(&key, None, &body, &attempts)).await };
+        let call = async move {
+            shared.within_timeout(&attempts, shared.send(&key, None, &body, 0, &attempts)).await
+        };
         match detached(call).await {
             Ok(Served::Done { result, .. }) => {
                 result.and_then(|bytes| decode(&bytes)).map_err(Error::Rejected)
@@ -300,6 +303,7 @@ impl Shared {
         &self,
         key: Bytes,
         body: Bytes,
+        version: u32,
         attempts: &Mutex<Attempts>,
     ) -> Result<Result<Bytes, String>, Error> {
         let _turn = self.turns.acquire().await;
@@ -307,7 +311,7 @@ impl Shared {
         loop {
             session.0.sequence += 1;
             session.0.stamp = self.clock.load(Ordering::Relaxed);
-            let served = self.send(&key, Some(session.0), &body, attempts).await?;
+            let served = self.send(&key, Some(session.0), &body, version, attempts).await?;
             if let Served::Done { clock, .. } | Served::Expired { clock } = served {
                 self.clock.fetch_max(clock, Ordering::Relaxed);
             }
@@ -327,6 +331,7 @@ impl Shared {
         key: &Bytes,
         ticket: Option<Ticket>,
         body: &Bytes,
+        version: u32,
         attempts: &Mutex<Attempts>,
     ) -> Result<Served, Error> {
         let router = self.router.get_or_try_init(|| self.route(attempts)).await?;
@@ -338,7 +343,7 @@ impl Shared {
             };
             let target = Target { partition: partition.id(), epoch: partition.epoch(), forward };
             let request = Request::Call { target, key: key.clone(), ticket, body: body.clone() };
-            let answer = self.nodes.peers.call(node, &request).await;
+            let answer = self.nodes.peers.call_versioned(node, &request, version).await;
             let mut attempts = lock(attempts);
             // The address of another cluster's node is removed, and that is the cause to report.
             let keeps_cause =

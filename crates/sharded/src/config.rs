@@ -41,6 +41,25 @@ pub struct Config {
     /// neighbours stay below 4 MiB and 250 requests a second.
     #[cfg_attr(feature = "serde", serde(default = "thresholds", deserialize_with = "tables::hot_spots"))]
     pub hot_spots: hot_spots::Config,
+    /// Returns the prefix that a key shares with the keys that must stay in its range. No split separates them, so one command
+    /// can change them all. Each key that starts with a result must have that result. Default `None`: a range can split between
+    /// any two keys.
+    ///
+    /// ```
+    /// # let mut config = quorate_sharded::Config::new(1, quorate_sharded::Seed::new("db:7000", 3));
+    /// // `users/7/name` and `users/7/email` stay together.
+    /// config.colocation = Some(|key| {
+    ///     let second_slash = (0..key.len()).filter(|at| key[*at] == b'/').nth(1);
+    ///     second_slash.map_or(key, |at| &key[..=at])
+    /// });
+    /// ```
+    ///
+    /// Set it before the first split, because it does not join keys that are already apart. Keys with one prefix are limited to
+    /// the size and load that one range can take.
+    #[doc(alias("prefix", "affinity", "interleave"))]
+    #[cfg_attr(feature = "serde", serde(skip))]
+    #[expect(clippy::type_complexity, reason = "an alias would hide the signature")]
+    pub colocation: Option<fn(&[u8]) -> &[u8]>,
     /// How many replicas move at once, and how fast.
     #[cfg_attr(feature = "serde", serde(default = "throttle", deserialize_with = "tables::executor"))]
     pub executor: executor::Config,
@@ -75,6 +94,7 @@ impl Config {
             down_after: seconds::<5>(),
             dead_after: seconds::<300>(),
             hot_spots: thresholds(),
+            colocation: None,
             executor: throttle(),
             interval: seconds::<1>(),
             call_timeout: seconds::<3>(),
@@ -83,6 +103,12 @@ impl Config {
             first_group: first_group(),
             simulation_seed: None,
         }
+    }
+
+    /// The part of a key that decides its side of a split.
+    pub(crate) fn split_prefix(&self) -> impl Fn(&[u8]) -> &[u8] + Copy + use<> {
+        let rule = self.colocation;
+        move |key| rule.map(|rule| rule(key)).filter(|prefix| key.starts_with(prefix)).unwrap_or(key)
     }
 
     pub(crate) fn of_metadata(&self) -> quorate_raft::Config {

@@ -2,6 +2,8 @@
 
 use std::io::Read;
 use std::ops::{Deref, RangeInclusive};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
@@ -24,8 +26,12 @@ pub(crate) trait Stored: SerdeStateMachine {
 
 pub(crate) struct Machine<T> {
     state: T,
+    /// The application version that the replica declares.
+    pub(crate) version: u32,
     /// Sees the state after each change.
     observer: Box<dyn FnMut(&T) + Send + Sync>,
+    /// Set while commands are applied, and so for good after a panic there.
+    is_applying: Arc<AtomicBool>,
 }
 
 pub(crate) struct Entry<T: Stored>(pub(crate) Typed<T::Command>);
@@ -36,9 +42,20 @@ impl<T: Stored> Entry<T> {
     }
 }
 
-impl<T> Machine<T> {
+impl<T: Stored> Machine<T> {
     pub(crate) fn new(state: T, observer: impl FnMut(&T) + Send + Sync + 'static) -> Self {
-        Self { state, observer: Box::new(observer) }
+        Self {
+            state,
+            version: T::APPLICATION_VERSION,
+            observer: Box::new(observer),
+            is_applying: Arc::default(),
+        }
+    }
+
+    /// Tells, once the node has stopped, whether a command panicked.
+    pub(crate) fn panic_probe(&self) -> impl Fn() -> bool + Send + use<T> {
+        let is_applying = self.is_applying.clone();
+        move || is_applying.load(Relaxed)
     }
 }
 
@@ -60,7 +77,9 @@ impl<T: Stored> StateMachine for Machine<T> {
     }
 
     fn apply_with(&mut self, batch: Vec<Entry<T>>, context: &[ApplyContext]) -> Vec<T::Response> {
+        self.is_applying.store(true, Relaxed);
         let responses = self.state.apply_with(batch.into_iter().map(|entry| entry.0).collect(), context);
+        self.is_applying.store(false, Relaxed);
         (self.observer)(&self.state);
         responses
     }
@@ -99,7 +118,7 @@ impl<T: Stored> StateMachine for Machine<T> {
     }
 
     fn application_version(&self) -> u32 {
-        T::APPLICATION_VERSION
+        self.version
     }
 
     fn required_version(Entry(Typed(command)): &Entry<T>) -> u32 {

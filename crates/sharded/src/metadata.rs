@@ -225,6 +225,11 @@ impl Metadata {
         self.nodes.get(&node.into().get()).is_some_and(|member| member.version < self.version)
     }
 
+    /// The lowest application version among the programs of a group's nodes.
+    pub(crate) fn lowest_version(&self, group: &Group) -> u32 {
+        group.replicas.keys().map(|node| self.nodes[node].version).min().unwrap_or(0)
+    }
+
     pub(crate) fn has_majority(&self, partition: &Partition) -> bool {
         self.spare_votes(partition).is_some()
     }

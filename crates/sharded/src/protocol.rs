@@ -13,13 +13,13 @@ use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Delta, PartitionId, PartitionMap, Redirect};
 use quorate_raft::client::Servers;
 use quorate_transport::{
-    Access, Bincode, Codec, CodecError, Message, ProtocolId, Reason, SelfDescribing, Transport,
+    Access, Bincode, Codec, CodecError, Message, ProtocolId, Reason, SelfDescribing, StatusCode, Transport,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::metadata::Replicas;
+use crate::metadata::{Metadata, Replicas};
 use crate::range::{Handover, Page, Ticket};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
@@ -44,6 +44,8 @@ pub(crate) enum Request {
     Act(u64, Action),
     /// `bool`: whether the node is in the middle of reserving a stop.
     IsReserving,
+    /// As for `Call`, with a command that needs this application version. An older program could not tell from its content.
+    VersionedCall { version: u32, target: Target, key: Bytes, ticket: Ticket, body: Bytes },
 }
 
 impl Request {
@@ -53,7 +55,7 @@ impl Request {
             Self::Call { ticket: None, .. } | Self::Map | Self::Delta(_) | Self::Metadata | Self::Report => {
                 Access::Read
             }
-            Self::Call { .. } => Access::Write,
+            Self::Call { .. } | Self::VersionedCall { .. } => Access::Write,
             Self::Drain(_) => Access::Administer,
             Self::Act(..) | Self::IsReserving => Access::Member,
         }
@@ -83,6 +85,14 @@ pub(crate) enum Served {
         clock: u64,
     },
     Rejected(String),
+}
+
+impl Served {
+    pub(crate) fn needs_version(required: u32, current: u32) -> Self {
+        Self::Rejected(format!(
+            "the command needs application version {required}, but its range has {current}; upgrade all nodes first"
+        ))
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -160,6 +170,8 @@ pub(crate) struct CallError {
     cause: String,
     pub(crate) outcome: Outcome,
     pub(crate) lacks_address: bool,
+    /// The node could not read the request, as when an earlier release lacks its variant.
+    pub(crate) is_unreadable: bool,
 }
 
 impl Peers {
@@ -173,6 +185,7 @@ impl Peers {
             cause: cause.to_string(),
             outcome,
             lacks_address: false,
+            is_unreadable: false,
         };
         let answer = match self.local.as_ref().filter(|_| node == self.transport.local().node) {
             Some(local) => {
@@ -194,12 +207,39 @@ impl Peers {
                 };
                 let answer = answer.map_err(|error| CallError {
                     lacks_address: error == quorate_transport::CallError::NotSent(Reason::UnknownPeer),
+                    is_unreadable: matches!(&error, quorate_transport::CallError::Remote(status) if status.code() == StatusCode::Rejected),
                     ..failed(error.outcome(), &without_advice(&error.to_string()))
                 })?;
                 unframe(&answer).map_err(|error| failed(Outcome::Unknown, &error))?
             }
         };
         decode(&answer).map_err(|error| failed(Outcome::Unknown, &error))
+    }
+
+    /// Sends a `Call`. A server whose program is older than `version` refuses its command.
+    pub(crate) async fn call_versioned(
+        &self,
+        node: NodeId,
+        call: &Request,
+        version: u32,
+    ) -> Result<Served, CallError> {
+        if let (Request::Call { target, key, ticket: Some(ticket), body }, 1..) = (call, version) {
+            let (target, key, ticket, body) = (*target, key.clone(), *ticket, body.clone());
+            match self.call(node, &Request::VersionedCall { version, target, key, ticket, body }).await {
+                Err(error) if error.is_unreadable => {}
+                answer => return answer,
+            }
+            // Release 0.1.2 does not check the version, but records it.
+            let metadata: Metadata = self
+                .call(node, &Request::Metadata)
+                .await
+                .map_err(|error| CallError { outcome: Outcome::NotDone, ..error })?;
+            let theirs = metadata.nodes.get(&node.get()).map_or(0, |member| member.version);
+            if theirs < version {
+                return Ok(Served::needs_version(version, theirs));
+            }
+        }
+        self.call(node, call).await
     }
 
     /// The largest key with its command, query or result.
@@ -234,7 +274,7 @@ fn without_advice(error: &str) -> &str {
 }
 
 /// An error without the codec's advice.
-fn cause(error: CodecError) -> String {
+pub(crate) fn cause(error: CodecError) -> String {
     match error {
         CodecError::Decode(cause) => cause,
         error => error.to_string(),

@@ -2,10 +2,12 @@
 
 mod handlers;
 mod members;
+mod replacement;
 mod replicas;
 mod reports;
 mod stop_checks;
 mod storage;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,7 +29,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
-use self::replicas::{Launcher, METADATA_REPLICA, Replica};
+use self::replicas::{Failed, Launcher, METADATA_REPLICA, Replica};
+use crate::client::lock;
 use crate::machine::{Entry, Machine};
 use crate::metadata::{Command, Metadata, Rejection};
 use crate::protocol::{PROTOCOL, Peers, Reports};
@@ -36,9 +39,11 @@ use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coor
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
 ///
 /// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, the first
-/// range exists, and it has its vote in each of its ranges that has a majority. Its status is its own copy of the metadata,
-/// which may be behind. It stops if a replica fails, as with a failed disk or a panic in [`Shard::apply`]. A shutdown first
-/// hands its leaderships to other nodes.
+/// range exists, and it has its vote in each of its ranges that has a majority. A new node also waits until
+/// the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be behind.
+///
+/// It stops if its disk fails, or if the program cannot read a range's data. A panic in [`Shard::apply`] stops only that
+/// range's replica. A shutdown first hands its leaderships to other nodes.
 #[doc(alias("node", "multi-raft"))]
 #[must_use = "the server stops when this is dropped"]
 pub struct Server<S: Shard> {
@@ -57,6 +62,12 @@ pub(crate) struct Shared<S: Shard> {
     /// The metadata that this node has acted on. It is empty at first.
     pub(crate) view: watch::Sender<Arc<Metadata>>,
     replicas: Mutex<BTreeMap<PartitionId, Replica<S>>>,
+    /// By replica ID. They are not started again.
+    failed: Mutex<BTreeMap<u64, Failed>>,
+    /// Since when this process has seen each node as down.
+    pub(crate) down_since: Mutex<BTreeMap<u64, Instant>>,
+    /// What a new node waits for before it is healthy.
+    obstacle: Mutex<Option<String>>,
     /// The latest measurements of this node's replicas.
     reports: Mutex<Reports>,
     detector: Arc<Mutex<hot_spots::Detector>>,
@@ -125,11 +136,14 @@ impl<S: Shard> Server<S> {
             metadata,
             view: watch::Sender::default(),
             replicas: Mutex::default(),
+            failed: Mutex::default(),
+            down_since: Mutex::default(),
+            obstacle: Mutex::new(Some(STARTING.to_owned())),
             reports: Mutex::default(),
             reserving: tokio::sync::Mutex::default(),
             reserved_until: Mutex::new(Instant::now()),
             detector: Arc::new(Mutex::new(detector)),
-            publisher: Publisher::new(Status::default()),
+            publisher: Publisher::new(Status { is_stale: true, ..Status::default() }),
         });
         let this = Arc::downgrade(&shared);
         let respond = move |from: NodeIdentity, call| {
@@ -148,7 +162,7 @@ impl<S: Shard> Server<S> {
                 () = shutdown.requested() => Ok(()),
                 Err(error) = shared.run(launcher) => Err(Failure::Other(error)),
             };
-            let replicas = std::mem::take(&mut *crate::client::lock(&shared.replicas));
+            let replicas = std::mem::take(&mut *lock(&shared.replicas));
             let (_, stop) = tokio::join!(
                 join_all(replicas.values().map(|replica| replica.node.shutdown())),
                 Handle::shutdown(&shared.metadata)
@@ -192,6 +206,7 @@ impl<S: Shard> Shared<S> {
             result = coordinator::run(self) => result,
             result = reports::measure(self) => result,
             result = members::maintain(self) => result,
+            result = replacement::await_repairs(self) => result,
         }
     }
 
@@ -264,7 +279,7 @@ impl<S: Shard> Shared<S> {
         }
         self.metadata.health()?;
         Err(Unhealthy::new(match view.map().map(|map| &view.groups[&map.lookup(b"").id()]) {
-            _ if !self.is_registered(&view) => "this node is still starting".to_owned(),
+            _ if !self.is_registered(&view) => STARTING.to_owned(),
             None => format!(
                 "{} of the {} nodes that the first range needs have joined",
                 view.nodes.len(),
@@ -272,10 +287,14 @@ impl<S: Shard> Shared<S> {
             ),
             Some(first) if first.bootstrapper.is_some() => "the first range is being created".to_owned(),
             Some(_) => match self.without_vote(&view).find(|(partition, _)| view.has_majority(partition)) {
-                Some((partition, _)) => {
-                    format!("the replica of {} is catching up, and has no vote yet", partition.id())
-                }
-                None => return Ok(()),
+                Some((partition, _)) => match lock(&self.failed)
+                    .values()
+                    .find(|it| it.range == partition.id())
+                {
+                    Some(Failed { range, cause }) => format!("the replica of {range} has stopped: {cause}"),
+                    None => format!("the replica of {} is catching up, and has no vote yet", partition.id()),
+                },
+                None => return lock(&self.obstacle).clone().map_or(Ok(()), |why| Err(Unhealthy::new(why))),
             },
         }))
     }
@@ -318,3 +337,4 @@ impl<S: Shard> fmt::Debug for Server<S> {
 }
 
 const READY_INTERVAL: Duration = Duration::from_millis(50);
+const STARTING: &str = "this node is still starting";

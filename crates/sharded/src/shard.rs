@@ -1,3 +1,4 @@
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::SystemTime;
 
 use serde::Serialize;
@@ -9,7 +10,7 @@ use crate::{Released, Schema};
 /// The state of one range of keys. Each range is a Raft group with its own value of this type.
 ///
 /// All methods must be deterministic: no clocks, randomness or `HashMap` iteration order. A panic in `apply`, `split` or
-/// `merge` stops the server. The state, commands and answers are encoded with the names of their fields and variants, so
+/// `merge` stops that range's replica, and one in `query` fails that query. The state, commands and answers are encoded with the names of their fields and variants, so
 /// the types [may gain both](quorate_raft::manual::changing_the_state_machine) later. The first range starts as
 /// `Self::default()`. See the [example](crate#example).
 #[doc(alias("state machine", "tablet", "region"))]
@@ -31,6 +32,9 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
     fn query(&self, key: &[u8], query: Self::Query, context: &Context<'_>) -> Self::Answer;
 
     /// Removes and returns the state of the keys from `at` on, in bytewise order. `at` can be any byte string.
+    ///
+    /// The leader first tries a split and a merge on a copy. If [`sizes`](Self::sizes) then shows a key that is lost or on the
+    /// wrong side, the range does not split, and the server emits [`SplitRefused`](crate::Event::SplitRefused).
     fn split(&mut self, at: &[u8]) -> Self;
 
     /// Takes over the state of the range that follows this one.
@@ -109,4 +113,12 @@ impl<'a> Context<'a> {
     pub fn application_version(&self) -> u32 {
         self.application_version
     }
+}
+
+/// Runs a method of the user's that changes no replica.
+pub(crate) fn catch_panic<T>(method: &str, call: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(call)).map_err(|payload| {
+        let text = payload.downcast_ref::<String>().map(String::as_str);
+        format!("`{method}` panicked: {}", text.or(payload.downcast_ref().copied()).unwrap_or("no message"))
+    })
 }

@@ -25,6 +25,9 @@ pub struct Status {
     /// How many more nodes can fail before some range could lose its majority. A silent node counts until it is
     /// [down](NodeState::Down).
     pub fault_tolerance: usize,
+    /// Whether the server knows no leader of the metadata group. The other fields are then as it last saw them, so a node
+    /// that is `Up` may be dead. It is never set by [`Client::status`](crate::Client::status), which fails instead.
+    pub is_stale: bool,
 }
 
 /// One node of the cluster.
@@ -95,6 +98,23 @@ pub enum Event {
         range: PartitionId,
         /// The hot or large key, or the latest of keys that ascend.
         key: Vec<u8>,
+    },
+    /// A range that this server leads cannot split, because the [`Shard`](crate::Shard) would lose a key or has panicked. The
+    /// range goes on serving, and the event repeats.
+    #[non_exhaustive]
+    SplitRefused {
+        /// The range.
+        range: PartitionId,
+        /// The method, and what it did.
+        cause: String,
+    },
+    /// A replica on this server has stopped because the [`Shard`](crate::Shard) panicked. It starts again with the server.
+    #[non_exhaustive]
+    ReplicaFailed {
+        /// The replica's range.
+        range: PartitionId,
+        /// The panic's message, and the log entry.
+        cause: String,
     },
     /// A replica on this server has applied a split or a merge. A restarted server repeats those in its log.
     #[non_exhaustive]

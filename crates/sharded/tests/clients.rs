@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server};
+use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server, Shard};
 use quorate_transport::{
     Access, AddressError, Bincode, Body, CallError, Codec, Handler, Incoming, MemoryNetwork, MemoryTransport,
     Message, NodeIdentity, ProtocolId, RegisterError, Registration, Rpc, SelfDescribing, SendError, Status,
@@ -16,6 +16,7 @@ use quorate_wal::SimulatedDisk;
 use tokio::time::Instant;
 
 use crate::store::{Command, Store, config};
+use crate::upgrades::{New, Old, SetIf};
 
 /// A server's transport or handler. It gives nodes 200 to 202 a client's access.
 struct Restricted<T>(T);
@@ -68,7 +69,7 @@ impl Handler for Restricted<Arc<dyn Handler>> {
             200 => Access::Read,
             201 => Access::Write,
             202 => Access::Administer,
-            node if node == AS_RELEASED.get() && Bincode::default().decode::<Bytes>(&call.body).is_err() => {
+            node if node == AS_RELEASED.get() && !is_released(&call.body) => {
                 return Err(Status::new(StatusCode::Rejected, "invalid request"));
             }
             _ => Access::Member,
@@ -77,7 +78,16 @@ impl Handler for Restricted<Arc<dyn Handler>> {
     }
 }
 
+fn is_released(request: &[u8]) -> bool {
+    let request = Bincode::default().decode::<Bytes>(request);
+    request.is_ok_and(|request| !String::from_utf8_lossy(&request).contains("VersionedCall"))
+}
+
 async fn start(network: &MemoryNetwork, disk: SimulatedDisk, seed: u64) -> Server<Store> {
+    start_as(network, disk, seed).await
+}
+
+async fn start_as<S: Shard>(network: &MemoryNetwork, disk: SimulatedDisk, seed: u64) -> Server<S> {
     let mut config = config(1, 1);
     (config.replicas, config.remote_admin, config.simulation_seed) = (1, true, Some(seed));
     let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(4 << 20)).unwrap();
@@ -193,4 +203,23 @@ async fn a_client_keeps_working_after_a_rollback() {
         AS_RELEASED.set(100);
         tokio::time::sleep(crate::store::ms(12_000)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_of_the_last_release_gets_only_the_commands_that_its_program_knows() {
+    async fn send<S: Shard>() -> (bool, Option<u64>) {
+        let network = MemoryNetwork::new(1.into());
+        let _server = start_as::<S>(&network, SimulatedDisk::new(1), 1).await;
+        let client = Client::<New>::connect(Arc::new(network.join(203.into())), "memory:1").unwrap();
+        client.propose("k", SetIf { value: 1, only_if: None }).await.unwrap();
+        let result = client.propose("k", SetIf { value: 2, only_if: Some(1) }).await;
+        assert!(
+            result
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.to_string().contains("needs application version 2"))
+        );
+        (result.is_ok(), client.query("k", ()).await.unwrap())
+    }
+    assert_eq!([send::<Old>().await, send::<New>().await], [(false, Some(1)), (true, Some(2))]);
 }

@@ -4,7 +4,10 @@
 
 mod clients;
 mod cluster;
+mod mistakes;
+mod replacements;
 mod service;
 mod simulation;
 mod stops;
 mod store;
+mod upgrades;

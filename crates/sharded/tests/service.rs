@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_sharded::handle::{Checkable, Outcome, Stop};
+use quorate_sharded::handle::{Checkable, Outcome};
 use quorate_sharded::{
     Client, ClientConfig, Context, Error, Event, Handle, NodeId, NodeState, Shard, Status, raft,
 };
@@ -234,7 +234,8 @@ async fn mistakes_get_errors_and_change_nothing() {
         (local.drain(1).await, "fewer than 3 nodes"),
         (local.drain(9).await, "node 9 is not in the cluster"),
         (local.propose([0; 70_000], Command::Resize(1)).await.map(drop), "the key has 70000 bytes"),
-        (newer.propose("a", NewerCommand::Clear(vec![])).await.map(drop), "does not fit the server's type"),
+        (newer.propose("a", NewerCommand::Clear(vec![])).await.map(drop), "needs application version 1"),
+        (newer.propose("a", NewerCommand::Unguarded).await.map(drop), "does not fit the server's type"),
         (newer.propose("a", NewerCommand::Clear(vec![u64::MAX; 3 << 20])).await.map(drop), "over the limit"),
     ] {
         assert!(matches!(&result, Err(Error::Rejected(text)) if text.contains(cause)), "{result:?}");
@@ -256,14 +257,6 @@ async fn mistakes_get_errors_and_change_nothing() {
     assert_eq!(config.check().unwrap_err().field(), "dead_after");
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_panic_in_apply_stops_the_server_with_its_message() {
-    let cluster = Cluster::new(1, |config| config.replicas = 1).await;
-    assert_eq!(cluster.client.propose("a", Command::Panic).await.unwrap_err().outcome(), Outcome::Unknown);
-    let stop = cluster.servers[&1].stopped().await;
-    assert!(matches!(stop, Stop::Failed(_)) && stop.to_string().contains("as requested"), "{stop}");
-}
-
 /// The next version of [`Store`].
 #[derive(Default, Serialize, Deserialize)]
 struct Newer(Store);
@@ -271,6 +264,7 @@ struct Newer(Store);
 #[derive(Serialize, Deserialize)]
 enum NewerCommand {
     Clear(Vec<u64>),
+    Unguarded,
     Resize(u64),
     Append(i64),
 }
@@ -289,7 +283,7 @@ impl Shard for Newer {
 
     fn apply(&mut self, key: &[u8], command: NewerCommand, context: &Context<'_>) -> usize {
         let command = match command {
-            NewerCommand::Clear(_) => Command::Resize(0),
+            NewerCommand::Clear(_) | NewerCommand::Unguarded => Command::Resize(0),
             NewerCommand::Resize(bytes) => Command::Resize(bytes),
             NewerCommand::Append(value) => Command::Append(value),
         };

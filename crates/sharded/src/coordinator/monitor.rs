@@ -43,7 +43,12 @@ impl Monitor {
     }
 
     async fn poll<S: Shard>(&self, server: &Shared<S>, node: u64) {
-        let (config, mut silence) = (&server.config, Duration::ZERO);
+        let config = &server.config;
+        // The time under earlier coordinators counts, but the node gets `down_after` to answer this one.
+        let earlier = lock(&server.down_since)
+            .get(&node)
+            .map(|since| since.elapsed().saturating_add(config.down_after));
+        let mut silence = earlier.unwrap_or(Duration::ZERO).min(config.dead_after - config.down_after);
         while server.view().nodes[&node].state != State::Removed {
             let start = Instant::now();
             let reports = server.peers.call::<Reports>(node.into(), &Request::Report).await;

@@ -5,10 +5,11 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_core::schema::Dropped;
 use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Redirect, Step};
 use quorate_raft::ProposeError;
-use quorate_transport::{Access, Body, Incoming, Status, StatusCode};
+use quorate_transport::{Access, Body, Incoming, SelfDescribing, Status, StatusCode};
 
 use super::Shared;
 use super::replicas::RangeNode;
@@ -17,9 +18,10 @@ use crate::client::lock;
 use crate::machine::Entry;
 use crate::metadata::{self, Metadata, Rejection};
 use crate::protocol::{
-    Acted, Action, Directory, Local, Request, Served, Target, decode, encode, frame, unframe,
+    Acted, Action, Directory, Local, Request, Served, Target, cause, decode, encode, frame, unframe,
 };
 use crate::range::{Applied, Command, Handover, Ticket};
+use crate::shard::catch_panic;
 
 /// Answers a call from another process, if it is for this cluster and the caller's credential allows it.
 pub(super) async fn respond<S: Shard>(
@@ -39,7 +41,9 @@ pub(super) async fn respond<S: Shard>(
                 let from = (access == Access::Member).then_some(from);
                 server.clone().answer(from, request).await.map_err(|error| error.to_string())
             }
-            (Err(denied), Request::Call { .. }) => encode(&Served::Rejected(denied.text().to_owned())),
+            (Err(denied), Request::Call { .. } | Request::VersionedCall { .. }) => {
+                encode(&Served::Rejected(denied.text().to_owned()))
+            }
             (Err(_), Request::Drain(_)) => encode(&Err::<(), _>(Rejection::Forbidden)),
             (Err(denied), _) => return Err(denied),
         };
@@ -63,7 +67,10 @@ impl<S: Shard> Local for Shared<S> {
             };
             Ok(match request {
                 Request::Call { target, key, ticket, body } => {
-                    encode(&self.serve(target, key, ticket, &body).await?)
+                    encode(&self.serve(target, key, ticket, &body, 0).await?)
+                }
+                Request::VersionedCall { version, target, key, ticket, body } => {
+                    encode(&self.serve(target, key, Some(ticket), &body, version).await?)
                 }
                 Request::Map => encode(&Directory { map: map()?, nodes: view.directory() }),
                 Request::Delta(since) => {
@@ -91,13 +98,17 @@ impl<S: Shard> Shared<S> {
         key: Bytes,
         ticket: Option<Ticket>,
         body: &[u8],
+        version: u32,
     ) -> Result<Served, BoxError> {
         let node = match self.admit(target, &key) {
             Ok(node) => node,
             Err(redirect) => return Ok(Served::Redirect(redirect)),
         };
         let served = match ticket {
-            Some(_) => match decode(body) {
+            Some(_) if version > S::APPLICATION_VERSION => {
+                Served::needs_version(version, node.status().application_version)
+            }
+            Some(_) => match decode_command::<S>(body) {
                 Ok(command) => {
                     self.apply(&node, &key, Command::Apply { key: key.clone(), ticket, command }).await?
                 }
@@ -129,9 +140,9 @@ impl<S: Shard> Shared<S> {
             Ok(Applied::Done { clock, response }) => Served::Done { clock, result: response },
             Ok(Applied::Expired { clock }) => Served::Expired { clock },
             Ok(_) => self.elsewhere(key),
-            Err(ProposeError::VersionRequired { required, current, .. }) => Served::Rejected(format!(
-                "the command needs application version {required}, but its range has {current}; upgrade all nodes first"
-            )),
+            Err(ProposeError::VersionRequired { required, current, .. }) => {
+                Served::needs_version(required, current)
+            }
             Err(error @ (ProposeError::TooLarge { .. } | ProposeError::Encode(_))) => {
                 Served::Rejected(error.to_string().trim_start_matches("not done: ").to_owned())
             }
@@ -142,9 +153,10 @@ impl<S: Shard> Shared<S> {
 
     async fn query(&self, node: &RangeNode<S>, key: Bytes, query: S::Query) -> Served {
         let asked = key.clone();
-        match node.read(move |range| range.query(&asked, query)).await {
-            Ok(Some(answer)) => Served::Done { clock: 0, result: encode(&answer) },
-            Ok(None) => self.elsewhere(&key),
+        match node.read(move |range| catch_panic("query", || range.query(&asked, query))).await {
+            Ok(Ok(Some(answer))) => Served::Done { clock: 0, result: encode(&answer) },
+            Ok(Ok(None)) => self.elsewhere(&key),
+            Ok(Err(panic)) => Served::Rejected(panic),
             Err(error) => unavailable(error),
         }
     }
@@ -162,7 +174,8 @@ impl<S: Shard> Shared<S> {
         if !status.voter || (!target.forward && status.leader.is_some_and(|leader| leader != status.node)) {
             return Err(Redirect::NotLeader(status.leader));
         }
-        lock(&self.detector).record(owner, key);
+        let prefix = self.config.split_prefix()(key);
+        lock(&self.detector).record(owner, prefix);
         Ok(node)
     }
 
@@ -201,6 +214,13 @@ impl<S: Shard> Shared<S> {
             Action::Reconfigure => self.reconfigure(&node, group).await,
         }
     }
+}
+
+/// The log gets the command as this program encodes it, so a field that its type lacks would be lost.
+fn decode_command<S: Shard>(body: &[u8]) -> Result<S::Command, String> {
+    let mut dropped = Dropped::new(S::SCHEMA);
+    let command = SelfDescribing::new().decode_noting(body, &mut dropped).map_err(cause)?;
+    dropped.enforce::<S::Command>().map(|()| command)
 }
 
 fn unavailable(error: impl Display) -> Served {

@@ -8,7 +8,7 @@ use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap};
 use quorate_raft::config::Draws;
 use quorate_raft::error::StartError;
 use quorate_raft::links::TransportGroups;
-use quorate_raft::status::{RoleKind, StopReason};
+use quorate_raft::status::{RoleKind, Status as RaftStatus, StopReason};
 use quorate_raft::{Config, Node, StateMachine};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -17,7 +17,7 @@ use super::Shared;
 use super::storage::Store;
 use crate::client::lock;
 use crate::machine::Machine;
-use crate::metadata::{Metadata, Process};
+use crate::metadata::{Health, Metadata, Process};
 use crate::range::{Range, Span};
 use crate::{Event, NodeState, Shard, Status};
 
@@ -28,6 +28,22 @@ pub(super) struct Replica<S: Shard> {
     id: u64,
     pub(super) group: u64,
     pub(super) node: RangeNode<S>,
+    /// It declares a lower application version than its program's, until its new group is ready.
+    is_held_back: bool,
+}
+
+/// A replica whose [`Shard`] has panicked.
+pub(super) struct Failed {
+    pub(super) range: PartitionId,
+    pub(super) cause: String,
+}
+
+/// A replica that has stopped.
+struct Stopped {
+    id: u64,
+    range: PartitionId,
+    reason: StopReason,
+    has_panicked: bool,
 }
 
 /// Starts Raft nodes on the shared transport and log.
@@ -50,7 +66,7 @@ impl Launcher {
     }
 }
 
-/// Keeps the replicas in line with the metadata. It fails if one of them does.
+/// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the user's.
 pub(super) async fn follow_metadata<S: Shard>(
     server: &Shared<S>,
     mut launcher: Launcher,
@@ -63,11 +79,12 @@ pub(super) async fn follow_metadata<S: Shard>(
     }
     let (mut stops, mut stored) = (JoinSet::new(), launcher.store.stored());
     loop {
-        let applied = server.metadata.status().applied;
+        let RaftStatus { applied, leader, .. } = server.metadata.status();
         let metadata = Arc::new(server.metadata.local(|metadata| Metadata::clone(metadata)).await?);
         let assigned = metadata.groups.values().filter_map(|group| group.replicas.get(&server.id).copied());
         let assigned = std::collections::BTreeSet::from_iter(assigned.chain([METADATA_REPLICA]));
-        server.stop_replicas(|id| !assigned.contains(&id)).await;
+        server.stop_replicas(|_, replica| !assigned.contains(&replica.id)).await;
+        lock(&server.failed).retain(|id, _| assigned.contains(id));
         for id in stored.into_iter().filter(|id| !assigned.contains(id)) {
             let store = launcher.store.clone();
             if store.blocks() {
@@ -79,19 +96,20 @@ pub(super) async fn follow_metadata<S: Shard>(
         let reserved_until = *lock(&server.reserved_until);
         let is_reserved = Instant::now() < reserved_until;
         if !is_reserved {
-            for (partition, node) in server.start_replicas(&metadata, &mut launcher).await? {
-                stops.spawn(async move { (partition, node.stopped().await) });
-            }
+            // A replica declares its version when it starts.
+            server
+                .stop_replicas(|range, it| it.is_held_back && metadata.groups[range].bootstrapper.is_none())
+                .await;
+            server.start_replicas(&metadata, &mut launcher, &mut stops).await?;
         }
         stored = assigned.into_iter().collect();
-        server.publish(metadata);
+        server.publish(metadata, leader.is_none());
+        let is_news =
+            |status: &RaftStatus| status.applied > applied || status.leader.is_none() != leader.is_none();
         tokio::select! {
             biased;
-            Some(stop) = stops.join_next() => match stop? {
-                (_, StopReason::Shutdown) => {}
-                (partition, reason) => return Err(format!("the replica of {partition} stopped: {reason}").into()),
-            },
-            status = server.metadata.wait(|status| status.applied > applied) => drop(status?),
+            Some(stop) = stops.join_next() => server.note_stop(stop?)?,
+            status = server.metadata.wait(is_news) => drop(status?),
             () = sleep_until(reserved_until), if is_reserved => {}
         }
     }
@@ -127,9 +145,9 @@ impl<S: Shard> Shared<S> {
         })
     }
 
-    async fn stop_replicas(&self, is_surplus: impl Fn(u64) -> bool) {
+    async fn stop_replicas(&self, is_surplus: impl Fn(&PartitionId, &Replica<S>) -> bool) {
         let surplus = Vec::from_iter(
-            lock(&self.replicas).iter().filter(|(_, it)| is_surplus(it.id)).map(|(id, _)| *id),
+            lock(&self.replicas).iter().filter(|(range, it)| is_surplus(range, it)).map(|(id, _)| *id),
         );
         for partition in surplus {
             lock(&self.detector).forget(partition);
@@ -138,29 +156,56 @@ impl<S: Shard> Shared<S> {
         }
     }
 
-    /// Returns the replicas that it started.
     async fn start_replicas(
         &self,
         metadata: &Metadata,
         launcher: &mut Launcher,
-    ) -> Result<Vec<(PartitionId, RangeNode<S>)>, BoxError> {
-        let mut started = Vec::new();
-        for (&partition, group) in &metadata.groups {
-            let Some(&id) =
-                group.replicas.get(&self.id).filter(|_| self.replica(partition, group.id).is_none())
-            else {
-                continue;
-            };
-            let mut config = self.config.of_range(group.id);
+        stops: &mut JoinSet<Stopped>,
+    ) -> Result<(), BoxError> {
+        for (&range, group) in &metadata.groups {
+            let is_due =
+                |id: &&u64| self.replica(range, group.id).is_none() && !lock(&self.failed).contains_key(id);
+            let Some(&id) = group.replicas.get(&self.id).filter(is_due) else { continue };
+            let (mut config, mut machine) = (self.config.of_range(group.id), self.machine(range));
             if group.bootstrapper == Some(Process { node: self.id, boot: self.boot() }) {
                 config = config.bootstrap_alone();
+                // A group starts with its bootstrapper's version, which must not lock out its other nodes.
+                machine.version = machine.version.min(metadata.lowest_version(group));
             }
-            let node = launcher.start(config, id, self.machine(partition)).await;
-            let node = node.map_err(|error| format!("the replica of {partition} did not start: {error}"))?;
-            lock(&self.replicas).insert(partition, Replica { id, group: group.id, node: node.clone() });
-            started.push((partition, node));
+            let is_held_back = machine.version < S::APPLICATION_VERSION;
+            let has_panicked = machine.panic_probe();
+            let node = match launcher.start(config, id, machine).await {
+                Ok(node) => node,
+                Err(error) if has_panicked() => {
+                    self.note_panic(id, range, error.to_string());
+                    continue;
+                }
+                Err(error) => return Err(format!("the replica of {range} did not start: {error}").into()),
+            };
+            lock(&self.replicas)
+                .insert(range, Replica { id, group: group.id, node: node.clone(), is_held_back });
+            stops.spawn(async move {
+                let reason = node.stopped().await;
+                Stopped { id, range, reason, has_panicked: has_panicked() }
+            });
         }
-        Ok(started)
+        Ok(())
+    }
+
+    fn note_stop(&self, Stopped { id, range, reason, has_panicked }: Stopped) -> Result<(), String> {
+        match reason {
+            StopReason::Shutdown => {}
+            StopReason::StateMachine(cause) if has_panicked => self.note_panic(id, range, cause),
+            reason => return Err(format!("the replica of {range} stopped: {reason}")),
+        }
+        Ok(())
+    }
+
+    fn note_panic(&self, id: u64, range: PartitionId, cause: String) {
+        tracing::error!(%range, cause, "a replica has stopped; restart the server with a fixed program");
+        lock(&self.replicas).retain(|_, replica| replica.id != id);
+        lock(&self.failed).insert(id, Failed { range, cause: cause.clone() });
+        self.publisher.emit(Event::ReplicaFailed { range, cause });
     }
 
     /// The first range starts with all keys. Each later one gets its keys through its log.
@@ -178,8 +223,14 @@ impl<S: Shard> Shared<S> {
         })
     }
 
-    fn publish(&self, metadata: Arc<Metadata>) {
-        let (status, mut events) = (Status::of(&metadata), Vec::new());
+    fn publish(&self, metadata: Arc<Metadata>, is_stale: bool) {
+        let (status, mut events) = (Status { is_stale, ..Status::of(&metadata) }, Vec::new());
+        let mut down_since = lock(&self.down_since);
+        let down = metadata.nodes.iter().filter(|(_, member)| member.health == Health::Down);
+        *down_since = down
+            .map(|(node, _)| (*node, down_since.get(node).copied().unwrap_or_else(Instant::now)))
+            .collect();
+        drop(down_since);
         #[cfg(feature = "metrics")]
         status.record(self.id);
         self.view.send_replace(metadata);

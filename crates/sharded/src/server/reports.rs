@@ -3,15 +3,20 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
+use bytes::Bytes;
 use quorate_partition::hot_spots::Advice;
 use quorate_partition::{BoxError, PartitionId};
 use quorate_raft::storage::Index;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
+use super::replicas::RangeNode;
+use super::trial::try_split;
 use crate::client::lock;
 use crate::metadata::Replicas;
-use crate::protocol::{Report, Reports};
+use crate::protocol::{Report, Reports, encode};
+use crate::shard::catch_panic;
 use crate::{Event, Shard};
 
 pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
@@ -29,19 +34,30 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
             let old = previous.remove(&id).filter(|(_, report)| report.epoch == epoch);
             let unchanged =
                 old.as_ref().filter(|(index, _)| *index == applied).map(|(_, report)| report.bytes);
+            let prefix = server.config.split_prefix();
             let measured = node.local(move |range| {
                 let state = &range.contents.state;
-                let bytes = unchanged.unwrap_or_else(|| state.bytes());
+                let bytes = unchanged.map_or_else(|| catch_panic("bytes", || state.bytes()), Ok)?;
                 let sizes = std::iter::once_with(|| state.sizes()).flatten();
-                (bytes, lock(&detector).evaluate(started.elapsed(), &partition, bytes, sizes))
+                let sizes = sizes.map(|(key, bytes)| (prefix(key.as_ref()).to_vec(), bytes));
+                catch_panic("sizes", || {
+                    (bytes, lock(&detector).evaluate(started.elapsed(), &partition, bytes, sizes))
+                })
             });
-            let Ok((bytes, advice)) = measured.await else { continue };
+            let Ok(measured) = measured.await else { continue };
+            let Ok((bytes, advice)) = measured.map_err(|cause| server.refuse_split(id, cause)) else {
+                continue;
+            };
             // The detector advises a split once, and the coordinator may be busy.
             let split_at = old.and_then(|(_, report)| report.split_at);
             let mut report = Report { partition: id, epoch, bytes, split_at, is_cold: false };
             match advice {
                 Some(Advice::SplitBySize(key) | Advice::SplitByLoad(key)) => {
-                    report.split_at = Some(key.into())
+                    let at = Bytes::from(key);
+                    let tried = server.try_split(&node, at.clone()).await;
+                    report.split_at = tried
+                        .and_then(|it| it.map_err(|cause| server.refuse_split(id, cause)).ok())
+                        .map(|()| at);
                 }
                 Some(Advice::Cold) => (report.split_at, report.is_cold) = (None, true),
                 Some(Advice::Unsplittable(key)) => {
@@ -63,5 +79,20 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
         };
         *lock(&server.reports) =
             Reports { led: latest.values().map(|(_, report)| report.clone()).collect(), replicas };
+    }
+}
+
+impl<S: Shard> Shared<S> {
+    /// `None` if the replica cannot be read now.
+    async fn try_split(&self, node: &RangeNode<S>, at: Bytes) -> Option<Result<(), String>> {
+        let state =
+            node.local(|range| catch_panic("serialize", || encode(&range.contents.state))).await.ok()?;
+        let trial = move || catch_panic("deserialize", || try_split::<S>(&state??, &at))?;
+        if self.config.simulation_seed.is_some() { Some(trial()) } else { spawn_blocking(trial).await.ok() }
+    }
+
+    fn refuse_split(&self, range: PartitionId, cause: String) {
+        tracing::error!(%range, cause, "a range cannot split; fix the program's `Shard`");
+        self.publisher.emit(Event::SplitRefused { range, cause });
     }
 }

@@ -1,0 +1,130 @@
+//! A `Shard` whose methods are wrong or panic.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_sharded::handle::Outcome;
+use quorate_sharded::{Client, Context, Error, Event, Handle, Shard};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::store::{Command, config, ms};
+
+/// Keys of 100 bytes each. `MISTAKE` indexes [`MISTAKES`].
+#[derive(Default, Serialize, Deserialize)]
+struct Faulty<const MISTAKE: usize>(BTreeMap<Vec<u8>, ()>);
+
+const MISTAKES: [&str; 7] = [
+    "kept the key",
+    "`split` turned 10 keys into",
+    "`merge` turned 10 keys into",
+    "`split` panicked",
+    "`merge` panicked",
+    "`sizes` panicked",
+    "`bytes` panicked",
+];
+
+impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
+    type Command = ();
+    type Response = ();
+    type Query = bool;
+    type Answer = bool;
+
+    fn apply(&mut self, key: &[u8], (): (), _: &Context<'_>) {
+        self.0.insert(key.to_vec(), ());
+    }
+
+    fn query(&self, key: &[u8], panics: bool, _: &Context<'_>) -> bool {
+        assert!(!panics, "as requested");
+        self.0.contains_key(key)
+    }
+
+    fn split(&mut self, at: &[u8]) -> Self {
+        assert_ne!(MISTAKE, 3);
+        let mut right = self.0.split_off(at);
+        match MISTAKE {
+            0 => self.0.extend(right.remove_entry(at)),
+            1 => drop(right.remove(at)),
+            _ => {}
+        }
+        Self(right)
+    }
+
+    fn merge(&mut self, right: Self) {
+        assert_ne!(MISTAKE, 4);
+        self.0.extend(right.0.into_iter().skip(usize::from(MISTAKE == 2)));
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+        assert_ne!(MISTAKE, 5);
+        self.0.keys().map(|key| (key, 100))
+    }
+
+    fn bytes(&self) -> u64 {
+        assert_ne!(MISTAKE, 6);
+        100 * self.0.len() as u64
+    }
+}
+
+async fn is_refused<const MISTAKE: usize>() {
+    let mut cluster = Cluster::new(0, |_| {}).await;
+    let alone = |it: &mut quorate_sharded::Config| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
+    let server = cluster.start_as::<Faulty<MISTAKE>>(1, alone).await.0;
+    let client =
+        Client::<Faulty<MISTAKE>>::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
+    for key in 0..10 {
+        client.propose([key], ()).await.unwrap();
+    }
+    let mut events = server.events();
+    let refusal = async {
+        while !matches!(events.next().await.unwrap().unwrap(), Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[MISTAKE]))
+        {
+        }
+    };
+    timeout(ms(10_000), refusal).await.expect(MISTAKES[MISTAKE]);
+    sleep(ms(3000)).await;
+    assert!(
+        matches!(client.query([0], true).await, Err(Error::Rejected(cause)) if cause.contains("as requested"))
+    );
+    for key in 0..10 {
+        assert_eq!(client.query([key], false).await, Ok(true));
+    }
+    assert_eq!((server.status().ranges.len(), server.health()), (1, Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_that_would_lose_a_key_or_panic_is_refused() {
+    is_refused::<0>().await;
+    is_refused::<1>().await;
+    is_refused::<2>().await;
+    is_refused::<3>().await;
+    is_refused::<4>().await;
+    is_refused::<5>().await;
+    is_refused::<6>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_apply_stops_only_its_range_also_after_restarts() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    cluster.split(3).await;
+    let leader = cluster.until(|status| status.ranges[1].leader.is_some()).await.ranges[1].leader.unwrap();
+    let mut events = cluster.servers[&leader.get()].events();
+    assert_eq!(cluster.client.propose("01", Command::Panic).await.unwrap_err().outcome(), Outcome::Unknown);
+    while !matches!(events.next().await.unwrap().unwrap(), Event::ReplicaFailed { cause, .. } if cause.contains("as requested"))
+    {
+    }
+    for node in 1..=3 {
+        cluster
+            .until(|status| status.ranges.iter().map(|range| range.has_majority).eq([true, false, true]))
+            .await;
+        for key in ["00", "02"] {
+            assert_eq!(cluster.client.propose(key, Command::Append(1)).await, Ok(node as usize));
+        }
+        cluster.kill(node).await;
+        cluster.start(node).await;
+        cluster.servers[&node].ready().await.unwrap();
+        sleep(ms(3000)).await;
+    }
+    assert!(cluster.servers.values().all(|server| server.health().is_ok()));
+}
