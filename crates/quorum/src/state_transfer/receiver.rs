@@ -108,8 +108,9 @@ impl Transfer {
         let has_local = |(zone, spare)| missing().filter(|member| member.zone == zone).count() <= spare;
         let is_accepted = (missing().count() <= self.spare && self.local.is_none_or(has_local))
             || self.unfinished().all(|(node, _)| forsaken.contains(node));
-        // Silent sources are asked in turn, so their silences together measure the wait.
-        let silences: u64 = self.unfinished().map(|(_, cursor)| u64::from(cursor.silences)).sum();
+        // Silent sources are asked in turn, so this measures the time since any of them answered.
+        let rounds = self.unfinished().map(|(_, cursor)| cursor.silences).min().unwrap_or(0);
+        let silences = u64::from(rounds) * self.unfinished().count() as u64;
         // A source that may have the only intact copy of a write is given up only if it leaves and seems dead.
         let may_skip = |(node, cursor): (&NodeId, &Cursor)| {
             let leaves = cx.view.next.as_ref().is_some_and(|next| next.iter().all(|it| it.node != *node));

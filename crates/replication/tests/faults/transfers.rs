@@ -383,6 +383,49 @@ async fn dead_leaving_nodes_beside_a_corrupt_record_share_one_wait() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dead_leaving_node_does_not_shorten_the_wait_for_one_that_has_answered() {
+    let (network, view) = (Network::new(), View::new(5, members(1..=5)));
+    let disks: Vec<_> = (1..=5).map(disk).collect();
+    let start = async |node: u64, start| {
+        let config = Config { start, fill_bytes_max: 1024, ..config(node, &view) };
+        let link = Arc::new(Faulty::new(Arc::new(network.links.join(config.node)), 0));
+        let builder = Store::builder(link.clone(), disks[node as usize - 1].clone(), config);
+        (builder.wall(network.wall).start().await.unwrap(), link)
+    };
+    let mut nodes = Vec::new();
+    for node in 1..=5 {
+        nodes.push(start(node, Start::Found).await);
+    }
+    settle().await;
+    for key in 0..300 {
+        names(&nodes[0].0).at(Level::ALL).put(key.to_string(), "value").await.unwrap();
+    }
+    sleep(GRACE).await;
+    // Node 4 ends up with the only intact copy of the last key.
+    tokio::join!(nodes[1].0.shutdown(), nodes[2].0.shutdown());
+    names(&nodes[0].0).put("zz", "new").await.unwrap();
+    sleep(GRACE / 2 + Duration::from_secs(10)).await;
+    nodes[4].0.shutdown().await;
+    corrupt(&disks[0], &Key::new(NAMES, "zz"));
+    network.links.isolate(NodeId::new(4));
+    (nodes[1], nodes[2]) = (start(2, Start::Join).await, start(3, Start::Join).await);
+    settle().await;
+    let mut slow = Faults::default();
+    slow.delay = Duration::from_millis(100);
+    nodes[3].1.set(slow);
+    let stalls = async {
+        for seconds in [17, 12] {
+            network.links.isolate(NodeId::new(4));
+            sleep(Duration::from_secs(seconds)).await;
+            network.links.mend_all();
+            sleep(Duration::from_millis(2500)).await;
+        }
+    };
+    let change = nodes[0].0.change_members(MemberChange::new().remove_node(4).remove_node(5));
+    assert_eq!(tokio::join!(change, stalls).0.unwrap().lost_keys, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_old_copy_catches_up_after_all_its_peers_have_replaced_their_disks() {
     let network = Network::new();
     let (mut stores, mut disks) = cluster(&network, 3).await;
