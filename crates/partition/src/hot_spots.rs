@@ -50,7 +50,8 @@ pub struct Config {
     /// The shortest period over which load is measured, above zero. Default: 1 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub window: Duration,
-    /// How long a partition must stay hot or cold. Longer ignores more bursts. Default: 10 s.
+    /// How long a partition must stay hot or cold. Longer ignores more bursts. Those that are six times this apart count
+    /// separately. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sustain: Duration,
     /// How long the detector is silent about a partition after it advised a split or found none. Default: 60 s.
@@ -245,7 +246,7 @@ impl Watch {
                 |time: Duration, holds| if holds { time.saturating_add(elapsed) } else { Duration::ZERO };
             let threshold = config.split_load as f64;
             let surplus = self.surplus + (self.load as f64 - threshold) * elapsed.as_secs_f64();
-            self.surplus = surplus.clamp(0.0, threshold * config.sustain.as_secs_f64());
+            self.surplus = surplus.clamp(0.0, threshold * LULL_MAX * config.sustain.as_secs_f64());
             self.hot_for = extend(self.hot_for, surplus > 0.0);
             self.cold_for =
                 extend(self.cold_for, self.load <= config.merge_load && bytes <= config.merge_bytes);
@@ -295,3 +296,5 @@ fn halve<K: AsRef<[u8]>>(
 
 /// The fewest keys in a quarter of the sample that can show a trend.
 const QUARTER_MIN: usize = 4;
+/// The longest lull between bursts that belong together, as a multiple of `sustain`.
+const LULL_MAX: f64 = 6.0;

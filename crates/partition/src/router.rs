@@ -224,9 +224,10 @@ impl<S: MapSource> Router<S> {
         }
         let (mut route, is_retrial) = self.cache().dispatch(key, None);
         // A node that was removed sends no redirect, so only the source can tell.
-        if is_retrial {
+        if is_retrial && self.cache().begin_retrial() {
             refresh = self.refresh().await.err();
             let mut cache = self.cache();
+            cache.skips_refresh = refresh.is_some();
             if cache.route(key, None).partition != route.partition {
                 route = cache.dispatch(key, None).0;
             }

@@ -306,6 +306,7 @@ fn a_trickle_of_usage_or_one_busy_partition_moves_nothing() {
             [(0, 1), (20, 0), (10 << 20, 0)].map(|(bytes, load)| moves(0, Usage::new(bytes, load))),
             [0; 3]
         );
+        assert_eq!(moves(1, Usage::new(10 << 20, 0)), 0);
         let load = |it: &quorate_partition::Partition| if it.replicas().contains(&n(0)) { 1000 } else { 0 };
         let busy_node = map.iter().map(|it| (it.id(), Usage::new(512 << 20, load(it))));
         assert!(!planner.clone().usage(busy_node).plan(&map).unwrap().is_empty());

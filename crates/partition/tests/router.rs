@@ -252,6 +252,18 @@ async fn a_node_that_was_removed_is_called_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_source_that_hangs_does_not_keep_calls_from_a_node_that_has_recovered() {
+    let (router, _) = router(&map_on([[1], [1]]), 60_000);
+    router.call(&[0], async |_| Err::<Result<(), _>, _>("timed out")).await.unwrap_err();
+    let mut served = Vec::new();
+    for _ in 0..4 {
+        sleep(Config::default().avoid_for).await;
+        served.push(timeout(Duration::from_secs(1), call(&router, &[1], |_| Ok(()))).await.is_ok());
+    }
+    assert_eq!(served, [false, true, true, true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_that_its_caller_times_out_counts_against_the_node() {
     let ((router, _), mut served) = (router(&map_on([[0, 1, 2]]), 0), 0);
     for _ in 0..100 {

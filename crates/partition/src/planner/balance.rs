@@ -63,7 +63,7 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
     best.map(|(_, shift)| shift)
 }
 
-/// Moving an idle replica takes no load off its node, so it has to even out the bytes. Moving an empty one has to even out the
+/// Moving an idle replica takes no load off its node, so it has to even out the bytes. Moving a nearly empty one has to even out the
 /// number of replicas.
 fn relieves(source: &Host, target: &Host, shard: &Shard, existence: u64) -> bool {
     let evens_out = |measure: fn(&Host) -> u64, moved: u64| {
@@ -72,7 +72,7 @@ fn relieves(source: &Host, target: &Host, shard: &Shard, existence: u64) -> bool
         };
         level(source, -1.0) > level(target, 1.0)
     };
-    if shard.cost == existence {
+    if shard.cost < 2 * existence {
         return evens_out(|host| host.shards.len() as u64, 1);
     }
     shard.load >= shard.cost / 16 || evens_out(|host| host.cost - host.load, shard.cost - shard.load)

@@ -22,6 +22,9 @@ pub(super) struct Cache {
     avoid_for: Duration,
     /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no redirects.
     outdated: BTreeSet<PartitionId>,
+    /// Whether the refresh before the latest retrial has failed or was dropped. The next retrial then goes without one, so that
+    /// a source that hangs cannot keep calls from a node.
+    pub(super) skips_refresh: bool,
     /// The number of the latest claim of the right to fetch.
     pub(super) claims: u64,
     /// When that claim was last renewed, unless it has ended.
@@ -42,6 +45,7 @@ impl Cache {
             suspects: BTreeMap::new(),
             avoid_for: config.avoid_for,
             outdated: BTreeSet::new(),
+            skips_refresh: false,
             claims: 0,
             claim_renewed: None,
             fetch_started: None,
@@ -71,6 +75,12 @@ impl Cache {
         let route = self.route(key, last);
         let tried = self.suspects.get_mut(&route.node).map(|since| std::mem::replace(since, Instant::now()));
         (route, tried.is_some_and(|at| at.elapsed() >= self.avoid_for))
+    }
+
+    /// Whether to refresh the map before a suspect gets another try.
+    pub(super) fn begin_retrial(&mut self) -> bool {
+        self.skips_refresh = !self.skips_refresh;
+        self.skips_refresh
     }
 
     pub(super) fn take_outdated(&mut self, key: &[u8]) -> bool {
