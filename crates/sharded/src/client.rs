@@ -128,11 +128,7 @@ impl<S: Shard> Client<S> {
             || Draws::random().map_err(|error| InvalidConfig::new("simulation_seed", None::<u64>, error));
         let rng =
             Rng::from_seed(config.simulation_seed.map_or_else(|| random().map(|draws| draws.seed), Ok)?);
-        Ok(Self::new(
-            Peers { transport, local: None, seeds: Some(Arc::new(seeds)), timeout: config.attempt_timeout },
-            config,
-            rng,
-        ))
+        Ok(Self::new(Peers::new(transport, None, Some(Arc::new(seeds)), config.attempt_timeout), config, rng))
     }
 
     pub(crate) fn new(peers: Peers, config: &ClientConfig, rng: Rng) -> Self {

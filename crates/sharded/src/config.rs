@@ -10,6 +10,8 @@ use quorate_partition::{executor, hot_spots};
 use quorate_raft::Seed;
 use quorate_raft::seed::Autopilot;
 
+use crate::shard::catch_panic;
+
 /// A server's settings. Give all servers the same ones, except for the node ID and the zone.
 ///
 /// With the `serde` feature it loads from a file. Only `raft.node` and `raft.seed` are required.
@@ -108,7 +110,10 @@ impl Config {
     /// The part of a key that decides its side of a split.
     pub(crate) fn split_prefix(&self) -> impl Fn(&[u8]) -> &[u8] + Copy + use<> {
         let rule = self.colocation;
-        move |key| rule.map(|rule| rule(key)).filter(|prefix| key.starts_with(prefix)).unwrap_or(key)
+        move |key| {
+            let prefix = rule.and_then(|rule| catch_panic("colocation", || rule(key)).ok());
+            prefix.filter(|prefix| key.starts_with(prefix)).unwrap_or(key)
+        }
     }
 
     pub(crate) fn of_metadata(&self) -> quorate_raft::Config {

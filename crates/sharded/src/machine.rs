@@ -2,8 +2,6 @@
 
 use std::io::Read;
 use std::ops::{Deref, RangeInclusive};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
@@ -30,8 +28,6 @@ pub(crate) struct Machine<T> {
     pub(crate) version: u32,
     /// Sees the state after each change.
     observer: Box<dyn FnMut(&T) + Send + Sync>,
-    /// Set while commands are applied, and so for good after a panic there.
-    is_applying: Arc<AtomicBool>,
 }
 
 pub(crate) struct Entry<T: Stored>(pub(crate) Typed<T::Command>);
@@ -44,18 +40,7 @@ impl<T: Stored> Entry<T> {
 
 impl<T: Stored> Machine<T> {
     pub(crate) fn new(state: T, observer: impl FnMut(&T) + Send + Sync + 'static) -> Self {
-        Self {
-            state,
-            version: T::APPLICATION_VERSION,
-            observer: Box::new(observer),
-            is_applying: Arc::default(),
-        }
-    }
-
-    /// Tells, once the node has stopped, whether a command panicked.
-    pub(crate) fn panic_probe(&self) -> impl Fn() -> bool + Send + use<T> {
-        let is_applying = self.is_applying.clone();
-        move || is_applying.load(Relaxed)
+        Self { state, version: T::APPLICATION_VERSION, observer: Box::new(observer) }
     }
 }
 
@@ -77,9 +62,7 @@ impl<T: Stored> StateMachine for Machine<T> {
     }
 
     fn apply_with(&mut self, batch: Vec<Entry<T>>, context: &[ApplyContext]) -> Vec<T::Response> {
-        self.is_applying.store(true, Relaxed);
         let responses = self.state.apply_with(batch.into_iter().map(|entry| entry.0).collect(), context);
-        self.is_applying.store(false, Relaxed);
         (self.observer)(&self.state);
         responses
     }

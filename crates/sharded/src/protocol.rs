@@ -4,7 +4,7 @@
 mod frozen;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::client::lock;
 use crate::metadata::{Metadata, Replicas};
 use crate::range::{Handover, Page, Ticket};
 
@@ -161,6 +162,8 @@ pub(crate) struct Peers {
     /// Only a remote client has them.
     pub(crate) seeds: Option<Arc<Servers>>,
     pub(crate) timeout: Duration,
+    /// For nodes of release 0.1.2: an application version that one of their ranges has committed, so that they cannot go below it.
+    committed: Arc<Mutex<BTreeMap<NodeId, u32>>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -175,6 +178,15 @@ pub(crate) struct CallError {
 }
 
 impl Peers {
+    pub(crate) fn new(
+        transport: Arc<dyn Transport>,
+        local: Option<Weak<dyn Local>>,
+        seeds: Option<Arc<Servers>>,
+        timeout: Duration,
+    ) -> Self {
+        Self { transport, local, seeds, timeout, committed: Arc::default() }
+    }
+
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
@@ -223,23 +235,32 @@ impl Peers {
         call: &Request,
         version: u32,
     ) -> Result<Served, CallError> {
-        if let (Request::Call { target, key, ticket: Some(ticket), body }, 1..) = (call, version) {
+        let is_known = version == 0 || lock(&self.committed).get(&node) >= Some(&version);
+        if let (Request::Call { target, key, ticket: Some(ticket), body }, false) = (call, is_known) {
             let (target, key, ticket, body) = (*target, key.clone(), *ticket, body.clone());
             match self.call(node, &Request::VersionedCall { version, target, key, ticket, body }).await {
                 Err(error) if error.is_unreadable => {}
                 answer => return answer,
             }
-            // Release 0.1.2 does not check the version, but records it.
-            let metadata: Metadata = self
-                .call(node, &Request::Metadata)
-                .await
-                .map_err(|error| CallError { outcome: Outcome::NotDone, ..error })?;
-            let theirs = metadata.nodes.get(&node.get()).map_or(0, |member| member.version);
+            let theirs = self.released_version(node, version).await;
+            let theirs = theirs.map_err(|error| CallError { outcome: Outcome::NotDone, ..error })?;
             if theirs < version {
                 return Ok(Served::needs_version(version, theirs));
             }
         }
         self.call(node, call).await
+    }
+
+    /// The application version of a node of release 0.1.2, which does not check a command's. Its report needs no majority of the
+    /// metadata group, but may be behind.
+    async fn released_version(&self, node: NodeId, wanted: u32) -> Result<u32, CallError> {
+        let committed = self.call::<Reports>(node, &Request::Report).await?.replicas.version;
+        lock(&self.committed).insert(node, committed);
+        if committed >= wanted {
+            return Ok(committed);
+        }
+        let metadata: Metadata = self.call(node, &Request::Metadata).await?;
+        Ok(metadata.nodes.get(&node.get()).map_or(0, |member| member.version))
     }
 
     /// The largest key with its command, query or result.

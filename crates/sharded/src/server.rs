@@ -127,11 +127,12 @@ impl<S: Shard> Server<S> {
         let store = Arc::new(storage::Groups::new(log, &config));
         let mut launcher =
             Launcher { groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
+        let is_log_empty = launcher.store.stored().is_empty();
         let machine = Machine::new(Metadata::default(), |_| {});
         let metadata = launcher.start(config.of_metadata(), METADATA_REPLICA, machine).await?;
         let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| Shared {
             id: id.get(),
-            peers: Peers { transport, local: Some(this.clone()), seeds: None, timeout: config.call_timeout },
+            peers: Peers::new(transport, Some(this.clone()), None, config.call_timeout),
             config,
             metadata,
             view: watch::Sender::default(),
@@ -160,7 +161,7 @@ impl<S: Shard> Server<S> {
             let result = tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok(()),
-                Err(error) = shared.run(launcher) => Err(Failure::Other(error)),
+                Err(error) = shared.run(launcher, is_log_empty) => Err(Failure::Other(error)),
             };
             let replicas = std::mem::take(&mut *lock(&shared.replicas));
             let (_, stop) = tokio::join!(
@@ -197,7 +198,7 @@ impl<S: Shard> Server<S> {
 }
 
 impl<S: Shard> Shared<S> {
-    async fn run(self: &Arc<Self>, launcher: Launcher) -> Result<Infallible, BoxError> {
+    async fn run(self: &Arc<Self>, launcher: Launcher, is_log_empty: bool) -> Result<Infallible, BoxError> {
         tokio::select! {
             biased;
             stop = Handle::stopped(&self.metadata) => Err(format!("the metadata group stopped: {stop}").into()),
@@ -206,7 +207,7 @@ impl<S: Shard> Shared<S> {
             result = coordinator::run(self) => result,
             result = reports::measure(self) => result,
             result = members::maintain(self) => result,
-            result = replacement::await_repairs(self) => result,
+            result = replacement::await_repairs(self, is_log_empty) => result,
         }
     }
 

@@ -33,7 +33,7 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
 
     /// Removes and returns the state of the keys from `at` on, in bytewise order. `at` can be any byte string.
     ///
-    /// The leader first tries a split and a merge on a copy. If [`sizes`](Self::sizes) then shows a key that is lost or on the
+    /// The leader first tries splits and merges on a copy. If [`sizes`](Self::sizes) then shows a key that is lost or on the
     /// wrong side, the range does not split, and the server emits [`SplitRefused`](crate::Event::SplitRefused).
     fn split(&mut self, at: &[u8]) -> Self;
 

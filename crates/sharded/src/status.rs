@@ -99,8 +99,8 @@ pub enum Event {
         /// The hot or large key, or the latest of keys that ascend.
         key: Vec<u8>,
     },
-    /// A range that this server leads cannot split, because the [`Shard`](crate::Shard) would lose a key or has panicked. The
-    /// range goes on serving, and the event repeats.
+    /// A range that this server leads cannot split or merge, because the [`Shard`](crate::Shard) would lose a key or has panicked. The
+    /// range goes on serving. The event repeats while a split is due.
     #[non_exhaustive]
     SplitRefused {
         /// The range.

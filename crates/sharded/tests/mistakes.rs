@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_sharded::handle::Outcome;
-use quorate_sharded::{Client, Context, Error, Event, Handle, Shard};
+use quorate_sharded::{Client, Context, Error, Event, Handle, Server, Shard};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -17,13 +17,16 @@ struct Faulty<const MISTAKE: usize>(BTreeMap<Vec<u8>, ()>);
 
 const MISTAKES: [&str; 7] = [
     "kept the key",
-    "`split` turned 10 keys into",
-    "`merge` turned 10 keys into",
+    "lost the key",
+    "lost the key",
     "`split` panicked",
     "`merge` panicked",
     "`sizes` panicked",
     "`bytes` panicked",
 ];
+
+/// No mistake: a split drops dead entries, and `sizes` lists an overhead.
+const PURGES: usize = 7;
 
 impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
     type Command = ();
@@ -46,6 +49,7 @@ impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
         match MISTAKE {
             0 => self.0.extend(right.remove_entry(at)),
             1 => drop(right.remove(at)),
+            PURGES => right.retain(|key, ()| key[0] % 2 == 0),
             _ => {}
         }
         Self(right)
@@ -58,7 +62,7 @@ impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
 
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
         assert_ne!(MISTAKE, 5);
-        self.0.keys().map(|key| (key, 100))
+        self.0.keys().map(|key| (&key[..], 100)).chain((MISTAKE == PURGES).then_some((&[][..], 1)))
     }
 
     fn bytes(&self) -> u64 {
@@ -67,15 +71,23 @@ impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
     }
 }
 
-async fn is_refused<const MISTAKE: usize>() {
-    let mut cluster = Cluster::new(0, |_| {}).await;
-    let alone = |it: &mut quorate_sharded::Config| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
-    let server = cluster.start_as::<Faulty<MISTAKE>>(1, alone).await.0;
-    let client =
-        Client::<Faulty<MISTAKE>>::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
+async fn start<S: Shard>(cluster: &mut Cluster) -> Server<S> {
+    cluster.start_as(1, |it| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed)).await.0
+}
+
+async fn with_ten_keys<const MISTAKE: usize>(
+    cluster: &mut Cluster,
+) -> (Server<Faulty<MISTAKE>>, Client<Faulty<MISTAKE>>) {
+    let server = start(cluster).await;
+    let client = Client::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
     for key in 0..10 {
         client.propose([key], ()).await.unwrap();
     }
+    (server, client)
+}
+
+async fn is_refused<const MISTAKE: usize>() {
+    let (server, client) = with_ten_keys::<MISTAKE>(&mut Cluster::new(0, |_| {}).await).await;
     let mut events = server.events();
     let refusal = async {
         while !matches!(events.next().await.unwrap().unwrap(), Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[MISTAKE]))
@@ -102,6 +114,30 @@ async fn a_split_that_would_lose_a_key_or_panic_is_refused() {
     is_refused::<4>().await;
     is_refused::<5>().await;
     is_refused::<6>().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_may_purge_dead_entries() {
+    let (server, _) = with_ten_keys::<PURGES>(&mut Cluster::new(0, |_| {}).await).await;
+    sleep(ms(3000)).await;
+    assert!(server.status().ranges.len() > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_program_whose_merge_loses_keys_merges_nothing() {
+    let mut cluster = Cluster::new(0, |_| {}).await;
+    let (server, _) = with_ten_keys::<8>(&mut cluster).await;
+    sleep(ms(3000)).await;
+    server.shutdown().await;
+    cluster.network.crash(1.into());
+    let (server, _) = cluster
+        .start_as::<Faulty<2>>(1, |it| {
+            (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
+            (it.hot_spots.split_bytes, it.hot_spots.merge_bytes) = (10_000, 1000);
+        })
+        .await;
+    sleep(ms(10_000)).await;
+    assert_eq!(server.status().ranges.len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

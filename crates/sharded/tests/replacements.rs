@@ -13,7 +13,12 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
     for (old, new) in [(2, 4), (3, 5)] {
         cluster.kill(old).await;
         cluster.start(new).await;
-        sleep(ms(5000)).await;
+        // For a while, the ranges have no majority.
+        sleep(ms(2000)).await;
+        cluster.network.isolate(1.into());
+        sleep(ms(2000)).await;
+        cluster.network.mend_all();
+        sleep(ms(3000)).await;
         let problem = cluster.servers[&new].health().unwrap_err().to_string();
         assert!(problem.contains(&format!("node {old} does not answer")), "{problem}");
         timeout(ms(60_000), cluster.servers[&new].ready()).await.unwrap().unwrap();

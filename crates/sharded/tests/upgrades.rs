@@ -174,3 +174,21 @@ async fn ranges_that_split_beside_a_canary_keep_their_version_until_all_are_upgr
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_split_locks_out_a_dead_node_with_the_older_program() {
+    let (mut cluster, mut old) = (Cluster::new(0, |_| {}).await, Vec::new());
+    for node in 1..=3 {
+        old.push(start::<Old>(&mut cluster, node).await);
+    }
+    old[0].ready().await.unwrap();
+    let first = restart::<New>(&mut cluster, 1, old.remove(0)).await;
+    let _second = restart::<New>(&mut cluster, 2, old.remove(0)).await;
+    old.remove(0).shutdown().await;
+    cluster.network.crash(3.into());
+    versions(&first.client()).await;
+    sleep(ms(10_000)).await;
+    let _third = start::<Old>(&mut cluster, 3).await;
+    cluster.until(|status| status.ranges.len() == 12).await;
+    assert_eq!(versions(&first.client()).await, [1; 12]);
+}

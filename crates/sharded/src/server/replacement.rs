@@ -7,35 +7,42 @@ use std::convert::Infallible;
 
 use futures_util::future::join_all;
 use quorate_core::NodeId;
-use quorate_partition::{BoxError, Partition};
-use tokio::time::sleep;
+use quorate_partition::{BoxError, Partition, PartitionMap};
+use tokio::time::{Instant, sleep};
 
 use super::Shared;
 use crate::Shard;
 use crate::client::lock;
-use crate::metadata::Metadata;
+use crate::metadata::{Health, Metadata};
 use crate::protocol::{Reports, Request};
 
 /// Clears [`Shared::obstacle`] once no repair is outstanding. It then stays clear.
-pub(super) async fn await_repairs<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
-    let mut views = server.view.subscribe();
-    let is_new = views.wait_for(|view| view.replicas > 0).await?.replicas_on(server.id) == 0;
-    while let Some(obstacle) = if is_new { outstanding_repair(server).await } else { None } {
-        *lock(&server.obstacle) = Some(obstacle);
-        sleep(server.config.interval).await;
+pub(super) async fn await_repairs<S: Shard>(
+    server: &Shared<S>,
+    is_log_empty: bool,
+) -> Result<Infallible, BoxError> {
+    let view = server.view.subscribe().wait_for(|view| view.replicas > 0).await?.clone();
+    let mut ranges = view.map().into_iter().flat_map(PartitionMap::iter);
+    if is_log_empty && !ranges.any(|range| range.replicas().contains(&server.id.into())) {
+        let (config, start) = (&server.config, Instant::now());
+        // The metadata lists a stopped node as up for about this long.
+        let unnoticed = config.down_after.saturating_add(config.call_timeout).saturating_mul(2);
+        while let Some(obstacle) = outstanding_repair(server, start.elapsed() < unnoticed).await {
+            *lock(&server.obstacle) = Some(obstacle);
+            sleep(config.interval).await;
+        }
     }
     *lock(&server.obstacle) = None;
     std::future::pending().await
 }
 
-/// It asks the nodes itself, because the metadata lists a stopped one as up at first.
-async fn outstanding_repair<S: Shard>(server: &Shared<S>) -> Option<String> {
+async fn outstanding_repair<S: Shard>(server: &Shared<S>, asks_nodes: bool) -> Option<String> {
     let view = server.view();
     let ranges = Vec::from_iter(view.map()?.iter().filter(|range| may_repair(&view, range, server.id)));
     let holders = BTreeSet::from_iter(ranges.iter().flat_map(|range| range.replicas()));
     let ask = async |node: &NodeId| {
-        let answers =
-            view.answers(*node) && server.peers.call::<Reports>(*node, &Request::Report).await.is_ok();
+        let answers = view.answers(*node)
+            && (!asks_nodes || server.peers.call::<Reports>(*node, &Request::Report).await.is_ok());
         (!answers).then_some(*node)
     };
     let silent = join_all(holders.into_iter().map(ask)).await.into_iter().flatten().next()?;
@@ -44,8 +51,11 @@ async fn outstanding_repair<S: Shard>(server: &Shared<S>) -> Option<String> {
     ))
 }
 
-/// A range without a majority cannot be repaired. Nor does `node` help one that it has already, unless a move is half done.
+/// A range whose majority is dead or without votes cannot be repaired. Nor does `node` help one that it has already, unless a move
+/// is half done.
 fn may_repair(view: &Metadata, range: &Partition, node: u64) -> bool {
-    view.has_majority(range)
-        && (!range.replicas().contains(&node.into()) || range.replicas().len() > view.replicas)
+    let (group, nodes) = (view.groups[&range.id()].id, range.replicas());
+    let members = nodes.iter().map(|node| &view.nodes[&node.get()]);
+    let votes = members.filter(|it| it.health != Health::Dead && !it.without_vote.contains(&group)).count();
+    2 * votes > nodes.len() && (!nodes.contains(&node.into()) || nodes.len() > view.replicas)
 }

@@ -28,8 +28,8 @@ pub(super) struct Replica<S: Shard> {
     id: u64,
     pub(super) group: u64,
     pub(super) node: RangeNode<S>,
-    /// It declares a lower application version than its program's, until its new group is ready.
-    is_held_back: bool,
+    /// The application version that it has declared. A bootstrapper's can be below its program's.
+    version: u32,
 }
 
 /// A replica whose [`Shard`] has panicked.
@@ -43,7 +43,6 @@ struct Stopped {
     id: u64,
     range: PartitionId,
     reason: StopReason,
-    has_panicked: bool,
 }
 
 /// Starts Raft nodes on the shared transport and log.
@@ -97,9 +96,12 @@ pub(super) async fn follow_metadata<S: Shard>(
         let is_reserved = Instant::now() < reserved_until;
         if !is_reserved {
             // A replica declares its version when it starts.
-            server
-                .stop_replicas(|range, it| it.is_held_back && metadata.groups[range].bootstrapper.is_none())
-                .await;
+            let is_behind = |range: &PartitionId, replica: &Replica<S>| {
+                let group = &metadata.groups[range];
+                group.bootstrapper.is_none()
+                    && replica.version < metadata.lowest_version(group).min(S::APPLICATION_VERSION)
+            };
+            server.stop_replicas(is_behind).await;
             server.start_replicas(&metadata, &mut launcher, &mut stops).await?;
         }
         stored = assigned.into_iter().collect();
@@ -172,30 +174,25 @@ impl<S: Shard> Shared<S> {
                 // A group starts with its bootstrapper's version, which must not lock out its other nodes.
                 machine.version = machine.version.min(metadata.lowest_version(group));
             }
-            let is_held_back = machine.version < S::APPLICATION_VERSION;
-            let has_panicked = machine.panic_probe();
+            let version = machine.version;
             let node = match launcher.start(config, id, machine).await {
                 Ok(node) => node,
-                Err(error) if has_panicked() => {
-                    self.note_panic(id, range, error.to_string());
+                Err(StartError::Restore(cause)) if is_panic(&cause) => {
+                    self.note_panic(id, range, cause);
                     continue;
                 }
                 Err(error) => return Err(format!("the replica of {range} did not start: {error}").into()),
             };
-            lock(&self.replicas)
-                .insert(range, Replica { id, group: group.id, node: node.clone(), is_held_back });
-            stops.spawn(async move {
-                let reason = node.stopped().await;
-                Stopped { id, range, reason, has_panicked: has_panicked() }
-            });
+            lock(&self.replicas).insert(range, Replica { id, group: group.id, node: node.clone(), version });
+            stops.spawn(async move { Stopped { id, range, reason: node.stopped().await } });
         }
         Ok(())
     }
 
-    fn note_stop(&self, Stopped { id, range, reason, has_panicked }: Stopped) -> Result<(), String> {
+    fn note_stop(&self, Stopped { id, range, reason }: Stopped) -> Result<(), String> {
         match reason {
             StopReason::Shutdown => {}
-            StopReason::StateMachine(cause) if has_panicked => self.note_panic(id, range, cause),
+            StopReason::StateMachine(cause) if is_panic(&cause) => self.note_panic(id, range, cause),
             reason => return Err(format!("the replica of {range} stopped: {reason}")),
         }
         Ok(())
@@ -251,6 +248,11 @@ impl<S: Shard> Shared<S> {
             self.publisher.emit(event);
         }
     }
+}
+
+/// Raft's reason for a stop tells a panic from unreadable data only by its text.
+fn is_panic(cause: &str) -> bool {
+    cause.contains("panicked")
 }
 
 /// The replica ID of the metadata group on each node. The IDs of the ranges' replicas start at 1.

@@ -24,6 +24,8 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
     let (started, mut latest) = (Instant::now(), BTreeMap::<PartitionId, (Index, Report)>::new());
     // Since when it has lacked its vote in each group.
     let mut waiting = BTreeMap::new();
+    // One trial stands for all merges, because a server can lead thousands of cold ranges.
+    let mut merges_work = None;
     loop {
         sleep(server.config.interval).await;
         let (view, mut previous) = (server.view(), std::mem::take(&mut latest));
@@ -54,12 +56,15 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
             match advice {
                 Some(Advice::SplitBySize(key) | Advice::SplitByLoad(key)) => {
                     let at = Bytes::from(key);
-                    let tried = server.try_split(&node, at.clone()).await;
-                    report.split_at = tried
-                        .and_then(|it| it.map_err(|cause| server.refuse_split(id, cause)).ok())
-                        .map(|()| at);
+                    let tried = server.try_split(id, &node, Some(at.clone())).await;
+                    report.split_at = (tried == Some(true)).then_some(at);
                 }
-                Some(Advice::Cold) => (report.split_at, report.is_cold) = (None, true),
+                Some(Advice::Cold) => {
+                    if merges_work.is_none() && bytes > 0 {
+                        merges_work = server.try_split(id, &node, None).await;
+                    }
+                    (report.split_at, report.is_cold) = (None, merges_work != Some(false));
+                }
                 Some(Advice::Unsplittable(key)) => {
                     tracing::info!(range = %id, key = %key.escape_ascii(), "no split helps this hot or large range");
                     server.publisher.emit(Event::Unsplittable { range: id, key });
@@ -83,16 +88,21 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
 }
 
 impl<S: Shard> Shared<S> {
-    /// `None` if the replica cannot be read now.
-    async fn try_split(&self, node: &RangeNode<S>, at: Bytes) -> Option<Result<(), String>> {
+    /// Whether the trial has passed. `None` if the replica cannot be read now, or has no key to try.
+    async fn try_split(&self, range: PartitionId, node: &RangeNode<S>, at: Option<Bytes>) -> Option<bool> {
         let state =
             node.local(|range| catch_panic("serialize", || encode(&range.contents.state))).await.ok()?;
-        let trial = move || catch_panic("deserialize", || try_split::<S>(&state??, &at))?;
-        if self.config.simulation_seed.is_some() { Some(trial()) } else { spawn_blocking(trial).await.ok() }
+        let trial = move || catch_panic("deserialize", || try_split::<S>(&state??, at.as_deref()))?;
+        let result =
+            if self.config.simulation_seed.is_some() { trial() } else { spawn_blocking(trial).await.ok()? };
+        result.map(|has_tried| has_tried.then_some(true)).unwrap_or_else(|cause| {
+            self.refuse_split(range, cause);
+            Some(false)
+        })
     }
 
     fn refuse_split(&self, range: PartitionId, cause: String) {
-        tracing::error!(%range, cause, "a range cannot split; fix the program's `Shard`");
+        tracing::error!(%range, cause, "a range cannot split or merge; fix the program's `Shard`");
         self.publisher.emit(Event::SplitRefused { range, cause });
     }
 }

@@ -2,20 +2,41 @@
 //!
 //! A check in the range's log would be too late: earlier releases accepted each split, and replicas must replay it as they did.
 
+use std::collections::BTreeSet;
+
 use crate::Shard;
 use crate::protocol::decode;
 use crate::shard::catch_panic;
 
-/// Fails with the reason if the encoded state must not split at `at`.
-pub(super) fn try_split<S: Shard>(state: &[u8], at: &[u8]) -> Result<(), String> {
-    let mut left: S =
+type Keys = BTreeSet<Vec<u8>>;
+
+/// Fails with the reason if the encoded state must not split at `at`, or by default at its middle key. Returns whether it had a key
+/// to try.
+///
+/// The methods may purge dead entries, which looks like a loss. So keys are compared in a second round, when those are gone. That
+/// round splits at a key that exists, where `>` for `>=` shows.
+pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<bool, String> {
+    let mut state: S =
         decode(state).map_err(|error| format!("the state does not decode from its own encoding: {error}"))?;
-    let count = |state: &S| catch_panic("sizes", || state.sizes().count());
-    let before = count(&left)?;
+    let all = keys(&state)?;
+    let Some(at) = at.or(all.iter().nth(all.len() / 2).map(Vec::as_slice)) else { return Ok(false) };
+    split_and_merge(&mut state, at)?;
+    let before = keys(&state)?;
+    let first_from = |keys: &Keys| keys.range(at.to_vec()..).next().cloned();
+    let lost = match first_from(&before) {
+        Some(key) => {
+            split_and_merge(&mut state, &key)?;
+            before.difference(&keys(&state)?).next().cloned()
+        }
+        None => first_from(&all),
+    };
+    lost.map_or(Ok(true), |key| Err(format!("`split` and `merge` lost the key `{}`", key.escape_ascii())))
+}
+
+fn split_and_merge<S: Shard>(left: &mut S, at: &[u8]) -> Result<(), String> {
     let right = catch_panic("split", || left.split(at))?;
-    for (half, is_right, verb) in [(&left, false, "kept"), (&right, true, "returned")] {
-        let keys = || half.sizes().map(|(key, _)| key.as_ref().to_vec());
-        if let Some(key) = catch_panic("sizes", || keys().find(|key| (**key >= *at) != is_right))? {
+    for (half, is_right, verb) in [(&*left, false, "kept"), (&right, true, "returned")] {
+        if let Some(key) = keys(half)?.into_iter().find(|key| (**key >= *at) != is_right) {
             return Err(format!(
                 "`split` at `{}` {verb} the key `{}`",
                 at.escape_ascii(),
@@ -23,10 +44,15 @@ pub(super) fn try_split<S: Shard>(state: &[u8], at: &[u8]) -> Result<(), String>
             ));
         }
     }
-    let check = |method, after| {
-        (after == before).then_some(()).ok_or_else(|| format!("`{method}` turned {before} keys into {after}"))
-    };
-    check("split", count(&left)? + count(&right)?)?;
-    catch_panic("merge", || left.merge(right))?;
-    check("merge", count(&left)?)
+    catch_panic("merge", || left.merge(right))
+}
+
+/// An entry that an empty state lists too is overhead, and no key.
+fn keys<S: Shard>(state: &S) -> Result<Keys, String> {
+    let listed = |state: &S| Keys::from_iter(state.sizes().map(|(key, _)| key.as_ref().to_vec()));
+    catch_panic("sizes", || {
+        let mut keys = listed(state);
+        listed(&S::default()).iter().for_each(|overhead| _ = keys.remove(overhead));
+        keys
+    })
 }
