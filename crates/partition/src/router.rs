@@ -76,7 +76,8 @@ pub struct Config {
     /// How long a fetch may take. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_timeout: Duration,
-    /// How long calls avoid a node that has failed a request. One call then refreshes the map, and tries it again. Default: 5 s.
+    /// How long calls avoid a node that has failed a request. One call then waits up to `backoff_max` for a new map, and
+    /// tries the node again. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub avoid_for: Duration,
     /// Seeds the jitter. Give each process its own seed. Default: 0.
@@ -225,9 +226,9 @@ impl<S: MapSource> Router<S> {
         let (mut route, is_retrial) = self.cache().dispatch(key, None);
         // A node that was removed sends no redirect, so only the source can tell.
         if is_retrial && self.cache().begin_retrial() {
-            refresh = self.refresh().await.err();
+            let refreshed = timeout(config.backoff_max, self.refresh()).await;
             let mut cache = self.cache();
-            cache.skips_refresh = refresh.is_some();
+            cache.skips_refresh = !matches!(refreshed, Ok(Ok(())));
             if cache.route(key, None).partition != route.partition {
                 route = cache.dispatch(key, None).0;
             }

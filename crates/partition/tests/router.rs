@@ -258,7 +258,7 @@ async fn a_source_that_hangs_does_not_keep_calls_from_a_node_that_has_recovered(
     let mut served = Vec::new();
     for _ in 0..4 {
         sleep(Config::default().avoid_for).await;
-        served.push(timeout(Duration::from_secs(1), call(&router, &[1], |_| Ok(()))).await.is_ok());
+        served.push(timeout(Duration::from_millis(100), call(&router, &[1], |_| Ok(()))).await.is_ok());
     }
     assert_eq!(served, [false, true, true, true]);
 }
