@@ -21,7 +21,8 @@
 //! # Limits
 //!
 //! - All keys of a transaction or a deletion must be in one range. Set [`Config::colocation`] to keep the keys with one
-//!   prefix together, because a range can otherwise split between any two. A call across ranges fails with [`Error::CrossRange`] and changes nothing.
+//!   prefix together, because a range can otherwise split between any two. A call across ranges fails with
+//!   [`Error::CrossRange`] and changes nothing.
 //! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be compared.
 //! - A scan is no snapshot. There are no watches and no leases, and the data is in memory.
 

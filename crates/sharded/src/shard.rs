@@ -10,8 +10,9 @@ use crate::{Released, Schema};
 /// The state of one range of keys. Each range is a Raft group with its own value of this type.
 ///
 /// All methods must be deterministic: no clocks, randomness or `HashMap` iteration order. A panic in `apply`, `split` or
-/// `merge` stops that range's replica, and one in `query` fails that query. The state, commands and answers are encoded with the names of their fields and variants, so
-/// the types [may gain both](quorate_raft::manual::changing_the_state_machine) later. The first range starts as
+/// `merge` stops that range's replica, and one in `query` fails that query. The state, commands and answers are
+/// encoded with the names of their fields and variants, so the types
+/// [may gain both](quorate_raft::manual::changing_the_state_machine) later. The first range starts as
 /// `Self::default()`. See the [example](crate#example).
 #[doc(alias("state machine", "tablet", "region"))]
 pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static {

@@ -19,8 +19,11 @@ pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<boo
     let mut state: S =
         decode(state).map_err(|error| format!("the state does not decode from its own encoding: {error}"))?;
     let all = keys(&state)?;
+    let is_for_merge = at.is_none();
     let Some(at) = at.or(all.iter().nth(all.len() / 2).map(Vec::as_slice)) else { return Ok(false) };
-    split_and_merge(&mut state, at)?;
+    if split_and_merge(&mut state, at)? == 0 && is_for_merge {
+        return Ok(false);
+    }
     let before = keys(&state)?;
     let first_from = |keys: &Keys| keys.range(at.to_vec()..).next().cloned();
     let lost = match first_from(&before) {
@@ -33,7 +36,8 @@ pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<boo
     lost.map_or(Ok(true), |key| Err(format!("`split` and `merge` lost the key `{}`", key.escape_ascii())))
 }
 
-fn split_and_merge<S: Shard>(left: &mut S, at: &[u8]) -> Result<(), String> {
+/// Returns how many keys `merge` was given.
+fn split_and_merge<S: Shard>(left: &mut S, at: &[u8]) -> Result<usize, String> {
     let right = catch_panic("split", || left.split(at))?;
     for (half, is_right, verb) in [(&*left, false, "kept"), (&right, true, "returned")] {
         if let Some(key) = keys(half)?.into_iter().find(|key| (**key >= *at) != is_right) {
@@ -44,7 +48,8 @@ fn split_and_merge<S: Shard>(left: &mut S, at: &[u8]) -> Result<(), String> {
             ));
         }
     }
-    catch_panic("merge", || left.merge(right))
+    let count = keys(&right)?.len();
+    catch_panic("merge", || left.merge(right)).map(|()| count)
 }
 
 /// An entry that an empty state lists too is overhead, and no key.
