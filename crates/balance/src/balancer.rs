@@ -383,9 +383,9 @@ impl<T> Balancer<T> {
     }
 
     #[cfg(feature = "client")]
-    pub(crate) fn to_avoid(&self, tried: &Tried) -> Option<Vec<quorate_resilience::NodeId>> {
+    pub(crate) fn unfit_for_move(&self, tried: &Tried) -> Option<Vec<quorate_resilience::NodeId>> {
         let shared = &self.shared;
-        shared.registry().to_avoid(shared.clock.now(), |id| tried.contains(id), &shared.config)
+        shared.registry().unfit_for_move(shared.clock.now(), |id| tried.contains(id), &shared.config)
     }
 
     #[cfg(feature = "client")]

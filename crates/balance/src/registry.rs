@@ -184,7 +184,7 @@ impl<T> Registry<T> {
     }
 
     /// The backends that a moving request must avoid, because they are out of service or silent. `None` if no untried one is left.
-    pub(crate) fn to_avoid(
+    pub(crate) fn unfit_for_move(
         &mut self,
         now: Time,
         is_tried: impl Fn(NodeId) -> bool,

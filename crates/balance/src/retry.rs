@@ -283,13 +283,13 @@ impl<T> Retries<'_, T> {
 
     #[cfg(feature = "client")]
     pub(crate) fn has_alternative(&self) -> bool {
-        self.retrier.balancer.to_avoid(&self.tried).is_some()
+        self.retrier.balancer.unfit_for_move(&self.tried).is_some()
     }
 
     /// Prepares a free retry after a failed liveness check. Returns whether it is on another backend; otherwise it has used an attempt.
     #[cfg(feature = "client")]
     pub(crate) fn begin_move(&mut self, from: &Pick<T>) -> bool {
-        let Some(avoided) = self.retrier.balancer.to_avoid(&self.tried) else {
+        let Some(avoided) = self.retrier.balancer.unfit_for_move(&self.tried) else {
             self.count_resend();
             return false;
         };

@@ -63,7 +63,7 @@ pub trait Backends: Send + Sync {
     fn has_answered_within(&self, backend: Backend, time: Duration) -> bool;
 
     /// The backends that a moving request must avoid. `None` if no other is left outside `tried`.
-    fn to_avoid(&self, tried: &[NodeId]) -> Option<Vec<NodeId>>;
+    fn unfit_for_move(&self, tried: &[NodeId]) -> Option<Vec<NodeId>>;
 
     /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
     fn record_error(&self, backend: Backend, may_eject: bool, is_shed: bool);
@@ -155,14 +155,14 @@ impl Route {
 
     /// Whether the request could leave its backend for one that answers.
     pub fn has_alternative(&self) -> bool {
-        self.lock().to_avoid().is_some()
+        self.lock().unfit_for_move().is_some()
     }
 
     /// Notes that the latest attempt's backend has failed a liveness check. Returns whether the request moves.
     pub fn record_unresponsive(&self, may_move: bool) -> bool {
         let mut history = self.lock();
         // The balancer counts a request that moves when its attempt is dropped.
-        if let Some(avoided) = history.to_avoid().filter(|_| may_move) {
+        if let Some(avoided) = history.unfit_for_move().filter(|_| may_move) {
             (history.avoided, history.moving) = (avoided, Move::Leaving);
             return true;
         }
@@ -189,8 +189,8 @@ impl Route {
 }
 
 impl History {
-    fn to_avoid(&self) -> Option<Vec<NodeId>> {
-        self.balancer().filter(|_| !self.is_last_attempt)?.0.to_avoid(&self.tried)
+    fn unfit_for_move(&self) -> Option<Vec<NodeId>> {
+        self.balancer().filter(|_| !self.is_last_attempt)?.0.unfit_for_move(&self.tried)
     }
 
     fn balancer(&self) -> Option<(Arc<dyn Backends>, Time)> {

@@ -181,8 +181,8 @@ impl<T: Send + Sync> Backends for Shared<T> {
         self.registry().answered_at(now, &slot, &self.config).is_some_and(|at| now.since(at) < time)
     }
 
-    fn to_avoid(&self, tried: &[NodeId]) -> Option<Vec<NodeId>> {
-        self.registry().to_avoid(self.clock.now(), |id| tried.contains(&id), &self.config)
+    fn unfit_for_move(&self, tried: &[NodeId]) -> Option<Vec<NodeId>> {
+        self.registry().unfit_for_move(self.clock.now(), |id| tried.contains(&id), &self.config)
     }
 
     fn record_error(&self, backend: route::Backend, may_eject: bool, is_shed: bool) {
