@@ -1,5 +1,6 @@
 //! A `Shard` whose methods are wrong or panic.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -11,9 +12,14 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::Cluster;
 use crate::store::{Command, config, ms};
 
-/// Keys of 100 bytes each. `MISTAKE` indexes [`MISTAKES`].
+/// Keys of 100 bytes each.
 #[derive(Default, Serialize, Deserialize)]
-struct Faulty<const MISTAKE: usize>(BTreeMap<Vec<u8>, ()>);
+struct Faulty(BTreeMap<Vec<u8>, ()>);
+
+thread_local! {
+    /// An index into [`MISTAKES`]. A type for each would take long to compile.
+    static MISTAKE: Cell<usize> = const { Cell::new(usize::MAX) };
+}
 
 const MISTAKES: [&str; 7] = [
     "kept the key",
@@ -28,7 +34,7 @@ const MISTAKES: [&str; 7] = [
 /// No mistake: a split drops dead entries, and `sizes` lists an overhead.
 const PURGES: usize = 7;
 
-impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
+impl Shard for Faulty {
     type Command = ();
     type Response = ();
     type Query = bool;
@@ -44,9 +50,9 @@ impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
     }
 
     fn split(&mut self, at: &[u8]) -> Self {
-        assert_ne!(MISTAKE, 3);
+        assert_ne!(MISTAKE.get(), 3);
         let mut right = self.0.split_off(at);
-        match MISTAKE {
+        match MISTAKE.get() {
             0 => self.0.extend(right.remove_entry(at)),
             1 => drop(right.remove(at)),
             PURGES => right.retain(|key, ()| key[0] % 2 == 0),
@@ -56,29 +62,23 @@ impl<const MISTAKE: usize> Shard for Faulty<MISTAKE> {
     }
 
     fn merge(&mut self, right: Self) {
-        assert_ne!(MISTAKE, 4);
-        self.0.extend(right.0.into_iter().skip(usize::from(MISTAKE == 2)));
+        assert_ne!(MISTAKE.get(), 4);
+        self.0.extend(right.0.into_iter().skip(usize::from(MISTAKE.get() == 2)));
     }
 
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
-        assert_ne!(MISTAKE, 5);
-        self.0.keys().map(|key| (&key[..], 100)).chain((MISTAKE == PURGES).then_some((&[][..], 1)))
+        assert_ne!(MISTAKE.get(), 5);
+        self.0.keys().map(|key| (&key[..], 100)).chain((MISTAKE.get() == PURGES).then_some((&[][..], 1)))
     }
 
     fn bytes(&self) -> u64 {
-        assert_ne!(MISTAKE, 6);
+        assert_ne!(MISTAKE.get(), 6);
         100 * self.0.len() as u64
     }
 }
 
-async fn start<S: Shard>(cluster: &mut Cluster) -> Server<S> {
-    cluster.start_as(1, |it| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed)).await.0
-}
-
-async fn with_ten_keys<const MISTAKE: usize>(
-    cluster: &mut Cluster,
-) -> (Server<Faulty<MISTAKE>>, Client<Faulty<MISTAKE>>) {
-    let server = start(cluster).await;
+async fn with_ten_keys(cluster: &mut Cluster) -> (Server<Faulty>, Client<Faulty>) {
+    let server = cluster.start_as(1, |it| (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed)).await.0;
     let client = Client::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
     for key in 0..10 {
         client.propose([key], ()).await.unwrap();
@@ -86,15 +86,16 @@ async fn with_ten_keys<const MISTAKE: usize>(
     (server, client)
 }
 
-async fn is_refused<const MISTAKE: usize>() {
-    let (server, client) = with_ten_keys::<MISTAKE>(&mut Cluster::new(0, |_| {}).await).await;
+async fn is_refused(mistake: usize) {
+    MISTAKE.set(mistake);
+    let (server, client) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
     let mut events = server.events();
     let refusal = async {
-        while !matches!(events.next().await.unwrap().unwrap(), Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[MISTAKE]))
+        while !matches!(events.next().await.unwrap().unwrap(), Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[mistake]))
         {
         }
     };
-    timeout(ms(10_000), refusal).await.expect(MISTAKES[MISTAKE]);
+    timeout(ms(10_000), refusal).await.expect(MISTAKES[mistake]);
     sleep(ms(3000)).await;
     assert!(
         matches!(client.query([0], true).await, Err(Error::Rejected(cause)) if cause.contains("as requested"))
@@ -107,18 +108,15 @@ async fn is_refused<const MISTAKE: usize>() {
 
 #[tokio::test(start_paused = true)]
 async fn a_split_that_would_lose_a_key_or_panic_is_refused() {
-    is_refused::<0>().await;
-    is_refused::<1>().await;
-    is_refused::<2>().await;
-    is_refused::<3>().await;
-    is_refused::<4>().await;
-    is_refused::<5>().await;
-    is_refused::<6>().await;
+    for mistake in 0..MISTAKES.len() {
+        is_refused(mistake).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_split_may_purge_dead_entries() {
-    let (server, _) = with_ten_keys::<PURGES>(&mut Cluster::new(0, |_| {}).await).await;
+    MISTAKE.set(PURGES);
+    let (server, _) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
     sleep(ms(3000)).await;
     assert!(server.status().ranges.len() > 1);
 }
@@ -126,12 +124,13 @@ async fn a_split_may_purge_dead_entries() {
 #[tokio::test(start_paused = true)]
 async fn a_later_program_whose_merge_loses_keys_merges_nothing() {
     let mut cluster = Cluster::new(0, |_| {}).await;
-    let (server, _) = with_ten_keys::<8>(&mut cluster).await;
+    let (server, _) = with_ten_keys(&mut cluster).await;
     sleep(ms(3000)).await;
     server.shutdown().await;
     cluster.network.crash(1.into());
+    MISTAKE.set(2);
     let (server, _) = cluster
-        .start_as::<Faulty<2>>(1, |it| {
+        .start_as::<Faulty>(1, |it| {
             (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
             (it.hot_spots.split_bytes, it.hot_spots.merge_bytes) = (10_000, 1000);
         })
