@@ -202,13 +202,16 @@ impl<T> Retries<'_, T> {
     /// Records that a reused connection closed before the response. Returns whether to send the request again at once, on
     /// a new connection to the same backend.
     ///
-    /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too.
+    /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too. Once
+    /// the request has broken a new connection, each resend uses an attempt, and is left to [`retry`](Self::retry) while a
+    /// backend is untried.
     pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
         if self.has_resent {
             self.suspect_crash();
         }
         self.has_resent = is_idempotent && !self.may_crash;
-        let may_resend = self.has_resent || is_idempotent && self.count_resend();
+        let may_resend =
+            self.has_resent || is_idempotent && self.pick_another().is_none() && self.count_resend();
         match (may_resend, self.retrier.is_proxy) {
             (true, _) => {}
             (false, true) => pick.failure(),

@@ -6,6 +6,7 @@ mod handle;
 mod health;
 mod outages;
 mod policies;
+mod retries;
 mod service;
 mod silence;
 mod streaming;
