@@ -70,6 +70,8 @@ pub struct Config {
     /// Whether the group is meant to outgrow `bootstrap`.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) grows: bool,
+    /// Whether the node holds a new group's first election without waiting for a timeout.
+    pub(crate) campaigns_first: bool,
     /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
     /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
     pub bootstrap_requires_all: bool,
@@ -248,6 +250,7 @@ impl Config {
             seed: None,
             repeated: None,
             grows: false,
+            campaigns_first: false,
             bootstrap_requires_all: false,
             bootstrap_wait: Duration::from_millis(2500),
             promote_replaced_disks: true,
@@ -373,6 +376,13 @@ impl Config {
     pub fn bootstrap_alone(self) -> Self {
         let node = self.node;
         Self { grows: true, ..self.bootstrap([node]) }
+    }
+
+    /// For `quorate-sharded`, on one voter of a group that starts from a `recovery::Founding`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn campaign_first(self) -> Self {
+        Self { campaigns_first: true, ..self }
     }
 
     pub(crate) fn initial_members(&self) -> Vec<NodeId> {

@@ -5,6 +5,7 @@
 
 mod backup;
 mod file;
+mod founding;
 #[doc(hidden)]
 pub mod offline;
 mod skip;
@@ -15,8 +16,10 @@ use std::path::PathBuf;
 use quorate_core::{ClusterId, InvalidConfig, NodeId, Outcome, StoreId};
 
 pub use self::backup::Backup;
-#[cfg(feature = "typed")]
-pub(crate) use self::file::NewFile;
+#[doc(hidden)]
+pub use self::file::NewFile;
+#[doc(hidden)]
+pub use self::founding::Founding;
 pub use self::skip::skip_command;
 pub use self::stream::BackupError;
 pub(crate) use self::stream::write_file;

@@ -37,7 +37,7 @@ macro_rules! file {
                 // The pattern is exhaustive, so that a new field of `Config` cannot be left out.
                 let Config {
                     node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
-                    seed: _, repeated: _, grows: _, configuration_bytes_max: _, entry_bytes_max: _, $($field,)*
+                    seed: _, repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _, $($field,)*
                 } = *config;
                 let (node, members, bootstrap, addresses, bootstrap_requires_all) = Default::default();
                 let seed = config.seed.clone();

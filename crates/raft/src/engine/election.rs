@@ -58,7 +58,7 @@ impl VoteRequest {
 impl Election {
     pub(super) fn new(state: &mut State) -> Self {
         Self {
-            deadline: random_deadline(state),
+            deadline: if is_eager(state) { state.now } else { random_deadline(state) },
             votes: BTreeMap::new(),
             own_vote: None,
             electorate: Vec::new(),
@@ -104,6 +104,10 @@ impl Election {
             return false;
         }
         self.reset_timer(state);
+        if is_eager(state) {
+            // The other voters may not have started yet.
+            self.deadline = state.now + state.config.heartbeat_interval;
+        }
         true
     }
 
@@ -271,6 +275,14 @@ impl Election {
             self.votes.hash(hasher);
         }
     }
+}
+
+fn is_eager(state: &State) -> bool {
+    let config = &state.config;
+    config.campaigns_first
+        && config.pre_vote
+        && state.term() == 1
+        && state.now.since(state.started) < config.election_timeout_max
 }
 
 fn random_deadline(state: &mut State) -> Time {

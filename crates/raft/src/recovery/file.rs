@@ -4,15 +4,18 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it.
-pub(crate) struct NewFile {
-    pub(crate) file: File,
+/// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it. It is not part of the API.
+#[derive(Debug)]
+pub struct NewFile {
+    /// The open file.
+    pub file: File,
     temporary: PathBuf,
     path: PathBuf,
 }
 
 impl NewFile {
-    pub(crate) fn create(path: &Path) -> io::Result<Self> {
+    /// Fails if `path` exists.
+    pub fn create(path: &Path) -> io::Result<Self> {
         let path = std::path::absolute(path)?;
         ensure_absent(&path)?;
         let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
@@ -24,7 +27,7 @@ impl NewFile {
     }
 
     /// Makes the file durable under its name, unless another has taken that meanwhile.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         // Unlike a rename, a link replaces nothing. Some file systems have no links.
         if fs::hard_link(&self.temporary, &self.path).is_err() {

@@ -189,5 +189,5 @@ impl Write for Output<'_> {
 }
 
 /// The default `snapshot_part_bytes`.
-const PART_BYTES: usize = 4 << 20;
+pub(super) const PART_BYTES: usize = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;

@@ -242,12 +242,17 @@ impl<D: Disk> Log<D> {
     /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the group:
     /// afterwards the group's storage is like a new disk. The call blocks. If it is interrupted, repeat it.
     ///
+    /// A corrupt log that [heals](Log::open_healing) only stops waiting for the group, whose data is set aside with the rest.
+    ///
     /// # Errors
     ///
     /// [`StorageError::Unavailable`] if a node is running on the group, or another error if the disk fails.
     pub fn remove_group(&self, group: u64) -> Result<(), StorageError> {
         let mut log = self.group(group);
         let _claim = log.claim()?;
+        if let Err(_corruption) = &*lock(&self.shared.device.wal) {
+            return self.shared.device.record(group, None);
+        }
         log.guarded(|log, wal| {
             // The hard state goes last: a snapshot without it would look like a store that never voted.
             let files = log.files();

@@ -31,26 +31,46 @@ impl<S: StateMachine> Task<S> {
         let listens_until = Instant::now() + patience.max(self.config.bootstrap_wait).min(PATIENCE_MAX);
         self.shared.lock().was_voter = first.status.voter;
         let (mut listed, mut searches, mut searched) = (Listed::default(), 0, Instant::now());
+        // The nodes that the latest search has found behind the seed.
+        let mut found = Vec::new();
         loop {
-            let Overview { status, address, .. } = self.overview().await?;
+            let Overview { status, address, members, .. } = self.overview().await?;
             let is_ready = status.availability == Availability::Ready;
             let has_reported = self.report_to_leader(&status).await;
             if has_reported && is_ready && !self.shared.lock().own.address.is_empty() {
                 searches = 0;
                 self.report(None);
                 // Only a search shows another cluster that also has a leader.
-                if status.role == RoleKind::Leader && searched.elapsed() >= LEADER_SEARCH * self.seed.interval
-                {
-                    self.search(&mut listed).await;
+                let is_due = searched.elapsed() >= LEADER_SEARCH * self.seed.interval;
+                if status.role == RoleKind::Leader && (is_due || !self.lists_member(&found, &members)) {
+                    found = self.listed_nodes(&self.search(&mut listed).await);
                     searched = Instant::now();
                 }
             } else {
                 let (findings, ()) = join(self.search(&mut listed), self.try_recorded_address(address)).await;
+                found = self.listed_nodes(&findings);
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
             }
             sleep(self.seed.interval * (searches / QUICK_SEARCHES).clamp(1, 5)).await;
         }
+    }
+
+    fn listed_nodes(&self, findings: &Findings<Introduction>) -> Vec<NodeId> {
+        findings
+            .nodes()
+            .map(|(node, _)| node)
+            .chain(findings.own_address().map(|_| self.config.node))
+            .collect()
+    }
+
+    /// Whether a new process would find a running member behind the seed. Otherwise the leader must find that process, before it
+    /// forms a second cluster.
+    fn lists_member(&self, listed: &[NodeId], members: &BTreeSet<NodeId>) -> bool {
+        let board = self.shared.lock();
+        let running = board.recent(self.seed.interval).filter(|(_, theirs)| theirs.instance.is_some());
+        let mut running = running.map(|(node, _)| node).chain([self.config.node]);
+        running.any(|node| listed.contains(&node) && members.contains(&node))
     }
 
     /// Returns whether a leader has this node's introduction.
@@ -138,7 +158,10 @@ impl<S: StateMachine> Task<S> {
         overview: &Overview,
         is_listening: bool,
     ) -> Option<Doubt> {
-        let Board { own, foreign, is_leaving, .. } = &mut *self.shared.lock();
+        let board = &mut *self.shared.lock();
+        let caller = board.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
+        let caller = caller.map(|(node, _)| node);
+        let Board { own, foreign, is_leaving, .. } = board;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
             _ if *is_leaving => Doubt::Left,
@@ -152,7 +175,7 @@ impl<S: StateMachine> Task<S> {
             let doubt = stranger.map(|(node, _)| Doubt::ForeignCluster(node));
             let beside = Formation::Beside(foreign.keys().copied().collect());
             (beside, doubt.or(member.filter(|_| is_out).map(not_added)))
-        } else if let Some(member) = member {
+        } else if let Some(member) = member.or(caller) {
             (Formation::Never, Some(not_added(member)))
         } else {
             match findings.initial_members(self.config.node, own, self.seed.may_bootstrap) {
