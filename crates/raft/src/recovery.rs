@@ -209,6 +209,9 @@ pub enum RecoveryError {
     /// The state machine has failed [`Backup::check`].
     #[error("this program cannot take over the backup's state: {0}")]
     Incompatible(String),
+    /// The copy that was to be deleted is that of its group's only member.
+    #[error("not deleted: this node is the only member, so no other has a copy; check the directory")]
+    OnlyCopy,
     /// [`skip_command`] has refused the entry.
     #[error("entry {index} was not skipped: {reason}")]
     #[non_exhaustive]

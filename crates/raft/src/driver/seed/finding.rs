@@ -52,7 +52,9 @@ impl<S: StateMachine> Task<S> {
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
             }
-            sleep(self.seed.interval * (searches / QUICK_SEARCHES).clamp(1, 5)).await;
+            let is_urgent = members.contains(&self.config.node) && !self.lists_member(&found, &members);
+            let intervals = if is_urgent { 1 } else { (searches / QUICK_SEARCHES).clamp(1, 5) };
+            sleep(self.seed.interval * intervals).await;
         }
     }
 
@@ -64,7 +66,7 @@ impl<S: StateMachine> Task<S> {
             .collect()
     }
 
-    /// Whether a new process would find a running member behind the seed. Otherwise the leader must find that process, before it
+    /// Whether a new process would find a running member behind the seed. Otherwise a member must find that process, before it
     /// forms a second cluster.
     fn lists_member(&self, listed: &[NodeId], members: &BTreeSet<NodeId>) -> bool {
         let board = self.shared.lock();
