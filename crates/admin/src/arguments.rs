@@ -63,6 +63,10 @@ pub(crate) enum Action {
     #[cfg(feature = "kv")]
     #[command(flatten)]
     Kv(crate::kv::Command),
+    /// Administer a running cluster of quorate-sharded
+    #[cfg(feature = "sharded")]
+    #[command(subcommand)]
+    Sharded(crate::sharded::Command),
     #[command(flatten)]
     Offline(OfflineCommand),
 }
@@ -93,6 +97,14 @@ pub(crate) enum OfflineCommand {
         /// The node's ID, if the directory does not record it
         #[arg(long, value_name = "ID")]
         node: Option<NodeId>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Let a stopped node of a sharded cluster keep its ranges, after `recover` on another node's metadata
+    Rejoin {
+        #[command(flatten)]
+        source: Source,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,

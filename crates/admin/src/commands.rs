@@ -136,15 +136,18 @@ async fn safe_to_stop(
             sleep(RETRY_PAUSE).await;
         }
     };
-    let reason = with_progress(ask, async || progress.borrow().clone()).await?;
-    Ok(Report {
+    Ok(stop_verdict(node, with_progress(ask, async || progress.borrow().clone()).await?))
+}
+
+pub(crate) fn stop_verdict(node: NodeId, reason: Option<String>) -> Report {
+    Report {
         text: match &reason {
             Some(reason) => format!("node {node} is not safe to stop: {}\n", printable(reason)),
             None => format!("node {node} is safe to stop\n"),
         },
         json: json!({ "id": id(node), "safe": reason.is_none(), "reason": reason }),
         status: reason.is_some().into(),
-    })
+    }
 }
 
 async fn change(admin: &Admin, steps: &ChangeArguments) -> Result<Report, Failure> {

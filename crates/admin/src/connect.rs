@@ -9,13 +9,19 @@ use crate::Failure;
 use crate::arguments::Arguments;
 
 pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
+    let (transport, seed) = transport(arguments)?;
+    let config = ClientConfig::default().with_group(arguments.group).with_timeout(arguments.timeout);
+    Ok((Servers::from_seed(transport, seed)?, config))
+}
+
+/// A client's endpoint, and the seed.
+pub(crate) fn transport(arguments: &Arguments) -> Result<(Arc<Endpoint>, &str), Failure> {
     let seed = arguments
         .seed
         .as_ref()
         .ok_or("name the cluster with --seed HOST:PORT, or set QUORATE_SEED_ADDRESS")?;
-    let config = ClientConfig::default().with_group(arguments.group).with_timeout(arguments.timeout);
     let cluster = arguments.name.or(arguments.cluster).unwrap_or(ClusterId::new(1));
-    Ok((Servers::from_seed(Arc::new(endpoint(cluster, arguments)?), seed)?, config))
+    Ok((Arc::new(endpoint(cluster, arguments)?), seed))
 }
 
 #[cfg(not(feature = "tls"))]

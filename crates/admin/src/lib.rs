@@ -9,6 +9,8 @@ mod kv;
 #[cfg(feature = "offline")]
 mod offline;
 mod output;
+#[cfg(feature = "sharded")]
+mod sharded;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -47,6 +49,10 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         }
         #[cfg(feature = "kv")]
         Action::Kv(command) => (command.has_effect(), kv::run(&arguments, command)),
+        #[cfg(feature = "sharded")]
+        Action::Sharded(command) => {
+            (command.has_effect(), execute(command.has_effect(), sharded::run(&arguments, command)))
+        }
         #[cfg(feature = "offline")]
         Action::Offline(command) => return offline::run(command, arguments.group, arguments.json),
         #[cfg(not(feature = "offline"))]
@@ -57,11 +63,18 @@ pub fn run(arguments: impl IntoIterator<Item: Into<OsString> + Clone>) -> ExitCo
         }
     };
     let report = result.unwrap_or_else(|error| {
-        let is_unknown = |error: &ClientError| has_effect && error.outcome() == Outcome::Unknown;
         eprintln!("error: {}", output::printable(&error.to_string()));
-        Report::error(&error, if error.downcast_ref().is_some_and(is_unknown) { 3 } else { 1 })
+        Report::error(&error, if has_effect && outcome(&error) == Some(Outcome::Unknown) { 3 } else { 1 })
     });
     report.print(arguments.json, if has_effect { 3 } else { 1 })
+}
+
+fn outcome(error: &Failure) -> Option<Outcome> {
+    #[cfg(feature = "sharded")]
+    if let Some(error) = error.downcast_ref::<quorate_sharded::Error>() {
+        return Some(error.outcome());
+    }
+    error.downcast_ref().map(ClientError::outcome)
 }
 
 fn execute(has_effect: bool, work: impl Future<Output = Result<Report, Failure>>) -> Result<Report, Failure> {

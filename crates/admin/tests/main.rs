@@ -7,6 +7,7 @@ mod kv;
 mod offline;
 #[path = "../../../tests/stored-data/src/releases.rs"]
 mod releases;
+mod sharded;
 
 use std::path::Path;
 use std::sync::Arc;

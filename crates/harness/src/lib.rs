@@ -13,6 +13,8 @@ mod machine;
 pub mod manual;
 mod panics;
 mod plan;
+#[cfg(feature = "sharded")]
+mod ranges;
 mod release;
 mod replay;
 mod replicas;
@@ -29,5 +31,8 @@ pub use quorate_core::Rng;
 pub use quorate_raft as raft;
 pub use quorate_sim::driver::Boot;
 pub use quorate_sim::seeds::Summary;
+#[cfg(feature = "sharded")]
+#[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
+pub use ranges::{RangeCommand, Ranges, TestShard};
 pub use report::Report;
 pub use service::{Service, ServiceError};

@@ -6,6 +6,7 @@ mod correct;
 mod injected;
 mod reports;
 mod settings;
+mod shards;
 mod tolerance;
 mod upgrades;
 

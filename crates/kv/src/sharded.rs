@@ -23,7 +23,8 @@
 //! - All keys of a transaction or a deletion must be in one range. Set [`Config::colocation`] to keep the keys with one
 //!   prefix together, because a range can otherwise split between any two. A call across ranges fails with
 //!   [`Error::CrossRange`] and changes nothing.
-//! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be compared.
+//! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be compared. They
+//!   repeat after a restore or a forced recovery, so do not use them as fencing tokens.
 //! - A scan is no snapshot. There are no watches and no leases, and the data is in memory.
 
 use std::sync::Arc;
@@ -104,7 +105,7 @@ impl ShardedKv {
         Ok(found)
     }
 
-    /// The underlying client, to read the cluster's status or to drain a node.
+    /// The underlying client, for the cluster's status, backups and other administration.
     pub fn client(&self) -> &Client<Range> {
         &self.0
     }

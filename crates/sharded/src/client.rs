@@ -1,6 +1,9 @@
 //! A client that routes each key to its range.
 
+mod admin;
+mod backup;
 mod nodes;
+mod recovery;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -24,10 +27,10 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use self::nodes::Nodes;
-use crate::metadata::{Metadata, Rejection};
+pub(crate) use self::recovery::Remedy;
 use crate::protocol::{Peers, Reports, Request, Served, Target, Whole, decode, encode};
 use crate::range::Ticket;
-use crate::{Error, NodeState, RangeStatus, Shard, Status};
+use crate::{Error, Shard, Status};
 
 /// Sends commands and queries to the range of their key. Clones share the cached map.
 ///
@@ -36,7 +39,7 @@ use crate::{Error, NodeState, RangeStatus, Shard, Status};
 ///
 /// A remote client stays with the cluster that it first reaches.
 #[doc(alias = "router")]
-pub struct Client<S>(Arc<Shared>, PhantomData<fn() -> S>);
+pub struct Client<S>(pub(crate) Arc<Shared>, PhantomData<fn() -> S>);
 
 /// The limits of a [`Client`].
 #[derive(Clone, Debug)]
@@ -81,15 +84,26 @@ impl Checkable for ClientConfig {
     }
 }
 
-struct Shared {
+pub(crate) struct Shared {
     nodes: Nodes,
-    router: OnceCell<Router<Nodes>>,
+    router: OnceCell<Mutex<Router<Nodes>>>,
     timeout: Duration,
     turns: Semaphore,
     /// The latest ticket of each idle session, and the source of new sessions' IDs.
     sessions: Mutex<(Vec<Ticket>, Rng)>,
     /// The highest logical clock that a range has reported.
     clock: AtomicU64,
+}
+
+/// What a call takes to the range of its key.
+enum Payload {
+    /// A command has a ticket, and the application version that it needs.
+    Call {
+        ticket: Option<Ticket>,
+        body: Bytes,
+        version: u32,
+    },
+    Backup,
 }
 
 /// What a call's attempts have shown so far.
@@ -140,7 +154,11 @@ impl<S: Shard> Client<S> {
             sessions: Mutex::new((Vec::new(), rng)),
             clock: AtomicU64::new(0),
         };
-        Self(Arc::new(shared), PhantomData)
+        Self::of(Arc::new(shared))
+    }
+
+    pub(crate) fn of(shared: Arc<Shared>) -> Self {
+        Self(shared, PhantomData)
     }
 
     /// Applies a command in the range of `key`, exactly once, and returns its response. It is then durable on a majority
@@ -174,23 +192,15 @@ impl<S: Shard> Client<S> {
     pub async fn query(&self, key: impl AsRef<[u8]>, query: S::Query) -> Result<S::Answer, Error> {
         let (key, body) = self.0.prepare(key.as_ref(), query)?;
         let (shared, attempts) = (Arc::clone(&self.0), Mutex::default());
-        let call = async move {
-            shared.within_timeout(&attempts, shared.send(&key, None, &body, 0, &attempts)).await
-        };
-        match detached(call).await {
-            Ok(Served::Done { result, .. }) => {
-                result.and_then(|bytes| decode(&bytes)).map_err(Error::Rejected)
-            }
-            Ok(Served::Rejected(cause)) => Err(Error::Rejected(cause)),
-            Ok(_) => Err(Error::Rejected("the server took the query for a command".into())),
-            Err(Error::Indeterminate(cause)) => Err(Error::Unavailable(cause)),
-            Err(error) => Err(error),
-        }
+        let payload = Payload::Call { ticket: None, body, version: 0 };
+        let call =
+            async move { shared.within_timeout(&attempts, shared.send(&key, &payload, &attempts)).await };
+        Shared::answer(detached(call).await)
     }
 
     /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first call.
     pub fn range_of(&self, key: impl AsRef<[u8]>) -> Option<Partition> {
-        self.0.router.get().map(|router| router.route(key.as_ref()).partition)
+        self.0.router.get().map(|router| lock(router).route(key.as_ref()).partition)
     }
 
     /// Reads the cluster's current state, and asks the ranges' leaders for their sizes.
@@ -199,9 +209,8 @@ impl<S: Shard> Client<S> {
     ///
     /// [`Error::Unavailable`] or [`Error::Refused`].
     pub async fn status(&self) -> Result<Status, Error> {
-        let metadata: Metadata = self.0.ask(&Request::Metadata).await?;
+        let metadata = self.0.metadata().await?;
         let (mut status, peers) = (Status::of(&metadata), &self.0.nodes.peers);
-        self.0.nodes.learn(&metadata.directory());
         let report = async |node: NodeId| {
             (node, peers.call::<Reports>(node, &Request::Report).await.unwrap_or_default().led)
         };
@@ -219,52 +228,6 @@ impl<S: Shard> Client<S> {
         }
         Ok(status)
     }
-
-    /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node can be stopped,
-    /// however long the moves take. Repeating it is safe. A remote client needs [`remote_admin`](crate::Config::remote_admin),
-    /// and a credential that may administer.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Rejected`] for an unknown node or if too few would remain. Later, [`Error::DrainBlocked`] if only ranges without
-    /// a majority are left, or [`Error::DrainNeedsNode`].
-    ///
-    /// # Cancel safety
-    ///
-    /// The drain goes on if the future is dropped.
-    #[doc(alias = "decommission")]
-    pub async fn drain(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        let node = node.into();
-        let in_doubt =
-            |error| if let Error::Unavailable(cause) = error { Error::Indeterminate(cause) } else { error };
-        let answer: Result<(), Rejection> =
-            self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
-        answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
-        loop {
-            let metadata: Metadata = self.0.ask(&Request::Metadata).await.map_err(in_doubt)?;
-            let status = Status::of(&metadata);
-            if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
-                return Ok(());
-            }
-            let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
-            if let Some(first) = left.clone().next().filter(|_| left.all(|range| !range.has_majority)) {
-                return Err(Error::DrainBlocked { node, range: first.partition.id() });
-            }
-            let is_short = |range: &RangeStatus| {
-                let holds = |other: &NodeId| range.partition.replicas().contains(other);
-                let usable = status
-                    .nodes
-                    .iter()
-                    .map(|it| it.id)
-                    .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
-                holds(&node) && usable.count() < metadata.replicas
-            };
-            if status.is_idle && status.ranges.iter().any(is_short) {
-                return Err(Error::DrainNeedsNode { node });
-            }
-            sleep(self.0.pause()).await;
-        }
-    }
 }
 
 impl Shared {
@@ -281,6 +244,19 @@ impl Shared {
             }
         }
         Ok((Bytes::copy_from_slice(key), body))
+    }
+
+    /// The result of a call that changes nothing.
+    fn answer<T: DeserializeOwned>(served: Result<Served, Error>) -> Result<T, Error> {
+        match served {
+            Ok(Served::Done { result, .. }) => {
+                result.and_then(|bytes| decode(&bytes)).map_err(Error::Rejected)
+            }
+            Ok(Served::Rejected(cause)) => Err(Error::Rejected(cause)),
+            Ok(_) => Err(Error::Rejected("the server took the query for a command".into())),
+            Err(Error::Indeterminate(cause)) => Err(Error::Unavailable(cause)),
+            Err(error) => Err(error),
+        }
     }
 
     async fn within_timeout<T>(
@@ -307,7 +283,8 @@ impl Shared {
         loop {
             session.0.sequence += 1;
             session.0.stamp = self.clock.load(Ordering::Relaxed);
-            let served = self.send(&key, Some(session.0), &body, version, attempts).await?;
+            let payload = Payload::Call { ticket: Some(session.0), body: body.clone(), version };
+            let served = self.send(&key, &payload, attempts).await?;
             if let Served::Done { clock, .. } | Served::Expired { clock } = served {
                 self.clock.fetch_max(clock, Ordering::Relaxed);
             }
@@ -325,12 +302,12 @@ impl Shared {
     async fn send(
         &self,
         key: &Bytes,
-        ticket: Option<Ticket>,
-        body: &Bytes,
-        version: u32,
+        payload: &Payload,
         attempts: &Mutex<Attempts>,
     ) -> Result<Served, Error> {
-        let router = self.router.get_or_try_init(|| self.route(attempts)).await?;
+        let first =
+            async || self.route(self.ask_until_answered(&Request::Map, attempts).await?).map(Mutex::new);
+        let current = self.router.get_or_try_init(first).await?;
         let attempt = |Route { partition, node, .. }| async move {
             let forward = {
                 let mut attempts = lock(attempts);
@@ -338,7 +315,13 @@ impl Shared {
                 attempts.sent > 2
             };
             let target = Target { partition: partition.id(), epoch: partition.epoch(), forward };
-            let request = Request::Call { target, key: key.clone(), ticket, body: body.clone() };
+            let (request, version) = match payload {
+                Payload::Call { ticket, body, version } => (
+                    Request::Call { target, key: key.clone(), ticket: *ticket, body: body.clone() },
+                    *version,
+                ),
+                Payload::Backup => (Request::Backup { target, key: key.clone() }, 0),
+            };
             let answer = self.nodes.peers.call_versioned(node, &request, version).await;
             let mut attempts = lock(attempts);
             // The address of another cluster's node is removed, and that is the cause to report.
@@ -350,7 +333,7 @@ impl Shared {
                 }
                 Ok(Served::HandingOver(redirect)) => (
                     Outcome::NotDone,
-                    format!("node {node}: a split or merge is copying the key"),
+                    format!("node {node}: a split, merge or restore has yet to hand over the key"),
                     Err(redirect),
                 ),
                 Ok(served) => (Outcome::NotDone, String::new(), Ok(served)),
@@ -364,16 +347,23 @@ impl Shared {
             Ok::<_, std::convert::Infallible>(answer)
         };
         loop {
+            let router = lock(current).clone();
             match router.call(key, attempt).await {
                 Ok(served) => return Ok(served),
-                Err(CallError::Redirects { .. }) => {}
+                // A forced recovery of the metadata can take the map back, and a router ignores an older one.
+                Err(CallError::Redirects { .. }) => {
+                    if let Ok(whole @ Whole { .. }) = self.nodes.call_any(&Request::Map).await {
+                        if *whole.map.lookup(key) != router.route(key).partition {
+                            *lock(current) = self.route(whole)?;
+                        }
+                    }
+                }
                 Err(error) => return Err(lock(attempts).error(Error::Unavailable, error.to_string())),
             }
         }
     }
 
-    async fn route(&self, attempts: &Mutex<Attempts>) -> Result<Router<Nodes>, Error> {
-        let Whole { map, nodes } = self.ask_until_answered(&Request::Map, attempts).await?;
+    fn route(&self, Whole { map, nodes }: Whole) -> Result<Router<Nodes>, Error> {
         self.nodes.learn(&nodes);
         let (mut config, limit) = (router::Config::default(), self.nodes.peers.timeout);
         (config.seed, config.refresh_timeout, config.avoid_for) =

@@ -71,12 +71,17 @@ pub struct Config {
     /// How long a call to another node may take. At least twice `raft.election_timeout_max`. Default 3 s.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<3>", with = "duration"))]
     pub call_timeout: Duration,
-    /// The largest of the pages in which keys are handed to another range, 1 byte to 512 KiB. Default 256 KiB.
+    /// The largest of the pages in which a merge or a restore hands keys to a range, 1 byte to 512 KiB. Default 256 KiB.
     #[cfg_attr(feature = "serde", serde(default = "page_bytes"))]
     pub page_bytes: usize,
-    /// Whether remote clients may [drain](crate::Client::drain) a node. Default off.
+    /// Whether remote clients may administer the cluster: drain a node, back up, restore, recover a range, commit a version and ask about
+    /// one node. Default off.
     #[cfg_attr(feature = "serde", serde(default))]
     pub remote_admin: bool,
+    /// Whether the server is unhealthy and serves no call unless its cluster was [restored](crate::Client::restore_from), so that no
+    /// command gets in before the restore. Default off.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub await_restore: bool,
     /// The server owns 2^32 Raft groups from this one on, in its log and on its transport. Other users of either must stay
     /// out of that range. It cannot change. Default 2^48.
     #[cfg_attr(feature = "serde", serde(default = "first_group"))]
@@ -102,6 +107,7 @@ impl Config {
             call_timeout: seconds::<3>(),
             page_bytes: page_bytes(),
             remote_admin: false,
+            await_restore: false,
             first_group: first_group(),
             simulation_seed: None,
         }

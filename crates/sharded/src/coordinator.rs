@@ -3,8 +3,11 @@
 //!
 //! A deposed leader may run on for a while. That is safe, because each step is fenced.
 
+pub(crate) mod group;
+mod leaders;
 mod monitor;
 mod plans;
+mod recovery;
 mod steps;
 
 use std::convert::Infallible;
@@ -14,8 +17,9 @@ use quorate_partition::executor::{EventKind, Executor, RunningExecutor};
 use quorate_partition::{BoxError, Handle, Step};
 use quorate_raft::members::Change;
 use quorate_raft::status::RoleKind;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use self::group::Group;
 use self::monitor::Monitor;
 use self::steps::Steps;
 use crate::Shard;
@@ -34,7 +38,7 @@ pub(crate) async fn run<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible,
 }
 
 async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
-    server.view.subscribe().wait_for(|metadata| metadata.catalog.is_some()).await?;
+    server.view.subscribe().wait_for(|view| view.catalog.is_some() && server.is_registered(view)).await?;
     let executor = Executor::new(Steps(server.clone()), server.config.executor.clone())?.on_event(|event| {
         match event.kind {
             EventKind::Retrying(error) | EventKind::Stuck(error) => {
@@ -43,12 +47,15 @@ async fn coordinate<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, Box
             kind => tracing::info!(step = %event.step, "{kind:?}"),
         }
     });
-    let (executor, monitor) = (executor.start(), Monitor::default());
+    let (executor, monitor, elected) = (executor.start(), Monitor::default(), Instant::now());
     tokio::select! {
         biased;
         stop = executor.stopped() => Err(format!("the executor stopped: {stop}").into()),
         result = monitor.run(server) => result,
         never = repeat(server, || remove_drained_nodes(server)) => Ok(never),
+        never = repeat(server, || recovery::settle(server)) => Ok(never),
+        never = repeat(server, || recovery::discard_salvage(server)) => Ok(never),
+        never = repeat(server, || recovery::survey(server, elected)) => Ok(never),
         never = repeat(server, || rebalance(server, &executor, &monitor)) => Ok(never),
     }
 }
@@ -89,8 +96,8 @@ async fn rebalance<S: Shard>(
     let view = server.view();
     let Some(catalog) = &view.catalog else { return Ok(()) };
     let first = catalog.map().lookup(b"").id();
-    if view.groups[&first].bootstrapper.is_some() {
-        return executor.cluster().prepare(first).await.map(drop);
+    if view.groups[&first].bootstrapper.is_some() && view.recoveries.source(first).is_none() {
+        return Group::prepare(server, first).await.map(drop);
     }
     // A former coordinator may have changed the catalog after the executor read it.
     if executor.status().revision.is_some_and(|seen| seen < catalog.revision()) {
@@ -104,7 +111,7 @@ async fn rebalance<S: Shard>(
     if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if is_unfit(*node))) {
         return Ok(executor.cancel().await?);
     }
-    let plan = plans::next(&view, catalog, &monitor.reports(), 4 * server.config.executor.concurrency_max)?;
+    let plan = plans::next(&view, catalog, &monitor.reports(), &monitor.loads(), &server.config)?;
     if !plan.is_empty() {
         tracing::info!("{plan}");
         executor.submit(&plan).await?;

@@ -39,13 +39,28 @@ pub enum Error {
         /// The node that is draining.
         node: NodeId,
     },
+    /// A backup file cannot be written or read, is damaged, or does not fit the program.
+    #[error("not done: {0}")]
+    Backup(String),
 }
 
 impl Error {
+    /// Its text, without the outcome.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Self::Unavailable(cause)
+            | Self::Indeterminate(cause)
+            | Self::Rejected(cause)
+            | Self::Refused(cause)
+            | Self::Backup(cause) => cause.clone(),
+            other => other.to_string(),
+        }
+    }
+
     /// Whether the call took effect.
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Unavailable(_) | Self::Rejected(_) | Self::Refused(_) => Outcome::NotDone,
+            Self::Unavailable(_) | Self::Rejected(_) | Self::Refused(_) | Self::Backup(_) => Outcome::NotDone,
             Self::Indeterminate(_) | Self::DrainBlocked { .. } | Self::DrainNeedsNode { .. } => {
                 Outcome::Unknown
             }

@@ -1,4 +1,5 @@
 //! [operations]: manual::operations
+//! [backups and recovery]: manual::recovery
 //! [design]: manual::design
 //!
 #![doc = include_str!("../README.md")]
@@ -19,16 +20,28 @@ pub mod manual {
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
+    /// [backups and recovery]: crate::manual::recovery
+    ///
     #[doc = include_str!("../docs/operations.md")]
     pub mod operations {}
+
+    /// [when nodes fail]: crate::manual::operations#when-nodes-fail
+    ///
+    #[doc = include_str!("../docs/recovery.md")]
+    pub mod recovery {}
 }
 
+pub mod recovery;
+
+mod backup_file;
+mod blocking;
 mod client;
 mod config;
 mod coordinator;
 mod error;
 mod machine;
 mod metadata;
+mod pace;
 mod protocol;
 mod range;
 mod released;
@@ -47,5 +60,7 @@ pub use quorate_raft::{Handle, Log, NodeId, Seed, feed::Keys, state_machine::Sch
 #[doc(hidden)]
 pub use released::Released;
 pub use server::Server;
+#[doc(hidden)]
+pub use server::trial::check_split;
 pub use shard::{Context, Shard};
 pub use status::{Event, NodeState, NodeStatus, RangeStatus, Status};

@@ -10,11 +10,17 @@ use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::SelfDescribing;
 
 use crate::protocol::{decode, encode};
+use crate::range::FIRST_SNAPSHOT;
 
 pub(crate) trait Stored: SerdeStateMachine {
     fn released_command(bytes: &[u8]) -> Result<Self::Command, String>;
 
     fn released_snapshot(bytes: &[u8]) -> Result<Self, String>;
+
+    /// Reads the snapshot with which a split starts a group.
+    fn first_snapshot(_: &[u8], _: &mut Dropped) -> Result<Self, String> {
+        Err(FOREIGN.into())
+    }
 
     /// A hash of the parts that all replicas encode alike.
     fn digest(&self) -> Option<u64> {
@@ -26,6 +32,8 @@ pub(crate) struct Machine<T> {
     state: T,
     /// The application version that the replica declares.
     pub(crate) version: u32,
+    /// How many snapshots it has restored. Each may have taken the state back.
+    pub(crate) restores: u64,
     /// Sees the state after each change.
     observer: Box<dyn FnMut(&T) + Send + Sync>,
 }
@@ -40,7 +48,7 @@ impl<T: Stored> Entry<T> {
 
 impl<T: Stored> Machine<T> {
     pub(crate) fn new(state: T, observer: impl FnMut(&T) + Send + Sync + 'static) -> Self {
-        Self { state, version: T::APPLICATION_VERSION, observer: Box::new(observer) }
+        Self { state, version: T::APPLICATION_VERSION, restores: 0, observer: Box::new(observer) }
     }
 }
 
@@ -87,11 +95,16 @@ impl<T: Stored> StateMachine for Machine<T> {
                 snapshot.read_to_end(&mut first)?;
                 self.state = T::released_snapshot(&first[1..]).map_err(RestoreError)?;
             }
+            [FIRST_SNAPSHOT, ..] => {
+                snapshot.read_to_end(&mut first)?;
+                self.state = T::first_snapshot(&first[1..], dropped).map_err(RestoreError)?;
+            }
             prefix if SelfDescribing::has_prefix(prefix) => {
                 self.state.restore_noting(&mut prefix.chain(snapshot), dropped)?
             }
-            _ => return Err(RestoreError("it was not written by quorate-sharded".into())),
+            _ => return Err(RestoreError(FOREIGN.into())),
         }
+        self.restores += 1;
         (self.observer)(&self.state);
         Ok(())
     }
@@ -108,9 +121,16 @@ impl<T: Stored> StateMachine for Machine<T> {
         <T as SerdeStateMachine>::required_version(command)
     }
 
-    /// Neither state machine has a migration.
-    fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
-        Some(Ok(()))
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
+        SerdeStateMachine::migrate(&mut self.state, versions, context);
+    }
+
+    fn try_migrate(
+        &self,
+        versions: RangeInclusive<u32>,
+        context: &ApplyContext,
+    ) -> Option<Result<(), String>> {
+        self.state.try_migrate(versions, context)
     }
 
     fn schema(&self) -> Schema {
@@ -127,6 +147,7 @@ impl<T: Stored> StateMachine for Machine<T> {
 }
 
 const PREFIX_BYTES: u64 = 8;
+const FOREIGN: &str = "it was not written by quorate-sharded";
 
 impl<T: Stored> Command for Entry<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {

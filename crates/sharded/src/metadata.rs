@@ -1,11 +1,17 @@
 //! The state machine of the metadata group: the partition map, the nodes, and the Raft group of each range.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod recovery;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_partition::{Catalog, Partition, PartitionId, PartitionMap, Step};
+use quorate_partition::{Catalog, Operation, Partition, PartitionId, PartitionMap, Step};
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
+
+use self::recovery::Recoveries;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Metadata {
@@ -20,6 +26,22 @@ pub(crate) struct Metadata {
     pub(crate) last_id: u64,
     /// The highest application version that a range has committed.
     pub(crate) version: u32,
+    /// The groups of unfinished splits that start from their parents' state.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) in_place: BTreeSet<u64>,
+    #[serde(default, skip_serializing_if = "Recoveries::is_empty")]
+    pub(crate) recoveries: Recoveries,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restore: Option<Restore>,
+}
+
+/// The restore of a backup into a new cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Restore {
+    pub(crate) backup: u64,
+    /// The keys at which the backup's ranges start. The cluster splits there, and nowhere else.
+    pub(crate) starts: BTreeSet<Bytes>,
+    pub(crate) is_finished: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,6 +58,12 @@ pub(crate) struct Member {
     pub(crate) without_vote: BTreeSet<u64>,
     /// Whether it takes no replica after its last one is gone. A drain in release 0.1.1 did not ensure that.
     pub(crate) is_closing: bool,
+    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the next field, so `apply` must not read them.
+    #[serde(default)]
+    pub(crate) silence: Duration,
+    /// Whether it has joined a running cluster, and waits for repairs before it is healthy.
+    #[serde(default)]
+    pub(crate) is_new: bool,
 }
 
 /// What the operator wants of a node, in the order in which the node passes through it.
@@ -83,10 +111,14 @@ pub(crate) enum Command {
         boot: u64,
         replicas: usize,
         version: u32,
+        #[serde(default)]
+        is_new: bool,
     },
     Observe {
         node: u64,
         health: Health,
+        #[serde(default)]
+        silence: Duration,
     },
     /// Records what a node says of its replicas.
     Report {
@@ -106,6 +138,9 @@ pub(crate) enum Command {
         group: u64,
     },
     Catalog(quorate_partition::Command),
+    Recovery(recovery::Command),
+    /// Begins a restore, adds to its starts, or finishes it.
+    Restore(Restore),
 }
 
 /// The state of one node's replicas.
@@ -136,12 +171,27 @@ pub(crate) enum Rejection {
     Forbidden,
     #[error("another change came first")]
     Stale,
+    #[error("{}", crate::range::NOT_EMPTY)]
+    NotEmpty,
+    #[error("the cluster was restored from another backup; restore into a new one")]
+    OtherBackup,
 }
 
 impl Member {
     pub(crate) fn new(address: String, boot: u64, state: State) -> Self {
-        let (zone, without_vote) = Default::default();
-        Self { address, zone, boot, state, health: Health::Up, version: 0, without_vote, is_closing: false }
+        let (zone, version, without_vote, is_closing, silence, is_new) = Default::default();
+        Self {
+            address,
+            zone,
+            boot,
+            state,
+            health: Health::Up,
+            version,
+            without_vote,
+            is_closing,
+            silence,
+            is_new,
+        }
     }
 
     /// Whether it keeps its replicas.
@@ -154,27 +204,26 @@ impl SerdeStateMachine for Metadata {
     type Command = Command;
     type Response = Result<(), Rejection>;
 
-    fn apply(&mut self, command: Command, _: &ApplyContext) -> Result<(), Rejection> {
+    /// Once the group has version 1, no node runs release 0.1.2. Ranges then split in place, and can be restored and recovered.
+    const APPLICATION_VERSION: u32 = 1;
+
+    fn required_version(command: &Command) -> u32 {
+        matches!(command, Command::Recovery(_) | Command::Restore(_)).into()
+    }
+
+    fn apply(&mut self, command: Command, context: &ApplyContext) -> Result<(), Rejection> {
         match command {
-            Command::Join { node, address, zone, boot, replicas, version } => {
-                self.join(
-                    node,
-                    Member { zone, version, ..Member::new(address, boot, State::Active) },
-                    replicas,
-                )?;
+            Command::Join { node, address, zone, boot, replicas, version, is_new } => {
+                let member = Member { zone, version, is_new, ..Member::new(address, boot, State::Active) };
+                self.join(node, member, replicas)?;
             }
             Command::Report { node, replicas } => {
                 self.member(node)?.without_vote = replicas.without_vote;
                 self.version = self.version.max(replicas.version);
             }
-            Command::Observe { node, health } => {
-                let previous = std::mem::replace(&mut self.member(node)?.health, health);
-                // A group without keys may have lost the majority of its initial voters, while its range has one.
-                if (previous == Health::Dead) != (health == Health::Dead) {
-                    self.groups.retain(|_, group| {
-                        group.bootstrapper.is_none() || !group.replicas.contains_key(&node)
-                    });
-                }
+            Command::Observe { node, health, silence } => {
+                self.observe(node, health)?;
+                self.member(node)?.silence = silence;
             }
             Command::Drain { node, is_closing } => {
                 self.drain(node)?;
@@ -195,8 +244,10 @@ impl SerdeStateMachine for Metadata {
                     .apply(&command)
                     .map_err(|_| Rejection::Stale)?;
             }
+            Command::Recovery(command) => self.recover(command)?,
+            Command::Restore(restore) => self.record_restore(restore)?,
         }
-        self.assign_groups();
+        self.assign_groups(context.application_version() >= 1);
         Ok(())
     }
 }
@@ -236,10 +287,20 @@ impl Metadata {
 
     /// How many votes a range has beyond a majority, if it has one.
     pub(crate) fn spare_votes(&self, partition: &Partition) -> Option<usize> {
-        let (group, nodes) = (self.groups[&partition.id()].id, partition.replicas());
-        let votes =
-            |node: &&NodeId| self.answers(**node) && !self.nodes[&node.get()].without_vote.contains(&group);
-        nodes.iter().filter(votes).count().checked_sub(nodes.len() / 2 + 1)
+        let (group, nodes) = (self.groups[&partition.id()].id, self.voters(partition));
+        let votes = |node: &u64| self.answers(*node) && !self.nodes[node].without_vote.contains(&group);
+        nodes.clone().filter(votes).count().checked_sub(nodes.count() / 2 + 1)
+    }
+
+    /// The nodes that count towards a range's majority.
+    pub(crate) fn voters<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = u64> + Clone {
+        let nodes = partition.replicas().iter().map(|node| node.get());
+        nodes.filter(|node| !self.recoveries.is_excused(partition.id(), *node))
+    }
+
+    /// The restore that has begun and is not finished.
+    pub(crate) fn running_restore(&self) -> Option<&Restore> {
+        self.restore.as_ref().filter(|restore| !restore.is_finished)
     }
 
     /// The address of each node that has not been removed, and whether it answers.
@@ -268,9 +329,33 @@ impl Metadata {
         self.nodes.get_mut(&node).ok_or(Rejection::UnknownNode(node))
     }
 
+    fn observe(&mut self, node: u64, health: Health) -> Result<(), Rejection> {
+        let previous = std::mem::replace(&mut self.member(node)?.health, health);
+        // A group without keys may have lost the majority of its initial voters, while its range has one.
+        if (previous == Health::Dead) != (health == Health::Dead) {
+            self.groups
+                .retain(|_, group| group.bootstrapper.is_none() || !group.replicas.contains_key(&node));
+        }
+        Ok(())
+    }
+
+    fn record_restore(&mut self, new: Restore) -> Result<(), Rejection> {
+        let catalog = self.catalog.as_ref().ok_or(Rejection::Stale)?;
+        let splits = || catalog.plan().operations().iter().any(|it| matches!(it, Operation::Split { .. }));
+        match &mut self.restore {
+            Some(old) if old.backup != new.backup => return Err(Rejection::OtherBackup),
+            Some(old) if old.is_finished => {}
+            Some(old) if !new.is_finished => old.starts.extend(new.starts),
+            None if catalog.map().len() > 1 || splits() => return Err(Rejection::NotEmpty),
+            restore => *restore = Some(new),
+        }
+        Ok(())
+    }
+
     fn join(&mut self, node: u64, mut member: Member, replicas: usize) -> Result<(), Rejection> {
         if let Some(old) = self.nodes.get(&node) {
             (member.state, member.health, member.is_closing) = (old.state, old.health, old.is_closing);
+            member.silence = old.silence;
         }
         if member.state == State::Removed {
             return Err(Rejection::Removed(node));
@@ -307,12 +392,20 @@ impl Metadata {
     }
 
     /// Gives each range a group, and each of its nodes a replica. Drops the others.
-    fn assign_groups(&mut self) {
+    fn assign_groups(&mut self, splits_in_place: bool) {
         // A drained node leaves the metadata group at once, but an earlier plan may still name it.
         let closed = self.nodes.iter().filter(|(node, member)| member.is_closing && self.is_drained(**node));
         let closed = BTreeSet::from_iter(closed.map(|(node, _)| *node));
-        let mut previous = std::mem::take(&mut self.groups);
-        for (partition, nodes) in self.placement() {
+        let (mut previous, placement) = (std::mem::take(&mut self.groups), self.placement());
+        self.prune_recoveries(&placement);
+        let was_in_place = std::mem::take(&mut self.in_place);
+        for (partition, mut nodes) in placement {
+            let had = |node: &u64| previous.get(&partition).is_some_and(|it| it.replicas.contains_key(node));
+            nodes.retain(|node| {
+                !self.recoveries.is_excused(partition, *node) || self.answers(*node) || had(node)
+            });
+            let is_splitting = self.map().is_some_and(|map| map.get(partition).is_none());
+            let mut in_place = false;
             let staying = majority(nodes.iter().copied(), |node| self.stays(node));
             let voters = staying.unwrap_or_else(|| self.initial_voters(nodes.iter().copied()));
             let able =
@@ -322,9 +415,13 @@ impl Metadata {
                 .remove(&partition)
                 .filter(|old| old.bootstrapper.is_none_or(|it| able.contains(&it)));
             let mut group = kept.unwrap_or_else(|| {
-                let bootstrapper = Some(able[partition.get() as usize % able.len()]);
+                in_place = splits_in_place && is_splitting && self.recoveries.source(partition).is_none();
+                let bootstrapper = (!in_place).then(|| able[partition.get() as usize % able.len()]);
                 Group { id: self.next_id(), bootstrapper, replicas: BTreeMap::new() }
             });
+            if in_place || (is_splitting && was_in_place.contains(&group.id)) {
+                self.in_place.insert(group.id);
+            }
             group.replicas.retain(|node, _| nodes.contains(node));
             for &node in nodes.difference(&closed) {
                 group.replicas.entry(node).or_insert_with(|| self.next_id());

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::client::lock;
-use crate::metadata::{Metadata, Replicas};
-use crate::range::{Handover, Page, Ticket};
+use crate::metadata::{Metadata, Replicas, Restore, recovery};
+use crate::range::{Assumption, Handover, Page, RestoreStep, Ticket};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0050);
@@ -47,17 +47,66 @@ pub(crate) enum Request {
     IsReserving,
     /// As for `Call`, with a command that needs this application version. An older program could not tell from its content.
     VersionedCall { version: u32, target: Target, key: Bytes, ticket: Ticket, body: Bytes },
+    /// [`ReplicaState`] of the group with this ID.
+    Replica(u64),
+    /// [`Served`], with the node and the ID of a download. It has the range's contents from `key` on.
+    Backup { target: Target, key: Bytes },
+    /// [`Acted`].
+    Admin(Admin),
+}
+
+/// An operator's call, which any node takes unless it is noted.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Admin {
+    /// For the node that has the download.
+    BackupPage {
+        download: u64,
+        offset: usize,
+        bytes_max: usize,
+    },
+    Restore(Restore),
+    RestoreRange(PartitionId, RestoreStep),
+    Recover {
+        range: PartitionId,
+        group: u64,
+        source: recovery::Source,
+    },
+    /// `None` is for the metadata group.
+    CommitVersion(Option<(PartitionId, u32)>),
+    /// For the node itself.
+    Health,
+    /// For the node itself.
+    ReserveStop(Duration),
+}
+
+/// What a node has of a group.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct ReplicaState {
+    /// The store that waits for a split in place.
+    pub(crate) reserved: Option<u128>,
+    /// The term and index of its last entry.
+    pub(crate) last: (u64, u64),
+    pub(crate) applied: u64,
+    pub(crate) leader: Option<u64>,
+    /// Whether it runs, and has a vote.
+    pub(crate) votes: bool,
+    pub(crate) may_lead: bool,
+    pub(crate) is_quarantined: bool,
+    pub(crate) has_panicked: bool,
+    /// The index of the command at which it has panicked.
+    pub(crate) poison: Option<u64>,
+    /// Whether this describes the replica that a recovery has left behind, because the new one has not caught up.
+    pub(crate) is_spare: bool,
 }
 
 impl Request {
     /// The least that the caller needs.
     pub(crate) fn access(&self) -> Access {
         match self {
-            Self::Call { ticket: None, .. } | Self::Map | Self::Delta(_) | Self::Metadata | Self::Report => {
-                Access::Read
-            }
+            Self::Call { ticket: None, .. } | Self::Map | Self::Delta(_) => Access::Read,
+            Self::Metadata | Self::Report | Self::Replica(_) => Access::Read,
             Self::Call { .. } | Self::VersionedCall { .. } => Access::Write,
-            Self::Drain(_) => Access::Administer,
+            Self::Drain(_) | Self::Backup { .. } | Self::Admin(_) => Access::Administer,
             Self::Act(..) | Self::IsReserving => Access::Member,
         }
     }
@@ -116,6 +165,15 @@ pub(crate) enum Action {
     },
     /// Changes the group's members as the metadata requires now.
     Reconfigure,
+    Assume(Assumption),
+    /// Exports what a recovered copy had of the keys after its range, if some are from `start` on.
+    Salvage {
+        start: Bytes,
+        offset: usize,
+        bytes_max: usize,
+    },
+    Restore(RestoreStep),
+    CommitVersion(u32),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,8 +182,12 @@ pub(crate) enum Acted {
     Exported(Page),
     /// The range has this many bytes of the page's state.
     Imported(usize),
-    /// A new replica is still catching up.
+    /// A new replica is still catching up, or a download is not ready.
     Pending,
+    /// A page of a backup, and the key at which the next range starts.
+    Copied(Page, Option<Bytes>),
+    /// Repeating the call does not help.
+    Refused(String),
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -142,6 +204,16 @@ pub(crate) struct Report {
     pub(crate) bytes: u64,
     pub(crate) split_at: Option<Bytes>,
     pub(crate) is_cold: bool,
+    /// `None` from release 0.1.2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) activity: Option<Activity>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Activity {
+    /// In requests a second.
+    pub(crate) load: u64,
+    pub(crate) application_version: u32,
 }
 
 /// A server in this process. A transport does not call its own node.
@@ -175,6 +247,8 @@ pub(crate) struct CallError {
     pub(crate) lacks_address: bool,
     /// The node could not read the request, as when an earlier release lacks its variant.
     pub(crate) is_unreadable: bool,
+    /// Whether the call or its answer was lost.
+    pub(crate) is_unanswered: bool,
 }
 
 impl Peers {
@@ -198,6 +272,7 @@ impl Peers {
             outcome,
             lacks_address: false,
             is_unreadable: false,
+            is_unanswered: false,
         };
         let answer = match self.local.as_ref().filter(|_| node == self.transport.local().node) {
             Some(local) => {
@@ -220,6 +295,7 @@ impl Peers {
                 let answer = answer.map_err(|error| CallError {
                     lacks_address: error == quorate_transport::CallError::NotSent(Reason::UnknownPeer),
                     is_unreadable: matches!(&error, quorate_transport::CallError::Remote(status) if status.code() == StatusCode::Rejected),
+                    is_unanswered: !matches!(error, quorate_transport::CallError::Remote(_)),
                     ..failed(error.outcome(), &without_advice(&error.to_string()))
                 })?;
                 unframe(&answer).map_err(|error| failed(Outcome::Unknown, &error))?

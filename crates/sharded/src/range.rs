@@ -1,17 +1,24 @@
 //! The state machine of one range. Its log alone decides which keys the range serves.
 
+mod offspring;
+mod recovery;
 mod sessions;
 
 use std::hash::Hasher;
+use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use quorate_core::Fingerprint;
 use quorate_core::schema::Dropped;
+use quorate_partition::Partition;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use quorate_transport::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::offspring::{FIRST_SNAPSHOT, Offspring};
+pub(crate) use self::recovery::{Assumption, NOT_EMPTY, Part, RestoreStep};
+use self::recovery::{RestoreState, Salvage};
 pub(crate) use self::sessions::Ticket;
 use self::sessions::{Seen, Sessions};
 use crate::protocol::{decode, encode};
@@ -25,6 +32,13 @@ pub(crate) struct Span {
 }
 
 impl Span {
+    pub(crate) fn of(partition: &Partition) -> Self {
+        Self {
+            start: Bytes::copy_from_slice(partition.start()),
+            end: partition.end().map(Bytes::copy_from_slice),
+        }
+    }
+
     pub(crate) fn to_keys(&self) -> Keys {
         self.end.as_ref().map_or_else(|| Keys::starting_at(&self.start), |end| Keys::range(&self.start, end))
     }
@@ -33,9 +47,15 @@ impl Span {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Command<C> {
     /// Only the logs of release 0.1.1 have commands without a ticket.
-    Apply { key: Bytes, ticket: Option<Ticket>, command: C },
+    Apply {
+        key: Bytes,
+        ticket: Option<Ticket>,
+        command: C,
+    },
     /// A part of the split or merge with this epoch.
     Handover(u64, Handover),
+    Assume(Assumption),
+    Restore(RestoreStep),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,6 +72,10 @@ pub(crate) enum Handover {
     ImportEntries(Vec<(Bytes, Bytes)>),
     /// The `Adopt` of release 0.1.1.
     AdoptEntries(Span),
+    /// Freezes the keys of a new range, which each node then starts from its own replica.
+    Split(Offspring),
+    /// Deletes the salvage.
+    Discard,
 }
 
 /// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their digests match.
@@ -61,6 +85,22 @@ pub(crate) struct Page {
     pub(crate) offset: usize,
     pub(crate) bytes: Bytes,
     pub(crate) is_last: bool,
+    /// The state's application version. Release 0.1.2 has no migrations, and sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<u32>,
+}
+
+impl Page {
+    pub(crate) fn of(
+        all: &Bytes,
+        digest: u64,
+        version: Option<u32>,
+        offset: usize,
+        bytes_max: usize,
+    ) -> Self {
+        let [start, end] = [offset, offset.saturating_add(bytes_max)].map(|at| at.min(all.len()));
+        Self { digest, offset, bytes: all.slice(start..end), is_last: end == all.len(), version }
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -87,6 +127,8 @@ pub(crate) struct Contents<S: Shard> {
     sessions: Sessions,
     /// Since the Unix epoch.
     time: Duration,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restore: Option<RestoreState>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -100,6 +142,17 @@ pub(crate) struct Range<S: Shard> {
     application_version: u32,
     /// The encoded contents that handover `epoch` froze, with their digest, until it releases them.
     frozen: Option<(u64, Bytes)>,
+    /// Their application version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    frozen_version: Option<u32>,
+    /// The range that starts from them, after a split in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    offspring: Option<Offspring>,
+    /// The stamp of the latest [`Assumption`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    assumed: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    salvage: Option<Salvage>,
     /// The pages of a handover that the range has yet to adopt.
     imported: Vec<Page>,
     /// The same from release 0.1.1.
@@ -120,6 +173,20 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
         match command {
             Command::Apply { key, ticket, command } => self.execute(&key, ticket, command),
             Command::Handover(epoch, handover) => Applied::HandedOver(self.hand_over(epoch, handover)),
+            Command::Restore(step) => Applied::HandedOver(self.restore_step(step)),
+            Command::Assume(assumption) => {
+                self.assume(assumption);
+                Applied::HandedOver(Ok(()))
+            }
+        }
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        self.application_version = *versions.end();
+        if let Some(keys) = &self.keys {
+            let context =
+                Context::of(keys, SystemTime::UNIX_EPOCH + self.contents.time, self.application_version);
+            self.contents.state.migrate(versions, &context);
         }
     }
 
@@ -132,15 +199,20 @@ impl<S: Shard> Range<S> {
     /// `None` if the range does not serve the key.
     pub(crate) fn query(&self, key: &[u8], query: S::Query) -> Option<S::Answer> {
         let time = SystemTime::UNIX_EPOCH + self.contents.time;
-        let context = Context::of(self.keys.as_ref()?, time, self.application_version);
-        context.contains(key).then(|| self.contents.state.query(key, query, &context))
+        let context = Context::of(self.keys_around(key)?, time, self.application_version);
+        Some(self.contents.state.query(key, query, &context))
+    }
+
+    /// Its keys, if it serves this one.
+    pub(crate) fn keys_around(&self, key: &[u8]) -> Option<&Span> {
+        let contains = |keys: &&Span| *keys.start <= *key && keys.end.as_deref().is_none_or(|end| key < end);
+        self.keys.as_ref().filter(contains).filter(|_| !self.awaits_restore())
     }
 
     /// A page of what handover `epoch` froze, or `None` if it has released that.
     pub(crate) fn export(&self, epoch: u64, offset: usize, bytes_max: usize) -> Option<Page> {
         let (digest, all) = self.frozen.as_ref().filter(|_| epoch == self.epoch)?;
-        let [start, end] = [offset, offset.saturating_add(bytes_max)].map(|at| at.min(all.len()));
-        Some(Page { digest: *digest, offset, bytes: all.slice(start..end), is_last: end == all.len() })
+        Some(Page::of(all, *digest, self.frozen_version, offset, bytes_max))
     }
 
     /// How many bytes it has imported of the state with this digest.
@@ -152,12 +224,10 @@ impl<S: Shard> Range<S> {
     }
 
     fn execute(&mut self, key: &[u8], ticket: Option<Ticket>, command: S::Command) -> Applied {
-        let Contents { state, sessions, time } = &mut self.contents;
-        let time = SystemTime::UNIX_EPOCH + *time;
-        let context = self.keys.as_ref().map(|keys| Context::of(keys, time, self.application_version));
-        let Some(context) = context.filter(|context| context.contains(key)) else {
-            return Applied::Elsewhere;
-        };
+        let is_served = self.keys_around(key).is_some();
+        let Some(keys) = self.keys.as_ref().filter(|_| is_served) else { return Applied::Elsewhere };
+        let Contents { state, sessions, time, .. } = &mut self.contents;
+        let context = Context::of(keys, SystemTime::UNIX_EPOCH + *time, self.application_version);
         let response = match ticket.map_or(Seen::Never, |ticket| sessions.look_up(ticket)) {
             Seen::Unknown => return Applied::Expired { clock: sessions.clock() },
             Seen::Before(response) => response,
@@ -172,45 +242,60 @@ impl<S: Shard> Range<S> {
 
     fn hand_over(&mut self, epoch: u64, handover: Handover) -> Result<(), String> {
         match handover {
-            Handover::Release if epoch == self.epoch => self.frozen = None,
+            Handover::Release if epoch == self.epoch => (self.frozen, self.offspring) = (None, None),
             Handover::Release => {}
+            Handover::Discard => self.salvage = None,
             _ if epoch <= self.epoch => {}
             Handover::Freeze(start) => self.freeze(epoch, start)?,
-            Handover::Import(page) => {
-                if page.offset == 0 && self.imported.first().is_none_or(|first| first.digest != page.digest) {
-                    self.imported.clear();
-                }
-                let (digest, length) = self
-                    .imported
-                    .last()
-                    .map_or((page.digest, 0), |it| (it.digest, it.offset + it.bytes.len()));
-                if digest != page.digest || page.offset > length {
-                    return Err(INTERRUPTED.into());
-                }
-                // A repeated page is skipped. It can end later if its sender has another page size.
-                let bytes = page.bytes.slice(page.bytes.len().min(length - page.offset)..);
-                self.imported.extend((!bytes.is_empty()).then_some(Page { offset: length, bytes, ..page }));
+            Handover::Split(offspring) => {
+                self.freeze(epoch, offspring.keys.start.clone())?;
+                self.offspring = Some(offspring);
             }
+            Handover::Import(page) => self.import(page)?,
             Handover::Adopt { keys, digest } => {
-                self.imported
-                    .last()
-                    .filter(|last| last.digest == digest && last.is_last)
-                    .ok_or(INTERRUPTED)?;
-                let bytes = Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat();
-                // Another replica may be able to decode them, so this one cannot go on.
-                let contents = self
-                    .decode_adopted(&bytes)
-                    .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
-                self.adopt(epoch, keys, contents);
+                let (contents, version) = self.imported_contents(digest)?;
+                self.absorb(&contents, version, &keys);
+                self.epoch = epoch;
             }
             Handover::ImportEntries(entries) => self.imported_entries.extend(entries),
             Handover::AdoptEntries(keys) => {
                 let released = S::RELEASED.ok_or("this type has no entries")?;
                 let state = (released.state)(std::mem::take(&mut self.imported_entries));
-                self.adopt(epoch, keys, Contents { state, ..Contents::default() });
+                self.adopt(&keys, Contents { state, ..Contents::default() }, None);
+                self.epoch = epoch;
             }
         }
         Ok(())
+    }
+
+    fn import(&mut self, page: Page) -> Result<(), String> {
+        if page.offset == 0 && self.imported.first().is_none_or(|first| first.digest != page.digest) {
+            self.imported.clear();
+        }
+        let (digest, length) =
+            self.imported.last().map_or((page.digest, 0), |it| (it.digest, it.offset + it.bytes.len()));
+        if digest != page.digest || page.offset > length {
+            return Err(INTERRUPTED.into());
+        }
+        // A repeated page is skipped. It can end later if its sender has another page size.
+        let bytes = page.bytes.slice(page.bytes.len().min(length - page.offset)..);
+        self.imported.extend((!bytes.is_empty()).then_some(Page { offset: length, bytes, ..page }));
+        Ok(())
+    }
+
+    /// The whole import with this digest, and its application version.
+    fn imported_contents(&self, digest: u64) -> Result<(Bytes, Option<u32>), String> {
+        let last =
+            self.imported.last().filter(|last| last.digest == digest && last.is_last).ok_or(INTERRUPTED)?;
+        Ok((Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat().into(), last.version))
+    }
+
+    /// Adopts encoded contents. Another replica may be able to decode them, so one that is not cannot go on.
+    fn absorb(&mut self, bytes: &[u8], version: Option<u32>, keys: &Span) {
+        let contents = self
+            .decode_adopted(bytes)
+            .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
+        self.adopt(keys, contents, version);
     }
 
     /// A replica with a newer program may have encoded them.
@@ -225,9 +310,9 @@ impl<S: Shard> Range<S> {
     /// A state that does not survive its encoding stays where it is.
     fn freeze(&mut self, epoch: u64, start: Bytes) -> Result<(), String> {
         let kept = self.keys.clone().filter(|keys| keys.start < start);
-        let Contents { state, sessions, time } = &mut self.contents;
+        let Contents { state, sessions, time, restore } = &mut self.contents;
         let leaving = if kept.is_some() { state.split(&start) } else { std::mem::take(state) };
-        let leaving = Contents { state: leaving, sessions: sessions.clone(), time: *time };
+        let leaving = Contents { state: leaving, sessions: sessions.clone(), time: *time, restore: *restore };
         match encode(&leaving).and_then(|bytes| decode::<Contents<S>>(&bytes).map(|_| bytes)) {
             Ok(bytes) => self.keep_frozen(bytes),
             Err(error) => {
@@ -239,14 +324,13 @@ impl<S: Shard> Range<S> {
                 return Err(format!("the state does not decode from its own encoding: {error}"));
             }
         }
+        (self.frozen_version, self.offspring) = (Some(self.application_version), None);
         (self.epoch, self.keys) = (epoch, kept.map(|keys| Span { end: Some(start), ..keys }));
         Ok(())
     }
 
     fn keep_frozen(&mut self, bytes: Bytes) {
-        let mut digest = Fingerprint::default();
-        digest.write(&bytes);
-        self.frozen = Some((digest.finish(), bytes));
+        self.frozen = Some((fingerprint(&bytes), bytes));
     }
 
     /// For the snapshots of release 0.1.1.
@@ -254,19 +338,30 @@ impl<S: Shard> Range<S> {
         encode(&Contents { state, ..Contents::default() }).map(|bytes| self.keep_frozen(bytes))
     }
 
-    fn adopt(&mut self, epoch: u64, keys: Span, adopted: Contents<S>) {
-        let Contents { state, sessions, time } = &mut self.contents;
+    /// `version` is the application version of the adopted state, which is at most the range's.
+    fn adopt(&mut self, keys: &Span, mut adopted: Contents<S>, version: Option<u32>) {
+        if let Some(version) = version.filter(|version| *version < self.application_version) {
+            let context = Context::of(keys, SystemTime::UNIX_EPOCH + adopted.time, self.application_version);
+            adopted.state.migrate(version + 1..=self.application_version, &context);
+        }
+        let Contents { state, sessions, time, restore } = &mut self.contents;
         if self.keys.is_some() {
             state.merge(adopted.state)
         } else {
-            *state = adopted.state
+            (*state, *restore) = (adopted.state, adopted.restore)
         }
         sessions.merge(adopted.sessions);
         *time = adopted.time.max(*time);
-        let start = self.keys.take().map_or(keys.start, |own| own.start);
-        (self.epoch, self.keys) = (epoch, Some(Span { start, end: keys.end }));
+        let start = self.keys.take().map_or_else(|| keys.start.clone(), |own| own.start);
+        self.keys = Some(Span { start, end: keys.end.clone() });
         (self.imported, self.imported_entries) = Default::default();
     }
+}
+
+fn fingerprint(bytes: &[u8]) -> u64 {
+    let mut digest = Fingerprint::default();
+    digest.write(bytes);
+    digest.finish()
 }
 
 const INTERRUPTED: &str = "the import was interrupted by one from another replica";

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_core::schema::Dropped;
 use quorate_partition::{Catalog, PartitionId};
 use quorate_transport::{Bincode, Codec, SelfDescribing};
 use serde::Deserialize;
@@ -66,7 +67,8 @@ impl Stored for Metadata {
         use metadata::Command;
         Ok(match decode(bytes)? {
             MetadataCommand::Join { node, address, boot } => {
-                Command::Join { node, address, zone: String::new(), boot, replicas: REPLICAS, version: 0 }
+                let zone = String::new();
+                Command::Join { node, address, zone, boot, replicas: REPLICAS, version: 0, is_new: false }
             }
             MetadataCommand::Drain { node } => Command::Drain { node, is_closing: false },
             MetadataCommand::Remove { node } => Command::Remove { node },
@@ -79,7 +81,7 @@ impl Stored for Metadata {
         let MetadataSnapshot { catalog, nodes, groups, last_id } = decode(bytes)?;
         let member = |(address, boot, state)| Member::new(address, boot, state);
         let nodes = nodes.into_iter().map(|(id, node)| (id, member(node))).collect();
-        Ok(Self { catalog, replicas: REPLICAS, nodes, groups, last_id, version: 0 })
+        Ok(Self { catalog, replicas: REPLICAS, nodes, groups, last_id, ..Self::default() })
     }
 }
 
@@ -107,6 +109,10 @@ impl<S: Shard> Stored for Range<S> {
         range.contents.state = (released.state)(data);
         frozen.map(released.state).map(|state| range.set_frozen(state)).transpose()?;
         Ok(range)
+    }
+
+    fn first_snapshot(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, String> {
+        Self::founded(bytes, dropped)
     }
 
     fn digest(&self) -> Option<u64> {
@@ -178,9 +184,10 @@ mod tests {
                 Metadata::released_snapshot(&[&[0][..], &nodes, &groups, &numbers(&[10])].concat())
             ),
             "Ok(Metadata { catalog: None, replicas: 3, nodes: {2: Member { address: \"a\", zone: \"\", boot: 3, state: Draining, \
-             health: Up, version: 0, without_vote: {}, is_closing: false }}, \
+             health: Up, version: 0, without_vote: {}, is_closing: false, silence: 0ns, is_new: false }}, \
              groups: {PartitionId(4): Group { id: 5, bootstrapper: Some(Process { node: 6, boot: 7 }), replicas: \
-             {8: 9} }}, last_id: 10, version: 0 })"
+             {8: 9} }}, last_id: 10, version: 0, in_place: {}, \
+             recoveries: Recoveries { metadata: None, skipped: [], needs_survey: false, ranges: {}, excused: {}, spares: {}, salvaged: {} }, restore: None })"
         );
     }
 
@@ -222,6 +229,7 @@ mod tests {
         fn damaged_bytes_do_not_panic(bytes in prop::collection::vec(prop_oneof![0..5u8, any::<u8>()], 0..60), at: prop::sample::Index) {
             let _ = (Entry::<Metadata>::decode_slice(&bytes), Entry::<Range<Keys>>::decode_slice(&bytes));
             let _ = (Metadata::released_snapshot(&bytes), Range::<Keys>::released_snapshot(&bytes));
+            let _ = Range::<Keys>::founded(&bytes, &mut Dropped::default());
             let request = Request::Act(1, protocol::Action::HandOver(2, Handover::Freeze("key".into())));
             let mut request = protocol::encode(&request).expect("it is plain data").to_vec();
             *at.get_mut(&mut request) = bytes.first().copied().unwrap_or(0);

@@ -1,46 +1,56 @@
 //! A node: a replica of the metadata group, and of each range that the metadata assigns to it.
 
+mod admin;
+mod downloads;
 mod handlers;
+mod health;
+mod launcher;
 mod members;
 mod replacement;
 mod replicas;
 mod reports;
 mod stop_checks;
 mod storage;
-mod trial;
+pub(crate) mod trial;
+mod views;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_core::{Checkable, InvalidConfig, Rng};
+use quorate_core::{Checkable, InvalidConfig, NodeId, Rng};
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use quorate_driver::network::Network;
 use quorate_partition::{BoxError, PartitionId, hot_spots};
 use quorate_raft::config::Draws;
+use quorate_raft::error::{self, Misconfiguration};
 use quorate_raft::links::TransportGroups;
-use quorate_raft::{Log, Node};
+use quorate_raft::status::StopReason;
+use quorate_raft::{Log, Node, ProposeError, SerdeStateMachine};
 use quorate_transport::{NodeIdentity, Transport};
 use quorate_wal::Disk;
-use tokio::sync::watch;
-use tokio::time::Instant;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 
-use self::replicas::{Failed, Launcher, METADATA_REPLICA, Replica};
-use crate::client::lock;
+use self::downloads::Downloads;
+use self::launcher::Launcher;
+use self::replicas::{Idle, METADATA_REPLICA, Replica};
+use self::storage::Store;
+use crate::client::{self, lock};
 use crate::machine::{Entry, Machine};
-use crate::metadata::{Command, Metadata, Rejection};
-use crate::protocol::{PROTOCOL, Peers, Reports};
+use crate::metadata::{Command, Metadata, Rejection, recovery};
+use crate::protocol::{PROTOCOL, Peers, ReplicaState, Reports};
 use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coordinator};
 
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
 ///
 /// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, the first
-/// range exists, and it has its vote in each of its ranges that has a majority. A new node also waits until
-/// the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be behind.
+/// range exists, and it has its vote in each of its ranges that has a majority. It is not while a replica is damaged or has failed
+/// a migration, nor during a restore. A new node also waits until the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be behind.
 ///
 /// It stops if its disk fails, or if the program cannot read a range's data. A panic in [`Shard::apply`] stops only that
 /// range's replica. A shutdown first hands its leaderships to other nodes.
@@ -62,10 +72,23 @@ pub(crate) struct Shared<S: Shard> {
     /// The metadata that this node has acted on. It is empty at first.
     pub(crate) view: watch::Sender<Arc<Metadata>>,
     replicas: Mutex<BTreeMap<PartitionId, Replica<S>>>,
-    /// By replica ID. They are not started again.
-    failed: Mutex<BTreeMap<u64, Failed>>,
-    /// Since when this process has seen each node as down.
-    pub(crate) down_since: Mutex<BTreeMap<u64, Instant>>,
+    /// By group ID.
+    idle: Mutex<BTreeMap<u64, Idle>>,
+    /// The replicas that recoveries have left behind, by the ID of the new group.
+    spares: Mutex<BTreeMap<u64, ReplicaState>>,
+    /// Whether its replica of the first range waits for a restore.
+    is_closed: Arc<AtomicBool>,
+    /// Notified when a replica has split, so that its new range starts.
+    keys_changed: Arc<Notify>,
+    /// The ranges' replicas that the log had at the start.
+    first_replicas: Vec<u64>,
+    /// Whether it registers as a new node if the cluster has no replica for it.
+    may_be_new: AtomicBool,
+    /// The node that has last asked for a report. It has the metadata while this node's log is corrupt.
+    coordinator: Mutex<Option<NodeId>>,
+    pub(crate) client: Arc<client::Shared>,
+    downloads: Mutex<Downloads>,
+    pub(crate) rng: Mutex<Rng>,
     /// What a new node waits for before it is healthy.
     obstacle: Mutex<Option<String>>,
     /// The latest measurements of this node's replicas.
@@ -125,26 +148,45 @@ impl<S: Shard> Server<S> {
         let mut rng =
             Rng::from_seed(config.simulation_seed.map_or_else(|| Draws::random().map(|it| it.seed), Ok)?);
         let store = Arc::new(storage::Groups::new(log, &config));
+        let stored = store.stored();
+        let first_replicas = Vec::from_iter(stored.iter().copied().filter(|id| *id != METADATA_REPLICA));
         let mut launcher =
-            Launcher { groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
-        let is_log_empty = launcher.store.stored().is_empty();
-        let machine = Machine::new(Metadata::default(), |_| {});
-        let metadata = launcher.start(config.of_metadata(), METADATA_REPLICA, machine).await?;
-        let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| Shared {
-            id: id.get(),
-            peers: Peers::new(transport, Some(this.clone()), None, config.call_timeout),
-            config,
-            metadata,
-            view: watch::Sender::default(),
-            replicas: Mutex::default(),
-            failed: Mutex::default(),
-            down_since: Mutex::default(),
-            obstacle: Mutex::new(Some(STARTING.to_owned())),
-            reports: Mutex::default(),
-            reserving: tokio::sync::Mutex::default(),
-            reserved_until: Mutex::new(Instant::now()),
-            detector: Arc::new(Mutex::new(detector)),
-            publisher: Publisher::new(Status { is_stale: true, ..Status::default() }),
+            Launcher { node: id, groups: TransportGroups::new(transport.clone())?, store, rng: rng.fork() };
+        let (mut raft, machine) = (config.of_metadata(), Machine::new(Metadata::default(), |_| {}));
+        raft.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= first_replicas.is_empty());
+        let metadata = launcher.start(raft, METADATA_REPLICA, machine).await.inspect_err(|error| {
+            if matches!(error, error::StartError::Misconfigured(Misconfiguration::Fenced)) {
+                tracing::error!("{FENCED}");
+            }
+        })?;
+        let limits =
+            ClientConfig { timeout: config.call_timeout.saturating_mul(5), ..ClientConfig::default() };
+        let shared = Arc::new_cyclic(|this: &Weak<Shared<S>>| {
+            let peers = Peers::new(transport, Some(this.clone()), None, config.call_timeout);
+            Shared {
+                id: id.get(),
+                client: Client::<S>::new(peers.clone(), &limits, rng.fork()).0,
+                peers,
+                config,
+                metadata,
+                view: watch::Sender::default(),
+                replicas: Mutex::default(),
+                idle: Mutex::default(),
+                keys_changed: Arc::default(),
+                spares: Mutex::default(),
+                is_closed: Arc::default(),
+                first_replicas,
+                may_be_new: AtomicBool::new(stored.is_empty()),
+                coordinator: Mutex::default(),
+                downloads: Mutex::default(),
+                rng: Mutex::new(rng),
+                obstacle: Mutex::new(Some(STARTING.to_owned())),
+                reports: Mutex::default(),
+                reserving: tokio::sync::Mutex::default(),
+                reserved_until: Mutex::new(Instant::now()),
+                detector: Arc::new(Mutex::new(detector)),
+                publisher: Publisher::new(Status { is_stale: true, ..Status::default() }),
+            }
         });
         let this = Arc::downgrade(&shared);
         let respond = move |from: NodeIdentity, call| {
@@ -152,16 +194,13 @@ impl<S: Shard> Server<S> {
         };
         let network =
             Network::serve_clients(shared.peers.transport.clone(), PROTOCOL, |_, _| Ok(()), respond)?;
-        let limits =
-            ClientConfig { timeout: shared.config.call_timeout.saturating_mul(5), ..ClientConfig::default() };
-        let (client, observer) =
-            (Client::new(shared.peers.clone(), &limits, rng), shared.publisher.observer());
+        let (client, observer) = (Client::of(shared.client.clone()), shared.publisher.observer());
         let weak = Arc::downgrade(&shared);
         let task = Task::spawn(|shutdown| async move {
             let result = tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok(()),
-                Err(error) = shared.run(launcher, is_log_empty) => Err(Failure::Other(error)),
+                Err(error) = shared.run(launcher) => Err(Failure::Other(error)),
             };
             let replicas = std::mem::take(&mut *lock(&shared.replicas));
             let (_, stop) = tokio::join!(
@@ -198,16 +237,25 @@ impl<S: Shard> Server<S> {
 }
 
 impl<S: Shard> Shared<S> {
-    async fn run(self: &Arc<Self>, launcher: Launcher, is_log_empty: bool) -> Result<Infallible, BoxError> {
+    async fn run(self: &Arc<Self>, launcher: Launcher) -> Result<Infallible, BoxError> {
+        let stopped = async {
+            tokio::select! {
+                biased;
+                stop = Handle::stopped(&self.metadata) => stop.to_string(),
+                stop = launcher::watch(self.metadata.clone(), None, self.publisher.clone()) => stop.to_string(),
+            }
+        };
+        let fenced = StopReason::Misconfigured(Misconfiguration::Fenced).to_string();
         tokio::select! {
             biased;
-            stop = Handle::stopped(&self.metadata) => Err(format!("the metadata group stopped: {stop}").into()),
-            result = replicas::follow_metadata(self, launcher) => result,
+            stop = stopped => Err(if stop.contains(&fenced) { FENCED.into() } else { format!("the metadata group stopped: {stop}").into() }),
+            result = views::follow_metadata(self, launcher) => result,
+            result = views::store_metadata(self) => result,
             result = self.stay_registered() => result,
             result = coordinator::run(self) => result,
             result = reports::measure(self) => result,
             result = members::maintain(self) => result,
-            result = replacement::await_repairs(self, is_log_empty) => result,
+            result = replacement::await_repairs(self) => result,
         }
     }
 
@@ -223,7 +271,7 @@ impl<S: Shard> Shared<S> {
         self.peers.transport.local().boot.get()
     }
 
-    fn is_registered(&self, metadata: &Metadata) -> bool {
+    pub(crate) fn is_registered(&self, metadata: &Metadata) -> bool {
         metadata.nodes.get(&self.id).is_some_and(|member| member.boot == self.boot())
     }
 
@@ -257,6 +305,17 @@ impl<S: Shard> Shared<S> {
 
     async fn register(&self) -> Result<Result<(), Rejection>, BoxError> {
         self.metadata.wait(|status| status.leader.is_some()).await?;
+        self.record_recovery().await?;
+        let metadata = self.metadata.read(|metadata| Metadata::clone(metadata)).await?;
+        self.check_known(&metadata)?;
+        let is_new = metadata.nodes.get(&self.id).is_some_and(|member| member.is_new)
+            || (self.may_be_new.load(Ordering::Relaxed)
+                && metadata.catalog.is_some()
+                && metadata.replicas_on(self.id) == 0);
+        self.join(is_new).await
+    }
+
+    async fn join(&self, is_new: bool) -> Result<Result<(), Rejection>, BoxError> {
         // A transport that listens on all interfaces learns its address from the seed.
         let recorded = self.metadata.local_members().await?.get(self.id).map(|member| member.address.clone());
         let address =
@@ -269,35 +328,24 @@ impl<S: Shard> Shared<S> {
             boot: self.boot(),
             replicas: self.config.replicas,
             version: S::APPLICATION_VERSION,
+            is_new,
         })
         .await
     }
 
-    fn health(&self) -> Result<(), Unhealthy> {
-        let view = self.view();
-        if view.is_drained(self.id) {
-            return Err(Unhealthy::new("this node is drained and can be stopped"));
+    /// Records a forced recovery of the metadata group, before this node can be healthy or coordinate.
+    async fn record_recovery(&self) -> Result<(), BoxError> {
+        let Some(id) = self.metadata.recovery_id().await else { return Ok(()) };
+        let command = || Entry::new(Command::Recovery(recovery::Command::Metadata(id)));
+        match self.metadata.propose(command()).await {
+            // No node of release 0.1.2 is left to wait for.
+            Err(error @ ProposeError::VersionRequired { .. }) if self.config.raft.format_revision > 0 => {
+                self.metadata.commit_version(Metadata::APPLICATION_VERSION).await?;
+                Err(error.into())
+            }
+            Err(ProposeError::VersionRequired { .. }) => Ok(()),
+            result => Ok(result??),
         }
-        self.metadata.health()?;
-        Err(Unhealthy::new(match view.map().map(|map| &view.groups[&map.lookup(b"").id()]) {
-            _ if !self.is_registered(&view) => STARTING.to_owned(),
-            None => format!(
-                "{} of the {} nodes that the first range needs have joined",
-                view.nodes.len(),
-                view.replicas
-            ),
-            Some(first) if first.bootstrapper.is_some() => "the first range is being created".to_owned(),
-            Some(_) => match self.without_vote(&view).find(|(partition, _)| view.has_majority(partition)) {
-                Some((partition, _)) => match lock(&self.failed)
-                    .values()
-                    .find(|it| it.range == partition.id())
-                {
-                    Some(Failed { range, cause }) => format!("the replica of {range} has stopped: {cause}"),
-                    None => format!("the replica of {} is catching up, and has no vote yet", partition.id()),
-                },
-                None => return lock(&self.obstacle).clone().map_or(Ok(()), |why| Err(Unhealthy::new(why))),
-            },
-        }))
     }
 }
 
@@ -339,3 +387,4 @@ impl<S: Shard> fmt::Debug for Server<S> {
 
 const READY_INTERVAL: Duration = Duration::from_millis(50);
 const STARTING: &str = "this node is still starting";
+const FENCED: &str = "another node has recovered the metadata group; call `recovery::rejoin` on this node, which keeps its ranges";

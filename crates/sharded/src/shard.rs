@@ -1,3 +1,4 @@
+use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::SystemTime;
 
@@ -65,6 +66,15 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
         0
     }
 
+    /// Converts the state when its range's version rises through `versions`, and a restored or merged state of an older version. The
+    /// first range rises from version 0.
+    ///
+    /// A server first tries it on a copy. If that panics, the range keeps its version, the server is unhealthy, and it can go back to
+    /// the older program.
+    fn migrate(&mut self, versions: RangeInclusive<u32>, context: &Context<'_>) {
+        let _ = (versions, context);
+    }
+
     /// Reads the ranges of the example store of release 0.1.1.
     #[doc(hidden)]
     const RELEASED: Option<Released<Self>> = None;
@@ -83,6 +93,12 @@ impl<'a> Context<'a> {
     /// Creates a context, to test a [`Shard`] without a cluster.
     pub fn new(start: &'a [u8], end: Option<&'a [u8]>, time: SystemTime) -> Self {
         Self { start, end, time, application_version: 0 }
+    }
+
+    /// Sets the application version, for a test.
+    #[must_use]
+    pub fn with_application_version(self, application_version: u32) -> Self {
+        Self { application_version, ..self }
     }
 
     pub(crate) fn of(keys: &'a Span, time: SystemTime, application_version: u32) -> Self {

@@ -116,6 +116,15 @@ pub enum Event {
         /// The panic's message, and the log entry.
         cause: String,
     },
+    /// A Raft node on this server has found or repaired damage, has diverged, has dropped stored fields, or has failed a snapshot or the
+    /// trial of a migration.
+    #[non_exhaustive]
+    Raft {
+        /// The replica's range, or `None` for the metadata.
+        range: Option<PartitionId>,
+        /// Raft's own event.
+        event: quorate_raft::status::Event,
+    },
     /// A replica on this server has applied a split or a merge. A restarted server repeats those in its log.
     #[non_exhaustive]
     KeysChanged {

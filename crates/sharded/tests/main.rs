@@ -2,12 +2,18 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
+mod backups;
 mod clients;
 mod cluster;
+mod damage;
+mod migrations;
 mod mistakes;
+mod poison;
+mod recovery;
 mod replacements;
 mod service;
 mod simulation;
+mod splits;
 mod stops;
 mod store;
 mod upgrades;

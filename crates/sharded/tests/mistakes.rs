@@ -7,9 +7,9 @@ use std::sync::Arc;
 use quorate_sharded::handle::Outcome;
 use quorate_sharded::{Client, Context, Error, Event, Handle, Server, Shard};
 use serde::{Deserialize, Serialize};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, until_event};
 use crate::store::{Command, config, ms};
 
 /// Keys of 100 bytes each.
@@ -90,12 +90,11 @@ async fn is_refused(mistake: usize) {
     MISTAKE.set(mistake);
     let (server, client) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
     let mut events = server.events();
-    let refusal = async {
-        while !matches!(events.next().await.unwrap().unwrap(), Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[mistake]))
-        {
-        }
-    };
-    timeout(ms(10_000), refusal).await.expect(MISTAKES[mistake]);
+    until_event(
+        &mut events,
+        |it| matches!(it, Event::SplitRefused { cause, .. } if cause.contains(MISTAKES[mistake])),
+    )
+    .await;
     sleep(ms(3000)).await;
     assert!(
         matches!(client.query([0], true).await, Err(Error::Rejected(cause)) if cause.contains("as requested"))
@@ -146,9 +145,11 @@ async fn a_panic_in_apply_stops_only_its_range_also_after_restarts() {
     let leader = cluster.until(|status| status.ranges[1].leader.is_some()).await.ranges[1].leader.unwrap();
     let mut events = cluster.servers[&leader.get()].events();
     assert_eq!(cluster.client.propose("01", Command::Panic).await.unwrap_err().outcome(), Outcome::Unknown);
-    while !matches!(events.next().await.unwrap().unwrap(), Event::ReplicaFailed { cause, .. } if cause.contains("as requested"))
-    {
-    }
+    until_event(
+        &mut events,
+        |it| matches!(it, Event::ReplicaFailed { cause, .. } if cause.contains("as requested")),
+    )
+    .await;
     for node in 1..=3 {
         cluster
             .until(|status| status.ranges.iter().map(|range| range.has_majority).eq([true, false, true]))

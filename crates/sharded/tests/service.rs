@@ -7,12 +7,11 @@ use quorate_sharded::handle::{Checkable, Outcome};
 use quorate_sharded::{
     Client, ClientConfig, Context, Error, Event, Handle, NodeId, NodeState, Shard, Status, raft,
 };
-use quorate_transport::Faults;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::store::{Command, Store, config, ms};
+use crate::store::{Command, Newer, NewerCommand, Store, config, ms};
 
 #[tokio::test(start_paused = true)]
 async fn new_nodes_get_their_share_of_replicas_and_leaders_in_their_zones() {
@@ -166,20 +165,6 @@ async fn a_new_node_that_is_drained_at_once_gets_no_replica_from_an_earlier_plan
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_split_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
-    let cluster =
-        Cluster::new(3, |config| (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (1 << 20, 0))
-            .await;
-    cluster.client.propose("z", Command::Pad(60_000)).await.unwrap();
-    cluster.client.propose("z", Command::Resize(1 << 20)).await.unwrap();
-    let mut faults = Faults::default();
-    faults.bandwidth = Some(250_000);
-    cluster.links.values().for_each(|link| link.set(faults));
-    cluster.client.propose("a", Command::Resize(1 << 20)).await.unwrap();
-    cluster.until(|status| status.ranges.len() == 2).await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn load_splits_a_range_and_one_hot_key_is_reported() {
     let cluster = Cluster::new(1, |config| {
         (config.replicas, config.hot_spots.split_load, config.hot_spots.merge_load) = (1, 50, 10);
@@ -255,56 +240,6 @@ async fn mistakes_get_errors_and_change_nothing() {
     let mut config = config(1, 3);
     config.dead_after = Duration::ZERO;
     assert_eq!(config.check().unwrap_err().field(), "dead_after");
-}
-
-/// The next version of [`Store`].
-#[derive(Default, Serialize, Deserialize)]
-struct Newer(Store);
-
-#[derive(Serialize, Deserialize)]
-enum NewerCommand {
-    Clear(Vec<u64>),
-    Unguarded,
-    Resize(u64),
-    Append(i64),
-}
-
-impl Shard for Newer {
-    type Command = NewerCommand;
-    type Response = usize;
-    type Query = ();
-    type Answer = <Store as Shard>::Answer;
-
-    const APPLICATION_VERSION: u32 = 1;
-
-    fn required_version(command: &NewerCommand) -> u32 {
-        matches!(command, NewerCommand::Clear(_)).into()
-    }
-
-    fn apply(&mut self, key: &[u8], command: NewerCommand, context: &Context<'_>) -> usize {
-        let command = match command {
-            NewerCommand::Clear(_) | NewerCommand::Unguarded => Command::Resize(0),
-            NewerCommand::Resize(bytes) => Command::Resize(bytes),
-            NewerCommand::Append(value) => Command::Append(value),
-        };
-        self.0.apply(key, command, context)
-    }
-
-    fn query(&self, key: &[u8], (): (), context: &Context<'_>) -> Self::Answer {
-        self.0.query(key, (), context)
-    }
-
-    fn split(&mut self, at: &[u8]) -> Self {
-        Self(self.0.split(at))
-    }
-
-    fn merge(&mut self, right: Self) {
-        self.0.merge(right.0);
-    }
-
-    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
-        self.0.sizes()
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,10 @@
 //! The crate's own code, on a paused clock, a faulty network and disks that lose unsynced writes.
 //!
 //! Each seed grows the data until ranges split, adds a node, and shrinks the data until ranges merge. Most seeds kill one or
-//! two nodes permanently during those steps. Some drain a node, wipe a disk, or declare live nodes dead.
+//! two nodes permanently during those steps. Some drain a node, wipe a disk, declare live nodes dead, or upgrade the program or a
+//! canary. Backups run beside the steps. At the end, lost ranges are recovered, and some seeds restore a backup.
 
+mod backups;
 mod faults;
 mod users;
 mod world;
@@ -10,15 +12,16 @@ mod world;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 use quorate_core::NodeId;
-use quorate_sharded::partition::Step;
-use quorate_sharded::{Handle, NodeState, RangeStatus, Status};
+use quorate_sharded::partition::{PartitionId, Step};
+use quorate_sharded::{NodeState, RangeStatus, Status};
 use quorate_sim::check::{Budget, Register};
 use quorate_sim::driver::{self, Cluster, Plan};
 use quorate_sim::{Faults, Promise, Recorder, Run, Seeds, Violation};
 use quorate_wal::SimulatedDisk;
 
+use self::backups::Backups;
 use self::faults::{Coverage, STEPS};
 use self::users::{PERMANENT, Positions, REGISTERS, User};
 use self::world::{NODES, Service, World};
@@ -34,11 +37,11 @@ fn no_key_is_lost_or_has_two_owners_and_ranges_with_a_majority_are_repaired() {
     seeds.check(|run| scenario(run, &coverage));
     let coverage = coverage.into_inner().unwrap();
     println!("faults during steps: {coverage:?}");
-    if seeds.range().count() as u64 >= SEEDS {
+    if seeds.range().start == 0 && seeds.range().end >= SEEDS {
         assert_eq!(
             coverage.len(),
-            10,
-            "each kind of step meets crashes, partitions and deaths, and a range is lost"
+            16,
+            "each kind of step meets each fault and a backup, a range is lost, both kinds of upgrade finish, and a restore meets a fault"
         );
     }
 }
@@ -61,6 +64,8 @@ fn scenario(run: &mut Run, coverage: &Coverage) -> Result<(), Violation> {
         drained: swarm.chance("drain", 250_000).then(|| swarm.number("drained_node", 1..NODES)),
         delay: swarm.duration("delay", Duration::ZERO..ms(400)),
     };
+    let upgraded = swarm.pick("upgraded_nodes", &[0, 1, NODES]);
+    let (backups, restores) = (Backups::new(), swarm.chance("restore", 300_000));
     // Random faults of all kinds last for a second of some runs. The rest has jitter and reordering.
     let storm = Faults::draw_within(swarm, &Promise { reordering: true, ..driver::promise() });
     let storm_at =
@@ -81,7 +86,7 @@ fn scenario(run: &mut Run, coverage: &Coverage) -> Result<(), Violation> {
             rng: cluster.rng(),
             connection: None,
         };
-        let (mut operator, mut first, mut second) = (user(0), user(1), user(2));
+        let (mut operator, mut first, mut second, mut archivist) = (user(0), user(1), user(2), user(3));
         let fill =
             async |bytes| drop(join_all(PERMANENT.map(async |key| user(0).resize(key, bytes).await)).await);
         cluster.demand("the cluster forms", PATIENCE, fill(1)).await?;
@@ -95,21 +100,27 @@ fn scenario(run: &mut Run, coverage: &Coverage) -> Result<(), Violation> {
             }
             std::future::pending().await
         };
+        let upgrade = async {
+            if upgraded > 0 { faults::upgrade(&cluster, upgraded == 1, coverage).await } else { Ok(()) }
+        };
         tokio::select! {
             biased;
-            result = script.run(&mut operator, fill) => result?,
+            result = try_join(script.run(&mut operator, fill), upgrade) => result?.0,
+            violation = backups.take(&mut archivist, coverage) => return Err(violation),
             violation = faults::inject(&cluster, chance, coverage) => return Err(violation),
             violation = first.work() => return Err(violation),
             violation = second.work() => return Err(violation),
             () = faults::kill(&cluster, deaths, coverage) => {}
             () = weather => {}
         }
-        // A disk may have been about to fail.
-        let failing = cluster.program().0.failing.lock().unwrap().clone();
-        failing.into_iter().for_each(|node| cluster.crash(node));
-        cluster.heal().await?;
-        check_recovery(&mut operator, coverage).await?;
-        recorder.demand_linearizable(&Register::default(), &Budget::default(), &trace)
+        faults::end(&cluster).await?;
+        let lost = check_recovery(&mut operator).await?;
+        recorder.demand_linearizable(&Register::default(), &Budget::default(), &trace)?;
+        if !lost.is_empty() && cluster.program().0.can_recover() {
+            count(coverage, "range", "lost");
+            recover(&mut operator, lost).await?;
+        }
+        if restores { backups.restore(&mut operator, coverage).await } else { Ok(()) }
     })
 }
 
@@ -173,7 +184,8 @@ fn is_lost(world: &World, status: &Status, range: &RangeStatus) -> bool {
 }
 
 /// Each range is on three live nodes and serves, or is lost and reported. Live nodes store only what they are assigned.
-async fn check_recovery(operator: &mut User<'_>, coverage: &Coverage) -> Result<(), Violation> {
+/// Returns the lost ranges.
+async fn check_recovery(operator: &mut User<'_>) -> Result<Vec<PartitionId>, Violation> {
     let cluster = operator.cluster;
     let world = &cluster.program().0;
     world.off.send_modify(|off| off.clear());
@@ -195,10 +207,9 @@ async fn check_recovery(operator: &mut User<'_>, coverage: &Coverage) -> Result<
     };
     let (mut latest, deadline) = (None, cluster.now() + PATIENCE);
     let status = loop {
-        match operator.client().await.status().await {
+        match operator.server().await.survey().await {
             Ok(status) if is_settled(&status) => break status,
-            Ok(status) => latest = Some(status),
-            Err(_) => operator.connection = None,
+            status => latest = status.ok().or(latest),
         }
         if cluster.now() > deadline {
             let detail = format!("with {:?} dead: {latest:?}", world.dead.borrow());
@@ -207,9 +218,6 @@ async fn check_recovery(operator: &mut User<'_>, coverage: &Coverage) -> Result<
         cluster.pass(ms(300)).await;
     };
     let lost = Vec::from_iter(status.ranges.iter().filter(|range| is_lost(world, &status, range)));
-    if !lost.is_empty() {
-        *coverage.lock().unwrap().entry(("range", "lost")).or_default() += 1;
-    }
     let is_kept = |key: &&str| lost.iter().all(|range| !range.partition.contains(key.as_bytes()));
     let read_all = async {
         for key in REGISTERS.into_iter().filter(is_kept) {
@@ -220,20 +228,74 @@ async fn check_recovery(operator: &mut User<'_>, coverage: &Coverage) -> Result<
                 if let Ok((slots, _)) = operator.client().await.query(key, ()).await {
                     break slots;
                 }
+                operator.connection = None;
             };
             slots.get(key).ok_or_else(|| Violation::new("no key is lost", format!("{key} is missing")))?;
         }
         Ok(())
     };
-    cluster.demand("the surviving ranges serve", PATIENCE, read_all).await?
+    cluster.demand("the surviving ranges serve", PATIENCE, read_all).await??;
+    Ok(lost.iter().map(|range| range.partition.id()).collect())
+}
+
+/// Recovers the lost ranges from their last copies, which may lack any write. Each range then gets three live nodes.
+async fn recover(operator: &mut User<'_>, lost: Vec<PartitionId>) -> Result<(), Violation> {
+    let cluster = operator.cluster;
+    let world = &cluster.program().0;
+    // A copy may replay a split that the others have undone.
+    world.stop_checking_ownership();
+    let is_whole = |range: &RangeStatus| {
+        range.leader.is_some()
+            && !range.is_stuck
+            && range.partition.replicas().iter().all(|it| !world.dead.borrow().contains(it))
+    };
+    let mut latest = None;
+    let recover = async {
+        for range in lost {
+            while let Err(error) = operator.server().await.recover_range(range).await {
+                if error.to_string().contains("there is no range") {
+                    break;
+                }
+                latest = Some(format!("{error}"));
+            }
+        }
+        let mut next = Some(String::new());
+        while let Some(start) = &next {
+            match operator.client().await.query(start, ()).await {
+                Ok((slots, end)) => {
+                    assert!(
+                        slots.keys().all(|key| end.as_ref().is_none_or(|end| key < end)),
+                        "{slots:?} before {end:?}"
+                    );
+                    next = end;
+                }
+                Err(error) => (latest, operator.connection) = (Some(format!("{error}")), None),
+            }
+        }
+        loop {
+            match operator.server().await.survey().await {
+                Ok(status) if status.ranges.iter().all(is_whole) => return,
+                status => latest = Some(format!("{status:?}")),
+            }
+            cluster.pass(ms(300)).await;
+        }
+    };
+    let result = cluster.demand("lost ranges are recovered", PATIENCE, recover).await;
+    result.map_err(|violation| {
+        Violation::new("lost ranges are recovered", format!("{}: {latest:?}", violation.detail))
+    })
+}
+
+fn count(coverage: &Coverage, kind: &'static str, fault: &'static str) {
+    *coverage.lock().unwrap().entry((kind, fault)).or_default() += 1;
 }
 
 /// The number of Raft groups in the log of a node that is ready.
 fn stored(cluster: &Cluster<Service>, node: NodeId) -> Option<usize> {
     let process = cluster.node(node)?;
-    let server = process.server.lock().unwrap().upgrade()?;
-    let is_drained = server.status().node(node).is_some_and(|it| it.state == NodeState::Draining);
-    (is_drained || server.health().is_ok()).then(|| process.log.groups().len())
+    let server = process.server()?;
+    let is_drained = server.state().node(node).is_some_and(|it| it.state == NodeState::Draining);
+    (is_drained || server.is_healthy()).then(|| process.log.groups().len())
 }
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,19 +1,23 @@
 //! A service whose state shows a command that was applied twice.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_sharded::{Config, Context, Seed, Shard};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Store(BTreeMap<String, Slot>);
+pub(crate) struct Store(pub(crate) BTreeMap<String, Slot>);
 
-#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Slot {
     /// Each command that was applied to the key.
     pub(crate) history: Vec<i64>,
     pub(crate) bytes: u64,
+    /// It shows a migration that was missed or repeated.
+    pub(crate) version: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -24,6 +28,7 @@ pub(crate) enum Command {
     Panic,
     /// Adds this many large numbers to the history.
     Pad(usize),
+    Diverge,
 }
 
 impl Shard for Store {
@@ -33,12 +38,16 @@ impl Shard for Store {
     /// The slots from the key on, and the start of the next range.
     type Answer = (BTreeMap<String, Slot>, Option<String>);
 
-    fn apply(&mut self, key: &[u8], command: Command, _: &Context<'_>) -> usize {
-        let slot = self.0.entry(text(key)).or_default();
+    fn apply(&mut self, key: &[u8], command: Command, context: &Context<'_>) -> usize {
+        let version = context.application_version();
+        let slot = self.0.entry(text(key)).or_insert_with(|| Slot { version, ..Slot::default() });
+        assert_eq!(slot.version, version);
         match command {
+            Command::Append(POISON | OLD_POISON) => panic!("as requested"),
             Command::Append(value) => slot.history.push(value),
             Command::Resize(bytes) => slot.bytes = bytes,
             Command::Pad(count) => slot.history.extend(vec![i64::MAX; count]),
+            Command::Diverge => slot.history.push(DISSENTERS.replace(0)),
             Command::Panic => panic!("as requested"),
         }
         slot.history.len()
@@ -62,6 +71,75 @@ impl Shard for Store {
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
         self.0.iter().map(|(key, slot)| (key, slot.bytes))
     }
+}
+
+/// The next version of [`Store`].
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Newer(pub(crate) Store);
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum NewerCommand {
+    Clear(Vec<u64>),
+    Unguarded,
+    Resize(u64),
+    Append(i64),
+}
+
+impl Shard for Newer {
+    type Command = NewerCommand;
+    type Response = usize;
+    type Query = ();
+    type Answer = <Store as Shard>::Answer;
+
+    const APPLICATION_VERSION: u32 = 1;
+
+    fn required_version(command: &NewerCommand) -> u32 {
+        matches!(command, NewerCommand::Clear(_)).into()
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &Context<'_>) {
+        assert!(!self.0.0.contains_key(UNMIGRATABLE), "as requested");
+        for slot in self.0.0.values_mut() {
+            assert_eq!(std::mem::replace(&mut slot.version, *versions.end()) + 1, *versions.start());
+        }
+    }
+
+    fn apply(&mut self, key: &[u8], command: NewerCommand, context: &Context<'_>) -> usize {
+        let command = match command {
+            NewerCommand::Clear(_) | NewerCommand::Unguarded => Command::Resize(0),
+            NewerCommand::Resize(bytes) => Command::Resize(bytes),
+            NewerCommand::Append(OLD_POISON) => Command::Append(0),
+            NewerCommand::Append(value) => Command::Append(value),
+        };
+        self.0.apply(key, command, context)
+    }
+
+    fn query(&self, key: &[u8], (): (), context: &Context<'_>) -> Self::Answer {
+        self.0.query(key, (), context)
+    }
+
+    fn split(&mut self, at: &[u8]) -> Self {
+        Self(self.0.split(at))
+    }
+
+    fn merge(&mut self, right: Self) {
+        self.0.merge(right.0);
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+        self.0.sizes()
+    }
+}
+
+/// Both programs panic when it is appended.
+pub(crate) const POISON: i64 = -1;
+/// Only the older program does. The newer one appends zero.
+pub(crate) const OLD_POISON: i64 = -2;
+pub(crate) const UNMIGRATABLE: &str = "unmigratable";
+
+thread_local! {
+    /// How many more replicas apply [`Command::Diverge`] differently.
+    pub(crate) static DISSENTERS: Cell<i64> = const { Cell::new(0) };
 }
 
 fn text(key: &[u8]) -> String {

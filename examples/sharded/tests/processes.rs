@@ -1,11 +1,13 @@
 //! The store on real processes, sockets and disks.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use quorate_example_sharded::{BoxError, Client, Processes, Workload};
 use quorate_sharded::partition::Step;
 use quorate_sharded::{Error, NodeId, NodeState, RangeStatus, Status};
@@ -82,6 +84,46 @@ async fn after_two_of_five_nodes_die_the_surviving_ranges_are_repaired_and_the_o
     processes.start(victims[1].get()).await?;
     timeout(PATIENCE, async { while client.0.drain(victims[0]).await.is_err() {} }).await?;
     assert_eq!(client.scan(Bytes::new(), None).await?, entries);
+    Ok(())
+}
+
+#[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn five_nodes_under_load_are_backed_up_destroyed_and_restored_onto_three() -> Result<(), BoxError> {
+    let (processes, client, _) = cluster(5, "300").await?;
+    let (directory, acknowledged) = (tempfile::tempdir()?, RefCell::new(Vec::new()));
+    let path = directory.path().join("backup");
+    // The keys are spread, so ranges keep splitting and moving.
+    let load = try_join_all((0..4u64).map(async |writer| {
+        for number in (writer..).step_by(4) {
+            let (key, value) = (format!("{:04}/{number}", number * 7919 % 10_000), format!("{number:0200}"));
+            client.put(key.clone(), Some(value.clone().into())).await?;
+            acknowledged.borrow_mut().push((Bytes::from(key), Bytes::from(value)));
+        }
+        Ok::<_, Error>(())
+    }));
+    let back_up = async {
+        while !client
+            .0
+            .status()
+            .await
+            .is_ok_and(|status| status.ranges.len() >= 8 && !status.steps.is_empty())
+        {}
+        let before = acknowledged.borrow().clone();
+        client.0.backup_to(&path).await.map(|()| before)
+    };
+    let before = tokio::select! {
+        before = timeout(PATIENCE, back_up) => before??,
+        result = load => panic!("the load ended: {result:?}"),
+    };
+    drop(processes);
+
+    let (_processes, client, _) = cluster(3, "300").await?;
+    timeout(PATIENCE, client.0.restore_from(&path)).await??;
+    let restored = BTreeMap::from_iter(client.scan(Bytes::new(), None).await?);
+    assert!(before.len() > 400 && before.iter().all(|(key, value)| restored.get(key) == Some(value)));
+    assert_eq!(client.0.status().await?.nodes.len(), 3);
+    client.put("after", Some("the restore".into())).await?;
     Ok(())
 }
 

@@ -123,12 +123,12 @@ pub(super) fn recover(
             problem.remedy("choose a --group that `inspect` lists, or another node, or `restore` a backup")
         );
     };
-    // quorate-sharded tags a replica's store ID with its distance from the metadata group.
-    let mut tagged = findings.groups.iter().filter(|(_, replica)| replica.store_tag != 0);
-    if tagged.any(|(id, replica)| (id.saturating_sub(replica.store_tag)..=*id).contains(&group)) {
-        let problem =
-            Kind::Refused.because("the group belongs to quorate-sharded, which has no forced recovery");
-        return Err(problem.remedy("bring back a majority of its replicas"));
+    let metadata = sharded_metadata(&findings);
+    if let Some(first) = metadata.filter(|first| (first + 1..first + SHARDED_GROUPS).contains(&group)) {
+        let problem = format!("the group is a range of quorate-sharded, whose metadata is group {first}");
+        return Err(Kind::Refused
+            .because(problem)
+            .remedy("recover the metadata, or use `sharded recover` while that has a majority"));
     }
     let unknown =
         || Kind::Refused.because("the log does not record its node's ID").remedy("give it with --node");
@@ -142,13 +142,15 @@ pub(super) fn recover(
     effects.push("All its entries become committed, even those that were never acknowledged.".to_owned());
     let others =
         Vec::from_iter(replica.members.iter().filter(|(id, ..)| *id != node).map(|(id, ..)| id.to_string()));
-    if !others.is_empty() {
+    if metadata == Some(group) {
+        effects.push(SHARDED_RECOVERY.to_owned());
+    } else if !others.is_empty() {
         effects.push(format!(
             "These members are removed, and cannot rejoin with their data: {}.",
             others.join(", ")
         ));
     }
-    if findings.groups.len() > 1 {
+    if findings.groups.len() > 1 && metadata != Some(group) {
         effects.push("The log's other groups stay as they are. Recover each with --group.".to_owned());
     }
     effects.push(STOP_OTHERS.to_owned());
@@ -174,10 +176,10 @@ pub(super) fn clone(
 ) -> Result<Report, Problem> {
     let findings = Findings::of(source, store_group, true)?;
     findings.fault().map_or(Ok(()), Err)?;
-    if findings.groups.values().any(|replica| replica.store_tag != 0) {
-        return Err(
-            Kind::Refused.because("a node of quorate-sharded holds only a part of its cluster's data")
-        );
+    if sharded_metadata(&findings).is_some() {
+        let problem =
+            Kind::Refused.because("a node of quorate-sharded holds only a part of its cluster's data");
+        return Err(problem.remedy("use `sharded backup` and `sharded restore`"));
     }
     let mut groups = findings.groups.clone();
     groups.retain(|_, it| it.last.index > 0 && (it.name != Some(name) || it.is_ahead_of_log));
@@ -207,6 +209,45 @@ pub(super) fn clone(
     }))
 }
 
+/// Deletes a sharded node's copy of the metadata, and keeps its ranges.
+pub(super) fn rejoin(source: &Source, yes: bool) -> Result<Report, Problem> {
+    let findings = Findings::of_log(&source.path, false)?;
+    findings.fault().map_or(Ok(()), Err)?;
+    let owner = findings.groups.values().find_map(|replica| replica.node);
+    let (Some(group), Some(node)) = (sharded_metadata(&findings), owner) else {
+        return Err(Kind::Refused
+            .because("the log has no range of quorate-sharded")
+            .remedy("start the node empty"));
+    };
+    if findings.groups.get(&group).is_some_and(|replica| replica.is_voter && replica.members.len() == 1) {
+        return Err(Kind::Refused
+            .because("this node has the only copy of the metadata")
+            .remedy("run `rejoin` on the nodes that were not recovered"));
+    }
+    let last = findings.groups.get(&group).map(|replica| replica.last).unwrap_or_default();
+    let effects = vec![format!(
+        "Run `recover` on another node first. This copy ends at entry {last}; if that node's ends earlier, recover this one instead."
+    )];
+    let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings: Vec::new() };
+    let wording = (
+        format!("This deletes node {node}'s copy of the metadata"),
+        format!("node {node} has kept its ranges; start it before the recovered node\n"),
+    );
+    Ok(plan.confirm(
+        yes,
+        Some(findings),
+        wording.0,
+        |_| wording.1,
+        |disk, _| Ok(open(&disk)?.remove_group(group).map(|()| last)?),
+    ))
+}
+
+/// quorate-sharded tags a replica's store ID with its distance from the metadata group.
+fn sharded_metadata(findings: &Findings) -> Option<u64> {
+    let mut tagged = findings.groups.iter().filter(|(_, replica)| replica.store_tag != 0);
+    tagged.find_map(|(id, replica)| id.checked_sub(replica.store_tag))
+}
+
 fn unchanged(log: &Log, group: u64, verified: &Replica) -> Result<Log, Problem> {
     match Replica::read(log.group(group), false)?.has_same_log(verified) {
         true => Ok(log.group(group)),
@@ -231,11 +272,31 @@ impl Plan {
         findings: Option<Findings>,
         write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
     ) -> Report {
+        let (node, place) = (self.node, printable(&self.log.to_string_lossy()));
+        let result = |last| {
+            format!(
+                "node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add empty nodes\n"
+            )
+        };
+        self.confirm(
+            yes,
+            findings,
+            format!("This makes node {node} the only voter of a new cluster"),
+            result,
+            write,
+        )
+    }
+
+    fn confirm(
+        self,
+        yes: bool,
+        findings: Option<Findings>,
+        summary: String,
+        result: impl FnOnce(EntryId) -> String,
+        write: impl FnOnce(Directory, &Progress) -> Result<EntryId, Problem>,
+    ) -> Report {
         let Self { log, group, node, last, effects, warnings } = self;
-        let place = printable(&log.to_string_lossy());
-        eprintln!(
-            "This makes node {node} the only voter of a new cluster, in group {group} of the log in {place}."
-        );
+        eprintln!("{summary}, in group {group} of the log in {}.", printable(&log.to_string_lossy()));
         eprint!("{}\n{}", effects.join("\n"), warning_lines(&warnings));
         let written = if yes || is_confirmed() {
             drop(findings);
@@ -248,7 +309,7 @@ impl Plan {
                 .remedy("to go ahead, add --yes"))
         };
         let mut report = written.map_or_else(Problem::report, |last| Report {
-            text: format!("node {node} is the only voter, with the data up to entry {last}; start it with its log in {place}, then add empty nodes\n"),
+            text: result(last),
             json: json!({ "result": "done", "problems": [] }),
             status: 0,
         });
@@ -288,3 +349,6 @@ fn failed(error: RecoveryError) -> Problem {
 
 const MOVE_AWAY: &str = "move the old log and database away, or restore into a new directory";
 const STOP_OTHERS: &str = "Stop all other members first.";
+const SHARDED_RECOVERY: &str = "This is the metadata of quorate-sharded. Run `rejoin` on each other node that has its disk, and start \
+    those first. Each range without a majority is then recovered from its last copy.";
+const SHARDED_GROUPS: u64 = 1 << 32;

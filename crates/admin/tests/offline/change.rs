@@ -40,7 +40,7 @@ fn a_log_that_names_no_node_needs_the_flag() {
 }
 
 #[test]
-fn a_recovery_warns_of_a_doubtful_replica_and_refuses_a_sharded_one() {
+fn a_recovery_warns_of_a_doubtful_replica_and_takes_only_the_metadata_of_a_sharded_node() {
     let data = Data::released();
     // A flag of the stored identity, or its salt, which a replaced disk changes.
     for (log, key, bit, note) in [
@@ -63,9 +63,18 @@ fn a_recovery_warns_of_a_doubtful_replica_and_refuses_a_sharded_one() {
     data.expect("recover raft-1 --yes", DONE);
     data.expect("verify raft-1", OK);
     assert!(data.run("recover raft-database").2.contains("warning: database not checked"));
-    for group in [0, 2] {
-        let refusal = data.expect(&format!("recover sharded/node-1 --yes --group {group}"), REFUSED);
-        assert!(refusal["error"].as_str().unwrap().contains("quorate-sharded"));
+    let refusal = data.expect("recover sharded/node-1 --yes --group 2", REFUSED);
+    assert!(refusal["error"].as_str().unwrap().contains("quorate-sharded"));
+    assert!(
+        data.expect("recover sharded/node-1 --yes", DONE)["plan"]["effects"].to_string().contains("`rejoin`")
+    );
+    let groups = || Log::open(data.path("sharded/node-2")).unwrap().groups();
+    let before = groups();
+    data.expect("rejoin raft-1 --yes", REFUSED);
+    data.expect("rejoin sharded/node-2", REFUSED);
+    for _ in 0..2 {
+        data.expect("rejoin sharded/node-2 --yes", DONE);
+        assert_eq!(groups(), before[1..]);
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use quorate_partition::BoxError;
+use quorate_partition::{BoxError, PartitionId};
 use tokio::time::{Instant, sleep};
 
 use crate::Shard;
@@ -16,13 +16,28 @@ use crate::metadata::{Command, Health, Replicas, State};
 use crate::protocol::{Report, Reports, Request};
 use crate::server::Shared;
 
-/// The latest reports of each node that answers.
 #[derive(Default)]
-pub(super) struct Monitor(Mutex<BTreeMap<u64, Vec<Report>>>);
+pub(super) struct Monitor {
+    /// The latest ones of each node that answers.
+    reports: Mutex<BTreeMap<u64, Vec<Report>>>,
+    loads: Mutex<BTreeMap<PartitionId, u64>>,
+}
 
 impl Monitor {
     pub(super) fn reports(&self) -> Vec<Report> {
-        lock(&self.0).values().flatten().cloned().collect()
+        lock(&self.reports).values().flatten().cloned().collect()
+    }
+
+    /// Each range's load. It falls by a tenth at each call, so that it outlasts a lull, and a new leader's first measurement.
+    pub(super) fn loads(&self) -> BTreeMap<PartitionId, u64> {
+        let mut loads = lock(&self.loads);
+        loads.values_mut().for_each(|load| *load -= load.div_ceil(10));
+        for report in self.reports() {
+            let load = loads.entry(report.partition).or_default();
+            *load = report.activity.map_or(0, |it| it.load).max(*load);
+        }
+        loads.retain(|_, load| *load > 0);
+        loads.clone()
     }
 
     /// Each node is polled at its own pace, so that a silent one delays no other.
@@ -45,10 +60,7 @@ impl Monitor {
     async fn poll<S: Shard>(&self, server: &Shared<S>, node: u64) {
         let config = &server.config;
         // The time under earlier coordinators counts, but the node gets `down_after` to answer this one.
-        let earlier = lock(&server.down_since)
-            .get(&node)
-            .map(|since| since.elapsed().saturating_add(config.down_after));
-        let mut silence = earlier.unwrap_or(Duration::ZERO).min(config.dead_after - config.down_after);
+        let mut silence = server.view().nodes[&node].silence.min(config.dead_after - config.down_after);
         while server.view().nodes[&node].state != State::Removed {
             let start = Instant::now();
             let reports = server.peers.call::<Reports>(node.into(), &Request::Report).await;
@@ -63,7 +75,7 @@ impl Monitor {
                 _ => recorded,
             };
             let (led, replicas) = reports.ok().map(|it| (it.led, it.replicas)).unzip();
-            lock(&self.0).insert(node, led.unwrap_or_default());
+            lock(&self.reports).insert(node, led.unwrap_or_default());
             let view = server.view();
             let is_news = |it: &Replicas| {
                 it.version > view.version || it.without_vote != view.nodes[&node].without_vote
@@ -72,12 +84,19 @@ impl Monitor {
                 // The next poll repeats it.
                 let _ = server.propose(Command::Report { node, replicas }).await;
             }
-            if health != recorded {
-                let result = server.propose(Command::Observe { node, health }).await;
-                tracing::info!(node, ?health, is_recorded = result.is_ok(), "a node's health has changed");
+            let has_lasted = silence >= view.nodes[&node].silence.saturating_add(config.down_after);
+            if health != recorded || (health == Health::Down && has_lasted) {
+                let result = server.propose(Command::Observe { node, health, silence }).await;
+                tracing::info!(
+                    node,
+                    ?health,
+                    ?silence,
+                    is_recorded = result.is_ok(),
+                    "observed a node's health"
+                );
             }
             sleep(config.interval).await;
         }
-        lock(&self.0).remove(&node);
+        lock(&self.reports).remove(&node);
     }
 }

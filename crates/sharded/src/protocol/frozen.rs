@@ -15,11 +15,12 @@ fn calls_and_answers_are_frozen() {
         (|| Bytes::from("k"), PartitionId::new(1), PartitionMap::ranges([1]).unwrap());
     let target = Target { partition, epoch: 2, forward: true };
     let ticket = Some(Ticket { session: 3, sequence: 4, stamp: 5 });
-    let page = || Page { digest: 6, offset: 7, bytes: "p".into(), is_last: true };
+    let page = || Page { digest: 6, offset: 7, bytes: "p".into(), is_last: true, version: None };
     let hand_over = |handover| line(Request::Act(8, Action::HandOver(2, handover)));
     let redirect = || Redirect::Stale(vec![map.lookup(b"k").clone()]);
     let nodes = || [(1, ("memory:1".to_owned(), true))].into();
-    let report = Report { partition, epoch: 2, bytes: 9, split_at: Some(key()), is_cold: false };
+    let report =
+        Report { partition, epoch: 2, bytes: 9, split_at: Some(key()), is_cold: false, activity: None };
     let lines = [
         line(Request::Call { target, key: key(), ticket, body: "b".into() }),
         line(Request::Map),

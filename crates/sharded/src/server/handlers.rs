@@ -10,12 +10,15 @@ use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Redirect, Step};
 use quorate_raft::ProposeError;
 use quorate_transport::{Access, Body, Incoming, SelfDescribing, Status, StatusCode};
+use tokio::time::timeout;
 
 use super::Shared;
+use super::admin::commit_version;
 use super::replicas::RangeNode;
 use crate::Shard;
 use crate::client::lock;
 use crate::machine::Entry;
+use crate::metadata::recovery::Source;
 use crate::metadata::{self, Metadata, Rejection};
 use crate::protocol::{
     Acted, Action, Directory, Local, Request, Served, Target, cause, decode, encode, frame, unframe,
@@ -41,10 +44,11 @@ pub(super) async fn respond<S: Shard>(
                 let from = (access == Access::Member).then_some(from);
                 server.clone().answer(from, request).await.map_err(|error| error.to_string())
             }
-            (Err(denied), Request::Call { .. } | Request::VersionedCall { .. }) => {
+            (Err(denied), Request::Call { .. } | Request::VersionedCall { .. } | Request::Backup { .. }) => {
                 encode(&Served::Rejected(denied.text().to_owned()))
             }
             (Err(_), Request::Drain(_)) => encode(&Err::<(), _>(Rejection::Forbidden)),
+            (Err(denied), Request::Admin(_)) => encode(&Acted::Refused(denied.text().to_owned())),
             (Err(denied), _) => return Err(denied),
         };
         answer.and_then(|it| frame(&it)).map_err(|cause| Status::new(StatusCode::Failed, cause))
@@ -62,6 +66,10 @@ impl<S: Shard> Local for Shared<S> {
         Box::pin(async move {
             let view = self.view();
             let is_node = from.is_some_and(|from| view.nodes.contains_key(&from.get()));
+            let may_administer = self.config.remote_admin || is_node;
+            if matches!(request, Request::Report) && from.is_some() {
+                *lock(&self.coordinator) = from;
+            }
             let map = || {
                 view.map().ok_or_else(|| self.health().err().map(|why| why.to_string()).unwrap_or_default())
             };
@@ -77,12 +85,21 @@ impl<S: Shard> Local for Shared<S> {
                     encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
                 }
                 Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
-                Request::Drain(node) if self.config.remote_admin || is_node => {
+                Request::Drain(node) if may_administer => {
                     encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
                 }
                 Request::Drain(_) => encode(&Err::<(), _>(Rejection::Forbidden)),
                 Request::Report if self.is_registered(&view) => encode(&*lock(&self.reports)),
                 Request::Report => return Err("this node is still starting".into()),
+                Request::Replica(group) => {
+                    encode(&self.replica_state(group).ok_or("this node has yet to start its replica")?)
+                }
+                Request::Backup { target, key } if may_administer => {
+                    encode(&self.start_download(target, key).await)
+                }
+                Request::Backup { .. } => encode(&Served::Rejected(FORBIDDEN.to_owned())),
+                Request::Admin(request) if may_administer => encode(&self.administer(request).await?),
+                Request::Admin(_) => encode(&Acted::Refused(FORBIDDEN.to_owned())),
                 Request::IsReserving => encode(&self.reserving.try_lock().is_err()),
                 Request::Act(group, action) if is_node => encode(&self.act(group, action).await?),
                 Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
@@ -100,7 +117,7 @@ impl<S: Shard> Shared<S> {
         body: &[u8],
         version: u32,
     ) -> Result<Served, BoxError> {
-        let node = match self.admit(target, &key) {
+        let node = match self.admit(target, &key).await {
             Ok(node) => node,
             Err(redirect) => return Ok(Served::Redirect(redirect)),
         };
@@ -162,10 +179,22 @@ impl<S: Shard> Shared<S> {
     }
 
     /// Finds the replica for a call. Whether it serves the key is decided later, in the order of its log.
-    fn admit(&self, target: Target, key: &[u8]) -> Result<RangeNode<S>, Redirect> {
+    pub(super) async fn admit(&self, target: Target, key: &[u8]) -> Result<RangeNode<S>, Redirect> {
         let metadata = self.view();
-        let owner = metadata.map().ok_or(Redirect::Unavailable)?.lookup(key);
+        let owner = metadata
+            .map()
+            .filter(|_| !self.awaits_restore(&metadata))
+            .ok_or(Redirect::Unavailable)?
+            .lookup(key);
         let group = metadata.groups.get(&target.partition).filter(|group| group.bootstrapper.is_none());
+        // A recovered copy may still have keys that it has given away.
+        let group = group.filter(|_| metadata.recoveries.source(target.partition).is_none());
+        if let Some(group) = group.filter(|group| metadata.in_place.contains(&group.id)) {
+            // The parent's leader has sent the client here, so this node is about to apply the split too.
+            let (mut view, limit) = (self.view.subscribe(), self.config.raft.election_timeout_min);
+            let has_started = view.wait_for(|_| self.replica(target.partition, group.id).is_some());
+            drop(timeout(limit, has_started).await);
+        }
         let node = group
             .filter(|_| owner.epoch() <= target.epoch)
             .and_then(|group| self.replica(target.partition, group.id));
@@ -180,13 +209,16 @@ impl<S: Shard> Shared<S> {
     }
 
     /// The answer of a range that does not serve the key.
-    fn elsewhere(&self, key: &[u8]) -> Served {
-        let is_moving = |step: &Step| matches!(step, Step::Split { right, .. } | Step::Merge { right, .. } if right.contains(key));
-        if self.view().steps().any(is_moving) {
-            Served::HandingOver(self.stale(key))
-        } else {
-            Served::Redirect(self.stale(key))
-        }
+    pub(super) fn elsewhere(&self, key: &[u8]) -> Served {
+        let view = self.view();
+        let step = view.steps().find_map(|step| match step {
+            // The new range serves before the map has it.
+            Step::Split { right, .. } if right.contains(key) => Some(Redirect::Stale(vec![right.clone()])),
+            Step::Merge { right, .. } if right.contains(key) => Some(self.stale(key)),
+            _ => None,
+        });
+        let restore = || view.running_restore().map(|_| self.stale(key));
+        step.or_else(restore).map_or_else(|| Served::Redirect(self.stale(key)), Served::HandingOver)
     }
 
     fn stale(&self, key: &[u8]) -> Redirect {
@@ -194,9 +226,17 @@ impl<S: Shard> Shared<S> {
     }
 
     async fn act(&self, group: u64, action: Action) -> Result<Acted, BoxError> {
-        let node = lock(&self.replicas).values().find(|it| it.group == group).map(|it| it.node.clone());
-        let node = node.filter(|node| node.status().voter).ok_or("this node is no voter of the group")?;
+        let node = self
+            .replica_of_group(group)
+            .filter(|node| node.status().voter)
+            .ok_or("this node is no voter of the group")?;
         match action {
+            // A state cannot be migrated back.
+            Action::HandOver(_, Handover::Import(page))
+                if page.version > Some(node.status().application_version) =>
+            {
+                Err("the range has yet to commit the application version of the keys".into())
+            }
             Action::HandOver(epoch, handover) => {
                 let digest = if let Handover::Import(page) = &handover { Some(page.digest) } else { None };
                 match (node.propose(Entry::new(Command::Handover(epoch, handover))).await?, digest) {
@@ -211,7 +251,22 @@ impl<S: Shard> Shared<S> {
                 .read(move |range| range.export(epoch, offset, bytes_max))
                 .await?
                 .map_or(Acted::Done, Acted::Exported)),
+            Action::Salvage { start, offset, bytes_max } => {
+                let page = node.read(move |range| range.salvage(&start, offset, bytes_max)).await?;
+                Ok(page.map_or(Acted::Done, Acted::Exported))
+            }
             Action::Reconfigure => self.reconfigure(&node, group).await,
+            Action::Assume(assumption) => {
+                let is_copy = matches!(assumption.source, Some(Source::Copy { .. }));
+                node.propose(Entry::new(Command::Assume(assumption))).await?;
+                // The new replicas then start after any entry at which their programs have panicked.
+                if is_copy {
+                    node.snapshot().await?;
+                }
+                Ok(Acted::Done)
+            }
+            Action::Restore(step) => self.restore_replica(node, step).await,
+            Action::CommitVersion(version) => commit_version(&node, version).await,
         }
     }
 }
@@ -227,3 +282,5 @@ fn unavailable(error: impl Display) -> Served {
     tracing::debug!(%error, "a call was not executed");
     Served::Redirect(Redirect::Unavailable)
 }
+
+const FORBIDDEN: &str = "a remote client can administer only servers that set `Config::remote_admin`";

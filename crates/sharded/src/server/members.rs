@@ -14,8 +14,8 @@ use tokio::time::sleep;
 use super::Shared;
 use super::replicas::RangeNode;
 use crate::Shard;
-use crate::metadata::{Group, Metadata};
-use crate::protocol::Acted;
+use crate::metadata::{Command, Group, Metadata, recovery};
+use crate::protocol::{Acted, ReplicaState, Request};
 
 /// Tends the groups that this node leads.
 pub(super) async fn maintain<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
@@ -44,13 +44,20 @@ impl<S: Shard> Shared<S> {
         node: RangeNode<S>,
         complete_at: Option<u64>,
     ) -> Option<(PartitionId, u64)> {
-        let group = view
-            .groups
-            .get(&id)
-            .filter(|group| group.bootstrapper.is_none() && replica_step(view, id).is_none())?;
+        let is_ready = |group: &&Group| group.bootstrapper.is_none() && view.recoveries.source(id).is_none();
+        let group = view.groups.get(&id).filter(is_ready)?;
+        // A running move may remove the only node that counts as a voter.
+        if view.recoveries.involves(id) {
+            let members = node.local_members().await.ok()?;
+            for node in members.voters().map(NodeId::get).filter(|it| view.recoveries.is_excused(id, *it)) {
+                let rejoined = recovery::Command::Rejoined { range: id, group: group.id, node };
+                self.propose(Command::Recovery(rejoined)).await.ok()?.ok()?;
+            }
+        }
+        replica_step(view, id).is_none().then_some(())?;
         let partition = view.map()?.get(id);
         let mut epoch = partition.map(|partition| partition.epoch());
-        if epoch.is_none() || epoch != complete_at {
+        if epoch.is_none() || epoch != complete_at || view.recoveries.involves(id) {
             let members = node.local_members().await.ok()?;
             if !group.replicas.keys().all(|node| members.voters().any(|voter| voter.get() == *node)) {
                 epoch = None;
@@ -63,7 +70,13 @@ impl<S: Shard> Shared<S> {
             }
         }
         let preferred = partition?.replicas()[0];
-        if preferred.get() != self.id && view.answers(preferred) && view.stays(preferred) {
+        // A replica that is damaged or behind would hand the leadership back.
+        let is_fit =
+            async || match self.peers.call::<ReplicaState>(preferred, &Request::Replica(group.id)).await {
+                Ok(state) => state.may_lead,
+                Err(error) => error.is_unreadable,
+            };
+        if preferred.get() != self.id && view.answers(preferred) && view.stays(preferred) && is_fit().await {
             let _ = node
                 .transfer_leadership(preferred)
                 .await
@@ -78,7 +91,10 @@ impl<S: Shard> Shared<S> {
         let members = node.members().await?;
         let version = members.version;
         let change = self.metadata.read(move |metadata| required_change(metadata, group, &members)).await?;
-        match node.change_members(change.ok_or("the group was deleted")?.if_version(version)).await {
+        match node
+            .change_members(change.ok_or("the group was deleted, or is being recovered")?.if_version(version))
+            .await
+        {
             Ok(_) => Ok(Acted::Done),
             Err(AdminError::TimedOut) => Ok(Acted::Pending),
             Err(error) => Err(error.into()),
@@ -102,7 +118,13 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
             if voters.contains(&node) { add(change, node.into()) } else { remove(change, node.into()) }
         }));
     }
+    // Its node would recover it again at a restart.
+    metadata.recoveries.source(id).is_none().then_some(())?;
     Some(match replica_step(metadata, id) {
+        // A recovery has left only the replica that is to go.
+        Some(Step::RemoveReplica { node, .. }) if members.voters().eq([*node]) => {
+            remove(missing(metadata, group, members).filter(|it| it != node).fold(Change::new(), add), *node)
+        }
         Some(Step::AddReplica { node, .. }) => add(Change::new(), *node),
         Some(Step::RemoveReplica { node, .. }) => remove(Change::new(), *node),
         _ => missing(metadata, group, members).fold(Change::new(), add),
@@ -115,7 +137,7 @@ fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
     })
 }
 
-/// The nodes that were left out of a new group because they were dead, and have returned.
+/// The nodes that answer, but were left out of a new or recovered group.
 fn missing(metadata: &Metadata, group: &Group, members: &Members) -> impl Iterator<Item = NodeId> {
     let present = group.replicas.keys().map(|node| NodeId::new(*node)).filter(|node| metadata.answers(*node));
     present.filter(|node| {

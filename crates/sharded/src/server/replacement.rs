@@ -4,10 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use quorate_core::NodeId;
-use quorate_partition::{BoxError, Partition, PartitionMap};
+use quorate_partition::{BoxError, Partition};
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
@@ -17,14 +18,11 @@ use crate::metadata::{Health, Metadata};
 use crate::protocol::{Reports, Request};
 
 /// Clears [`Shared::obstacle`] once no repair is outstanding. It then stays clear.
-pub(super) async fn await_repairs<S: Shard>(
-    server: &Shared<S>,
-    is_log_empty: bool,
-) -> Result<Infallible, BoxError> {
-    let view = server.view.subscribe().wait_for(|view| view.replicas > 0).await?.clone();
-    let mut ranges = view.map().into_iter().flat_map(PartitionMap::iter);
-    if is_log_empty && !ranges.any(|range| range.replicas().contains(&server.id.into())) {
-        let (config, start) = (&server.config, Instant::now());
+pub(super) async fn await_repairs<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {
+    let view = server.view.subscribe().wait_for(|view| server.is_registered(view)).await?.clone();
+    let (config, start, is_new) = (&server.config, Instant::now(), view.nodes[&server.id].is_new);
+    server.may_be_new.store(false, Ordering::Relaxed);
+    if is_new {
         // The metadata lists a stopped node as up for about this long.
         let unnoticed = config.down_after.saturating_add(config.call_timeout).saturating_mul(2);
         while let Some(obstacle) = outstanding_repair(server, start.elapsed() < unnoticed).await {
@@ -33,6 +31,9 @@ pub(super) async fn await_repairs<S: Shard>(
         }
     }
     *lock(&server.obstacle) = None;
+    while is_new && server.join(false).await.is_err() {
+        sleep(config.interval).await;
+    }
     std::future::pending().await
 }
 
@@ -55,7 +56,8 @@ async fn outstanding_repair<S: Shard>(server: &Shared<S>, asks_nodes: bool) -> O
 /// is half done.
 fn may_repair(view: &Metadata, range: &Partition, node: u64) -> bool {
     let (group, nodes) = (view.groups[&range.id()].id, range.replicas());
-    let members = nodes.iter().map(|node| &view.nodes[&node.get()]);
-    let votes = members.filter(|it| it.health != Health::Dead && !it.without_vote.contains(&group)).count();
-    2 * votes > nodes.len() && (!nodes.contains(&node.into()) || nodes.len() > view.replicas)
+    let members = view.voters(range).map(|node| &view.nodes[&node]);
+    let votes =
+        members.clone().filter(|it| it.health != Health::Dead && !it.without_vote.contains(&group)).count();
+    2 * votes > members.count() && (!nodes.contains(&node.into()) || nodes.len() > view.replicas)
 }

@@ -1,25 +1,27 @@
 //! Starts and deletes this node's replicas as the metadata changes.
 
-use std::convert::Infallible;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
-use quorate_core::Rng;
-use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap};
-use quorate_raft::config::Draws;
+use quorate_core::NodeId;
+use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap, Step};
+use quorate_raft::Node;
 use quorate_raft::error::StartError;
-use quorate_raft::links::TransportGroups;
-use quorate_raft::status::{RoleKind, Status as RaftStatus, StopReason};
-use quorate_raft::{Config, Node, StateMachine};
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{Instant, sleep, sleep_until};
+use quorate_raft::recovery::RecoveryError;
+use quorate_raft::status::{Availability, RoleKind, StopReason};
+use quorate_raft::storage::StorageError;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::Shared;
-use super::storage::Store;
+use super::launcher::{Launcher, watch};
 use crate::client::lock;
 use crate::machine::Machine;
-use crate::metadata::{Health, Metadata, Process};
+use crate::metadata::recovery::Source;
+use crate::metadata::{Metadata, Process};
+use crate::protocol::ReplicaState;
 use crate::range::{Range, Span};
-use crate::{Event, NodeState, Shard, Status};
+use crate::{Event, Shard};
 
 pub(super) type RangeNode<S> = Node<Machine<Range<S>>>;
 
@@ -30,90 +32,236 @@ pub(super) struct Replica<S: Shard> {
     pub(super) node: RangeNode<S>,
     /// The application version that it has declared. A bootstrapper's can be below its program's.
     version: u32,
+    /// Whether it commits no version, because a recovery has left nodes out of its group.
+    holds_version: bool,
+    /// Whether it has been ready, which follows the trial, or needs none.
+    pub(super) has_tried_migration: bool,
 }
 
-/// A replica whose [`Shard`] has panicked.
-pub(super) struct Failed {
+/// A replica that does not run.
+pub(super) struct Idle {
     pub(super) range: PartitionId,
-    pub(super) cause: String,
+    /// The panic of its [`Shard`], after which it is not started again. Otherwise it waits for its parent to split.
+    pub(super) panic: Option<String>,
+    state: ReplicaState,
 }
 
-/// A replica that has stopped.
-struct Stopped {
-    id: u64,
-    range: PartitionId,
-    reason: StopReason,
+/// The only task that starts and stops replicas, and that touches the storage of those that do not run.
+pub(super) struct Keeper<'a, S: Shard> {
+    server: &'a Shared<S>,
+    launcher: Launcher,
+    /// Each yields its replica's range and group, and why it has stopped.
+    stops: JoinSet<(PartitionId, u64, StopReason)>,
+    /// The replicas that may have stored data.
+    stored: BTreeSet<u64>,
 }
 
-/// Starts Raft nodes on the shared transport and log.
-pub(super) struct Launcher {
-    pub(super) groups: TransportGroups,
-    pub(super) store: Arc<dyn Store>,
-    pub(super) rng: Rng,
-}
-
-impl Launcher {
-    pub(super) async fn start<M: StateMachine>(
-        &mut self,
-        config: Config,
-        replica: u64,
-        machine: M,
-    ) -> Result<Node<M>, StartError> {
-        let links = Arc::new(self.groups.links(config.group));
-        let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
-        Node::start_with(config, self.store.open(replica), machine, links, draws).await
+impl<'a, S: Shard> Keeper<'a, S> {
+    pub(super) fn new(server: &'a Shared<S>, launcher: Launcher) -> Self {
+        let stored = launcher.store.stored().into_iter().filter(|id| *id != METADATA_REPLICA).collect();
+        Self { server, launcher, stops: JoinSet::new(), stored }
     }
-}
 
-/// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the user's.
-pub(super) async fn follow_metadata<S: Shard>(
-    server: &Shared<S>,
-    mut launcher: Launcher,
-) -> Result<Infallible, BoxError> {
-    // A restarted node replays its log from an old state. Acting on that would delete replicas that it still has, and
-    // revive those that it deleted. After one linearizable read, it only moves forward from what it has acted on.
-    while let Err(error) = server.metadata.read(|_| ()).await {
-        tracing::debug!(%error, "waiting for the metadata group");
-        sleep(server.config.interval / 4).await;
-    }
-    let (mut stops, mut stored) = (JoinSet::new(), launcher.store.stored());
-    loop {
-        let RaftStatus { applied, leader, .. } = server.metadata.status();
-        let metadata = Arc::new(server.metadata.local(|metadata| Metadata::clone(metadata)).await?);
-        let assigned = metadata.groups.values().filter_map(|group| group.replicas.get(&server.id).copied());
-        let assigned = std::collections::BTreeSet::from_iter(assigned.chain([METADATA_REPLICA]));
-        server.stop_replicas(|_, replica| !assigned.contains(&replica.id)).await;
-        lock(&server.failed).retain(|id, _| assigned.contains(id));
-        for id in stored.into_iter().filter(|id| !assigned.contains(id)) {
-            let store = launcher.store.clone();
-            if store.blocks() {
-                spawn_blocking(move || store.remove(id)).await??
+    /// Stops and deletes the replicas that the current metadata does not list.
+    pub(super) async fn remove_surplus(&mut self, metadata: &Metadata) -> Result<(), StorageError> {
+        let own = metadata
+            .groups
+            .values()
+            .filter_map(|group| Some((*group.replicas.get(&self.server.id)?, group.id)));
+        let assigned = BTreeMap::from_iter(own);
+        self.stop(|_, replica| assigned.get(&replica.id) != Some(&replica.group)).await;
+        lock(&self.server.idle).retain(|group, idle| {
+            let current = metadata.groups.get(&idle.range);
+            current.is_some_and(|it| it.id == *group && it.replicas.contains_key(&self.server.id))
+        });
+        // A corrupt log is replaced only once each of its groups runs.
+        let keeps_spares = !self.server.metadata.status().has_damaged_log;
+        let mut spares = BTreeMap::new();
+        for id in Vec::from_iter(self.stored.iter().copied().filter(|id| !assigned.contains_key(id))) {
+            if let Some(range) = metadata.recoveries.range_of_spare(id).filter(|_| keeps_spares) {
+                let group = metadata.groups[&range].id;
+                let known = lock(&self.server.spares).get(&group).cloned();
+                let state = if let Some(state) = known { state } else { self.launcher.inspect(id).await };
+                spares.insert(group, ReplicaState { is_spare: true, ..state });
             } else {
-                store.remove(id)?
+                self.launcher.remove(id).await?;
+                self.stored.remove(&id);
             }
         }
-        let reserved_until = *lock(&server.reserved_until);
-        let is_reserved = Instant::now() < reserved_until;
-        if !is_reserved {
-            // A replica declares its version when it starts.
-            let is_behind = |range: &PartitionId, replica: &Replica<S>| {
-                let group = &metadata.groups[range];
-                group.bootstrapper.is_none()
-                    && replica.version < metadata.lowest_version(group).min(S::APPLICATION_VERSION)
-            };
-            server.stop_replicas(is_behind).await;
-            server.start_replicas(&metadata, &mut launcher, &mut stops).await?;
+        *lock(&self.server.spares) = spares;
+        Ok(())
+    }
+
+    /// Starts the replicas that the current metadata lists. Returns false if that must be repeated later.
+    pub(super) async fn start_missing(&mut self, metadata: &Metadata) -> Result<bool, BoxError> {
+        let is_reserved = Instant::now() < *lock(&self.server.reserved_until);
+        // A replica declares its version when it starts.
+        let is_behind = |range: &PartitionId, replica: &Replica<S>| {
+            let group = &metadata.groups[range];
+            let may_rise = replica.version < metadata.lowest_version(group).min(S::APPLICATION_VERSION)
+                || (replica.holds_version
+                    && !metadata.recoveries.involves(*range)
+                    && replica.node.status().application_version < replica.version);
+            !is_reserved && group.bootstrapper.is_none() && may_rise
+        };
+        self.stop(is_behind).await;
+        let is_due = |(range, _): &(_, u64)| !is_reserved || metadata.recoveries.source(*range).is_some();
+        let mut is_complete = !is_reserved;
+        for (range, id) in self.missing(metadata).into_iter().filter(is_due) {
+            match self.start(metadata, range, id).await {
+                Ok(has_started) => is_complete &= has_started,
+                // A log that heals takes no new group until it is replaced.
+                Err(StartError::Storage(error)) if error.is_corruption() && self.is_new(id) => {
+                    is_complete = false
+                }
+                Err(error) => return Err(format!("the replica of {range} did not start: {error}").into()),
+            }
         }
-        stored = assigned.into_iter().collect();
-        server.publish(metadata, leader.is_none());
-        let is_news =
-            |status: &RaftStatus| status.applied > applied || status.leader.is_none() != leader.is_none();
-        tokio::select! {
-            biased;
-            Some(stop) = stops.join_next() => server.note_stop(stop?)?,
-            status = server.metadata.wait(is_news) => drop(status?),
-            () = sleep_until(reserved_until), if is_reserved => {}
+        Ok(is_complete)
+    }
+
+    /// Starts the stored replicas that metadata of any age lists. Returns whether there are any.
+    pub(super) async fn start_stored(&mut self, metadata: &Metadata) -> bool {
+        let stored = self.launcher.store.stored();
+        // The forced recovery of a group that has grown since would lose its writes.
+        let is_due =
+            |(range, id): &(_, u64)| stored.contains(id) && metadata.recoveries.source(*range).is_none();
+        let due = Vec::from_iter(self.missing(metadata).into_iter().filter(is_due));
+        for &(range, id) in &due {
+            // It may be half deleted. Otherwise the error recurs once the metadata is current.
+            if let Err(error) = self.start(metadata, range, id).await {
+                tracing::warn!(%range, %error, "a replica did not start");
+            }
         }
+        !due.is_empty()
+    }
+
+    /// Waits until a replica stops, and returns its panic if it had one. Fails if the server cannot go on. It is cancel safe.
+    pub(super) async fn next_panic(&mut self) -> Result<Option<(PartitionId, String)>, BoxError> {
+        let Some(stop) = self.stops.join_next().await else { return std::future::pending().await };
+        match stop? {
+            (_, _, StopReason::Shutdown) => Ok(None),
+            (range, group, _) if self.server.replica(range, group).is_none() => Ok(None),
+            (range, _, StopReason::StateMachine(cause)) if is_panic(&cause) => Ok(Some((range, cause))),
+            (range, _, reason) => Err(format!("the replica of {range} stopped: {reason}").into()),
+        }
+    }
+
+    /// Notes the panic that [`next_panic`](Self::next_panic) has returned.
+    pub(super) async fn note_stop(&mut self, panic: Option<(PartitionId, String)>) {
+        let Some((range, cause)) = panic else { return };
+        let Some((id, group)) = lock(&self.server.replicas).get(&range).map(|it| (it.id, it.group)) else {
+            return;
+        };
+        self.note_panic(range, id, group, cause).await;
+    }
+
+    async fn note_panic(&mut self, range: PartitionId, id: u64, group: u64, cause: String) {
+        tracing::error!(%range, cause, "a replica has stopped; restart the server with a fixed program, or skip the command");
+        let state = ReplicaState { has_panicked: true, ..self.launcher.inspect(id).await };
+        lock(&self.server.idle).insert(group, Idle { range, panic: Some(cause.clone()), state });
+        lock(&self.server.replicas).remove(&range);
+        self.server.publisher.emit(Event::ReplicaFailed { range, cause });
+    }
+
+    fn is_new(&self, replica: u64) -> bool {
+        !self.launcher.store.stored().contains(&replica) || self.server.metadata.status().has_damaged_log
+    }
+
+    /// The ranges, with their replica IDs, that should run here and do not.
+    fn missing(&self, metadata: &Metadata) -> Vec<(PartitionId, u64)> {
+        let has_panicked = |group| lock(&self.server.idle).get(&group).is_some_and(|it| it.panic.is_some());
+        let groups = metadata.groups.iter();
+        let idle = groups
+            .filter(|(range, it)| self.server.replica(**range, it.id).is_none() && !has_panicked(it.id));
+        idle.filter_map(|(range, group)| Some((*range, *group.replicas.get(&self.server.id)?))).collect()
+    }
+
+    async fn stop(&mut self, is_surplus: impl Fn(&PartitionId, &Replica<S>) -> bool) {
+        let Shared { replicas, detector, .. } = self.server;
+        let surplus = Vec::from_iter(
+            lock(replicas).iter().filter(|(range, it)| is_surplus(range, it)).map(|(id, _)| *id),
+        );
+        for partition in surplus {
+            lock(detector).forget(partition);
+            let Some(replica) = lock(replicas).remove(&partition) else { continue };
+            replica.node.shutdown().await;
+        }
+    }
+
+    /// Returns false if the replica waits for its parent to split.
+    async fn start(&mut self, metadata: &Metadata, range: PartitionId, id: u64) -> Result<bool, StartError> {
+        let (server, group) = (self.server, &metadata.groups[&range]);
+        let (mut config, mut machine) = (server.config.of_range(group.id), server.machine(range));
+        self.stored.insert(id);
+        if group.bootstrapper == Some(Process { node: server.id, boot: server.boot() }) {
+            config = config.bootstrap_alone();
+            // A group starts with its bootstrapper's version, which must not lock out its other nodes.
+            machine.version = machine.version.min(metadata.lowest_version(group));
+            // Nor may a recovery commit a version that the operator has not.
+            if metadata.recoveries.source(range).is_some() {
+                machine.version = machine.version.min(metadata.version);
+            }
+        } else if metadata.in_place.contains(&group.id) {
+            let parent = server.parent(metadata, range);
+            if !self.found(range, id, group.id, parent.as_ref()).await? {
+                return Ok(false);
+            } else if parent.is_some_and(|parent| parent.status().role == RoleKind::Leader) {
+                config = config.campaign_first();
+            }
+        } else if let Some(Source::Copy { node, skip, .. }) = metadata.recoveries.source(range) {
+            if node == server.id {
+                config.snapshot_keep_entries = 0;
+                match self.launcher.force_recover(id, skip).await {
+                    Ok(()) => tracing::warn!(%range, "recovering a range from this node's copy"),
+                    Err(RecoveryError::Storage(error)) => return Err(error.into()),
+                    // The disk has been replaced since, so the operator must choose again.
+                    Err(error) => tracing::error!(%range, %error, "cannot recover a range"),
+                }
+            }
+        }
+        let version = machine.version;
+        let holds_version = metadata.recoveries.involves(range) && !config.manual_version_commit;
+        config.manual_version_commit |= holds_version;
+        match self.launcher.start(config, id, machine).await {
+            Ok(node) => {
+                let (group, stopped) = (group.id, watch(node.clone(), Some(range), server.publisher.clone()));
+                self.stops.spawn(async move { (range, group, stopped.await) });
+                lock(&server.replicas).insert(
+                    range,
+                    Replica { id, group, node, version, holds_version, has_tried_migration: false },
+                );
+                lock(&server.idle).remove(&group);
+            }
+            Err(StartError::Restore(cause)) if is_panic(&cause) => {
+                self.note_panic(range, id, group.id, cause).await
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(true)
+    }
+
+    /// Gives a new range's replica the state that its parent has split off. Returns whether it has that.
+    async fn found(
+        &mut self,
+        range: PartitionId,
+        id: u64,
+        group: u64,
+        parent: Option<&RangeNode<S>>,
+    ) -> Result<bool, StorageError> {
+        let (store, has_log) = self.launcher.reserve(id).await?;
+        if has_log {
+            return Ok(true);
+        }
+        let state = ReplicaState { reserved: Some(store.get()), ..ReplicaState::default() };
+        lock(&self.server.idle).insert(group, Idle { range, panic: None, state });
+        let Some(parent) = parent.filter(|it| it.status().availability != Availability::Quarantined) else {
+            return Ok(false);
+        };
+        let Ok(Some(founding)) = parent.local(move |parent| parent.founding(group)).await else {
+            return Ok(false);
+        };
+        self.launcher.found(id, founding).await.map(|()| true)
     }
 }
 
@@ -124,6 +272,38 @@ impl<S: Shard> Shared<S> {
             .get(&partition)
             .filter(|replica| replica.group == group)
             .map(|replica| replica.node.clone())
+    }
+
+    pub(super) fn replica_of_group(&self, group: u64) -> Option<RangeNode<S>> {
+        lock(&self.replicas).values().find(|it| it.group == group).map(|it| it.node.clone())
+    }
+
+    /// `None` until this node has acted on the group.
+    pub(super) fn replica_state(&self, group: u64) -> Option<ReplicaState> {
+        let own = self.own_state(group)?;
+        let spare = lock(&self.spares).get(&group).filter(|spare| spare.last.1 > 0).cloned();
+        Some(match spare {
+            Some(spare) if !own.votes && !own.has_panicked => ReplicaState { leader: own.leader, ..spare },
+            _ => own,
+        })
+    }
+
+    fn own_state(&self, group: u64) -> Option<ReplicaState> {
+        let Some(status) = self.replica_of_group(group).map(|node| node.status()) else {
+            return lock(&self.idle).get(&group).map(|idle| idle.state.clone());
+        };
+        Some(ReplicaState {
+            last: (status.last.term, status.last.index),
+            applied: status.applied,
+            leader: status.leader.map(NodeId::get),
+            votes: status.voter,
+            may_lead: status.voter
+                && status.availability == Availability::Ready
+                && !status.has_damaged_log
+                && Instant::now() >= *lock(&self.reserved_until),
+            is_quarantined: status.availability == Availability::Quarantined,
+            ..ReplicaState::default()
+        })
     }
 
     pub(super) fn led_replicas(&self) -> Vec<(PartitionId, RangeNode<S>)> {
@@ -147,70 +327,25 @@ impl<S: Shard> Shared<S> {
         })
     }
 
-    async fn stop_replicas(&self, is_surplus: impl Fn(&PartitionId, &Replica<S>) -> bool) {
-        let surplus = Vec::from_iter(
-            lock(&self.replicas).iter().filter(|(range, it)| is_surplus(range, it)).map(|(id, _)| *id),
-        );
-        for partition in surplus {
-            lock(&self.detector).forget(partition);
-            let Some(replica) = lock(&self.replicas).remove(&partition) else { continue };
-            replica.node.shutdown().await;
-        }
+    /// This node's replica of the range that `range` splits off from.
+    fn parent(&self, metadata: &Metadata, range: PartitionId) -> Option<RangeNode<S>> {
+        let left = metadata.steps().find_map(|step| match step {
+            Step::Split { left, right } if right.id() == range => Some(left.id()),
+            _ => None,
+        })?;
+        self.replica(left, metadata.groups[&left].id)
     }
 
-    async fn start_replicas(
-        &self,
-        metadata: &Metadata,
-        launcher: &mut Launcher,
-        stops: &mut JoinSet<Stopped>,
-    ) -> Result<(), BoxError> {
-        for (&range, group) in &metadata.groups {
-            let is_due =
-                |id: &&u64| self.replica(range, group.id).is_none() && !lock(&self.failed).contains_key(id);
-            let Some(&id) = group.replicas.get(&self.id).filter(is_due) else { continue };
-            let (mut config, mut machine) = (self.config.of_range(group.id), self.machine(range));
-            if group.bootstrapper == Some(Process { node: self.id, boot: self.boot() }) {
-                config = config.bootstrap_alone();
-                // A group starts with its bootstrapper's version, which must not lock out its other nodes.
-                machine.version = machine.version.min(metadata.lowest_version(group));
-            }
-            let version = machine.version;
-            let node = match launcher.start(config, id, machine).await {
-                Ok(node) => node,
-                Err(StartError::Restore(cause)) if is_panic(&cause) => {
-                    self.note_panic(id, range, cause);
-                    continue;
-                }
-                Err(error) => return Err(format!("the replica of {range} did not start: {error}").into()),
-            };
-            lock(&self.replicas).insert(range, Replica { id, group: group.id, node: node.clone(), version });
-            stops.spawn(async move { Stopped { id, range, reason: node.stopped().await } });
-        }
-        Ok(())
-    }
-
-    fn note_stop(&self, Stopped { id, range, reason }: Stopped) -> Result<(), String> {
-        match reason {
-            StopReason::Shutdown => {}
-            StopReason::StateMachine(cause) if is_panic(&cause) => self.note_panic(id, range, cause),
-            reason => return Err(format!("the replica of {range} stopped: {reason}")),
-        }
-        Ok(())
-    }
-
-    fn note_panic(&self, id: u64, range: PartitionId, cause: String) {
-        tracing::error!(%range, cause, "a replica has stopped; restart the server with a fixed program");
-        lock(&self.replicas).retain(|_, replica| replica.id != id);
-        lock(&self.failed).insert(id, Failed { range, cause: cause.clone() });
-        self.publisher.emit(Event::ReplicaFailed { range, cause });
-    }
-
-    /// The first range starts with all keys. Each later one gets its keys through its log.
+    /// The first range starts with all keys. Each later one gets its keys from its first snapshot or its log.
     fn machine(&self, partition: PartitionId) -> Machine<Range<S>> {
-        let (mut range, mut epoch, publisher) = (Range::default(), 0, self.publisher.clone());
+        let (mut range, mut epoch) = (Range::default(), 0);
+        let (publisher, keys_changed) = (self.publisher.clone(), self.keys_changed.clone());
         range.keys = (partition.get() == 1).then(Span::default);
+        let is_closed = (partition.get() == 1).then(|| self.is_closed.clone());
         Machine::new(range, move |range| {
+            is_closed.iter().for_each(|flag| flag.store(range.awaits_restore(), Ordering::Relaxed));
             if std::mem::replace(&mut epoch, range.epoch) != range.epoch {
+                keys_changed.notify_one();
                 publisher.emit(Event::KeysChanged {
                     range: partition,
                     epoch,
@@ -218,35 +353,6 @@ impl<S: Shard> Shared<S> {
                 });
             }
         })
-    }
-
-    fn publish(&self, metadata: Arc<Metadata>, is_stale: bool) {
-        let (status, mut events) = (Status { is_stale, ..Status::of(&metadata) }, Vec::new());
-        let mut down_since = lock(&self.down_since);
-        let down = metadata.nodes.iter().filter(|(_, member)| member.health == Health::Down);
-        *down_since = down
-            .map(|(node, _)| (*node, down_since.get(node).copied().unwrap_or_else(Instant::now)))
-            .collect();
-        drop(down_since);
-        #[cfg(feature = "metrics")]
-        status.record(self.id);
-        self.view.send_replace(metadata);
-        self.publisher.update_status(|current| {
-            events = status.changes_since(current);
-            std::mem::replace(current, status) != *current
-        });
-        for event in events {
-            match &event {
-                Event::RangeUnavailable(range) => {
-                    tracing::warn!(%range, "a range has no majority; restart one of its nodes")
-                }
-                Event::NodeChanged(node, NodeState::Outdated) => {
-                    tracing::warn!(%node, "a node has an older application version than a range; upgrade it");
-                }
-                _ => {}
-            }
-            self.publisher.emit(event);
-        }
     }
 }
 

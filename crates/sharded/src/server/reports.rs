@@ -7,15 +7,15 @@ use bytes::Bytes;
 use quorate_partition::hot_spots::Advice;
 use quorate_partition::{BoxError, PartitionId};
 use quorate_raft::storage::Index;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use super::Shared;
 use super::replicas::RangeNode;
 use super::trial::try_split;
+use crate::blocking::blocking;
 use crate::client::lock;
 use crate::metadata::Replicas;
-use crate::protocol::{Report, Reports, encode};
+use crate::protocol::{Activity, Report, Reports, encode};
 use crate::shard::catch_panic;
 use crate::{Event, Shard};
 
@@ -28,6 +28,7 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
     let mut merges_work = None;
     loop {
         sleep(server.config.interval).await;
+        lock(&server.downloads).expire(server.config.call_timeout.saturating_mul(2));
         let (view, mut previous) = (server.view(), std::mem::take(&mut latest));
         for (id, node) in server.led_replicas() {
             let Some(partition) = view.map().and_then(|map| map.get(id)).cloned() else { continue };
@@ -52,7 +53,10 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
             };
             // The detector advises a split once, and the coordinator may be busy.
             let split_at = old.and_then(|(_, report)| report.split_at);
-            let mut report = Report { partition: id, epoch, bytes, split_at, is_cold: false };
+            let (load, application_version) =
+                (lock(&server.detector).load(id), node.status().application_version);
+            let activity = Some(Activity { load, application_version });
+            let mut report = Report { partition: id, epoch, bytes, split_at, is_cold: false, activity };
             match advice {
                 Some(Advice::SplitBySize(key) | Advice::SplitByLoad(key)) => {
                     let at = Bytes::from(key);
@@ -93,8 +97,7 @@ impl<S: Shard> Shared<S> {
         let state =
             node.local(|range| catch_panic("serialize", || encode(&range.contents.state))).await.ok()?;
         let trial = move || catch_panic("deserialize", || try_split::<S>(&state??, at.as_deref()))?;
-        let result =
-            if self.config.simulation_seed.is_some() { trial() } else { spawn_blocking(trial).await.ok()? };
+        let result = blocking(self.config.simulation_seed.is_some(), trial).await;
         result.map(|has_tried| has_tried.then_some(true)).unwrap_or_else(|cause| {
             self.refuse_split(range, cause);
             Some(false)

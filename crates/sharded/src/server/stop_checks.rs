@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use quorate_driver::handle::{Handle, Replicated, UnsafeToStop};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Server, Shared};
 use crate::Shard;
@@ -23,17 +23,21 @@ use crate::protocol::Request;
 impl<S: Shard> Replicated for Server<S> {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         let Some(shared) = self.shared.upgrade() else { return Ok(()) };
-        let limit = shared.config.call_timeout.saturating_mul(10);
         tokio::select! {
             biased;
             _ = self.stopped() => Ok(()),
-            result = shared.reserve_stop(time) => result.map_err(UnsafeToStop::new),
-            () = sleep(limit) => Err(UnsafeToStop::new(format!("the check did not finish within {limit:?}"))),
+            result = shared.reserve_stop_in_time(time) => result.map_err(UnsafeToStop::new),
         }
     }
 }
 
 impl<S: Shard> Shared<S> {
+    pub(super) async fn reserve_stop_in_time(&self, time: Duration) -> Result<(), String> {
+        let limit = self.config.call_timeout.saturating_mul(10);
+        let late = |_| Err(format!("the check did not finish within {limit:?}"));
+        timeout(limit, self.reserve_stop(time)).await.unwrap_or_else(late)
+    }
+
     async fn reserve_stop(&self, time: Duration) -> Result<(), String> {
         if !self.is_registered(&self.view()) {
             return Err("this node is still starting, and does not know its ranges".to_owned());

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::Shard;
-use crate::protocol::decode;
+use crate::protocol::{decode, encode};
 use crate::shard::catch_panic;
 
 type Keys = BTreeSet<Vec<u8>>;
@@ -34,6 +34,11 @@ pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<boo
         None => first_from(&all),
     };
     lost.map_or(Ok(true), |key| Err(format!("`split` and `merge` lost the key `{}`", key.escape_ascii())))
+}
+
+/// For `quorate-harness` only. The trial that a leader makes before it splits `state` at `at`.
+pub fn check_split<S: Shard>(state: &S, at: &[u8]) -> Result<(), String> {
+    try_split::<S>(&encode(state)?, Some(at)).map(drop)
 }
 
 /// Returns how many keys `merge` was given.

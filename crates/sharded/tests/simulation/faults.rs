@@ -8,6 +8,7 @@ use quorate_sharded::partition::Step;
 use quorate_sim::driver::Cluster;
 use quorate_sim::{Partition, PartitionKind, Violation};
 
+use super::count;
 use super::world::{NODES, Service};
 use crate::store::ms;
 
@@ -17,7 +18,11 @@ pub(super) type Coverage = Mutex<BTreeMap<(&'static str, &'static str), u64>>;
 pub(super) const STEPS: [&str; 3] = ["split", "move", "merge"];
 
 /// Waits until a step has just advanced. Returns its kind and its nodes.
-async fn next_step(cluster: &Cluster<Service>, rng: &mut Rng, chance: u32) -> (&'static str, Vec<NodeId>) {
+pub(super) async fn next_step(
+    cluster: &Cluster<Service>,
+    rng: &mut Rng,
+    chance: u32,
+) -> (&'static str, Vec<NodeId>) {
     let world = &cluster.program().0;
     loop {
         world.advanced.notified().await;
@@ -50,7 +55,7 @@ pub(super) async fn kill(cluster: &Cluster<Service>, mut kinds: Vec<&'static str
                 if rng.chance(250_000) { rng.range(1..NODES).into() } else { nodes[rng.index(nodes.len())] };
             world.dead.send_modify(|dead| _ = dead.insert(victim));
             cluster.crash(victim);
-            *coverage.lock().unwrap().entry((kind, "death")).or_default() += 1;
+            count(coverage, kind, "death");
             if rng.chance(500_000) {
                 break;
             }
@@ -64,13 +69,13 @@ pub(super) async fn inject(cluster: &Cluster<Service>, chance: u32, coverage: &C
     let (mut injected, mut rng) = (BTreeMap::<_, u32>::new(), cluster.rng());
     loop {
         let (step, _) = next_step(cluster, &mut rng, chance).await;
-        let count = injected.entry(step).or_default();
-        *count += 1;
-        if *count > 2 {
+        let earlier = injected.entry(step).or_default();
+        *earlier += 1;
+        if *earlier > 2 {
             continue;
         }
         let fault = ["crash", "partition"][rng.index(2)];
-        *coverage.lock().unwrap().entry((step, fault)).or_default() += 1;
+        count(coverage, step, fault);
         let lasting = rng.duration(ms(5)..ms(600));
         if fault == "partition" {
             let kind = PartitionKind::ALL[rng.index(PartitionKind::ALL.len())];
@@ -81,6 +86,35 @@ pub(super) async fn inject(cluster: &Cluster<Service>, chance: u32, coverage: &C
             return violation;
         }
     }
+}
+
+/// Restarts the nodes on the newer program in turn, each when a step has advanced or after a pause. A canary goes back instead.
+pub(super) async fn upgrade(
+    cluster: &Cluster<Service>,
+    is_canary: bool,
+    coverage: &Coverage,
+) -> Result<(), Violation> {
+    let (world, mut rng) = (&cluster.program().0, cluster.rng());
+    let first = rng.range(0..NODES);
+    for turn in 0..if is_canary { 2 } else { NODES } {
+        let _ = tokio::time::timeout(ms(800), next_step(cluster, &mut rng, 300_000)).await;
+        let node = NodeId::new((first + if is_canary { 0 } else { turn }) % NODES + 1);
+        cluster.crash(node);
+        if !world.upgraded.lock().unwrap().insert(node) {
+            world.upgraded.lock().unwrap().remove(&node);
+        }
+        cluster.start(node).await?;
+    }
+    count(coverage, "upgrade", if is_canary { "rolled back" } else { "complete" });
+    Ok(())
+}
+
+/// Ends all faults, and starts the nodes that are down.
+pub(super) async fn end(cluster: &Cluster<Service>) -> Result<(), Violation> {
+    // A disk may have been about to fail.
+    let failing = cluster.program().0.failing.lock().unwrap().clone();
+    failing.into_iter().for_each(|node| cluster.crash(node));
+    cluster.heal().await
 }
 
 /// Crashes one node or several, often between a write and its sync.

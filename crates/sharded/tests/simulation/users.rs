@@ -10,7 +10,7 @@ use quorate_sim::check::{Call, Value};
 use quorate_sim::driver::Cluster;
 use quorate_sim::{Recorder, Violation};
 
-use super::world::{NODES, Process, Service};
+use super::world::{AnyServer, NODES, Process, Service};
 use crate::store::{Command, Slot, Store, ms};
 
 /// These keys always exist. Their sizes make ranges split and merge.
@@ -41,14 +41,25 @@ impl User<'_> {
             }
             self.cluster.pass(ms(20)).await;
             let Some(host) = self.cluster.node(self.rng.range(1..NODES)) else { continue };
-            let Some(server) = host.server.lock().unwrap().upgrade() else { continue };
+            let Some(server) = host.server() else { continue };
             let mut config = ClientConfig::default();
             (config.timeout, config.attempt_timeout) = (ms(2000), ms(500));
             config.simulation_seed = Some(self.rng.next_u64());
             // A remote client on a node's transport cannot reach that node, which is one more fault.
             let remote =
                 Client::connect_with(host.transport.clone(), "memory:1 memory:2 memory:3 memory:4", &config);
-            self.connection = Some((if self.id == 1 { remote.unwrap() } else { server.client() }, host));
+            self.connection =
+                Some((server.client().filter(|_| self.id != 1).unwrap_or(remote.unwrap()), host));
+        }
+    }
+
+    /// The server of a random node that runs.
+    pub(super) async fn server(&mut self) -> Arc<dyn AnyServer> {
+        loop {
+            self.cluster.pass(ms(20)).await;
+            if let Some(server) = self.cluster.node(self.rng.range(1..NODES)).and_then(|host| host.server()) {
+                return server;
+            }
         }
     }
 

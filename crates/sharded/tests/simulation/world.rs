@@ -1,23 +1,27 @@
 //! The servers on simulated disks, and what the simulation sees of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, Weak};
 
-use quorate_core::NodeId;
+use futures_util::future::BoxFuture;
+use quorate_core::{NodeId, Rng};
 use quorate_sharded::partition::PartitionId;
-use quorate_sharded::{Config, Event, Handle, Keys, Log, Server, Status};
+use quorate_sharded::{Client, Config, Error, Event, Handle, Keys, Log, Server, Shard, Status};
 use quorate_sim::Swarm;
 use quorate_sim::driver::{Boot, Program};
 use quorate_transport::Transport;
 use quorate_wal::{CrashFates, SimulatedDisk};
 use tokio::sync::{Notify, watch};
 
-use crate::store::{Store, config, ms};
+use crate::store::{Newer, Store, config, ms};
 
 pub(super) const NODES: u64 = 6;
 
 pub(super) struct World {
-    config: Config,
+    config: Mutex<Config>,
+    /// The nodes that start with the newer program, and with all formats of this release.
+    pub(super) upgraded: Mutex<BTreeSet<NodeId>>,
     pub(super) disks: Mutex<BTreeMap<NodeId, SimulatedDisk>>,
     /// The nodes whose disks are about to lose power.
     pub(super) failing: Mutex<BTreeSet<NodeId>>,
@@ -31,6 +35,7 @@ pub(super) struct World {
     pub(super) advanced: Notify,
     /// Each range's newest epoch and keys, on any replica.
     owners: Mutex<BTreeMap<PartitionId, (u64, Option<Keys>)>>,
+    checks_ownership: AtomicBool,
     pub(super) overlap: Mutex<Option<String>>,
 }
 
@@ -42,11 +47,15 @@ impl World {
         config.raft.snapshot_keep_entries = 0;
         config.hot_spots.split_bytes = swarm.pick("range_bytes", &[600, 600, 350]);
         config.page_bytes = swarm.pick("page_bytes", &[1 << 16, 400]);
+        // Without format 2.1, splits copy their keys as in release 0.1.2.
+        (config.raft.format_revision, config.remote_admin) =
+            (swarm.pick("format_revision", &[1, 1, 1, 0]), true);
         if is_impatient {
             (config.down_after, config.dead_after) = (ms(150), ms(200));
         }
         Self {
-            config,
+            config: Mutex::new(config),
+            upgraded: Mutex::default(),
             disks: Mutex::new(
                 (1..=NODES).map(|id| (id.into(), SimulatedDisk::new(swarm.rng().next_u64()))).collect(),
             ),
@@ -56,8 +65,32 @@ impl World {
             status: watch::Sender::default(),
             advanced: Notify::new(),
             owners: Mutex::new([(PartitionId::new(1), (0, Some(Keys::all())))].into()),
+            checks_ownership: true.into(),
             overlap: Mutex::default(),
         }
+    }
+
+    /// Prepares three empty nodes with the newer program, which wait for a restore.
+    pub(super) fn replace_cluster(&self, rng: &mut Rng) {
+        let (mut own, new) = (self.config.lock().unwrap(), config(0, 3));
+        (own.raft.seed, own.down_after, own.dead_after, own.await_restore) =
+            (new.raft.seed, new.down_after, new.dead_after, true);
+        self.disks.lock().unwrap().values_mut().for_each(|disk| *disk = SimulatedDisk::new(rng.next_u64()));
+        *self.upgraded.lock().unwrap() = (1..=3).map(NodeId::new).collect();
+        self.off.send_replace((4..=NODES).map(NodeId::new).collect());
+        self.dead.send_replace(BTreeSet::new());
+        self.status.send_replace(Status::default());
+        *self.owners.lock().unwrap() = BTreeMap::new();
+        self.checks_ownership.store(true, Relaxed);
+    }
+
+    /// Whether all nodes have the formats of this release.
+    pub(super) fn can_recover(&self) -> bool {
+        self.config.lock().unwrap().raft.format_revision > 0
+    }
+
+    pub(super) fn stop_checking_ownership(&self) {
+        self.checks_ownership.store(false, Relaxed);
     }
 
     /// Runs at each change on each replica, so it misses no overlap, however short.
@@ -68,7 +101,7 @@ impl World {
         }
         owners.insert(range, (epoch, keys.clone()));
         self.advanced.notify_waiters();
-        let Some(own) = keys else { return };
+        let Some(own) = keys.filter(|_| self.checks_ownership.load(Relaxed)) else { return };
         for (other, keys) in owners.iter().filter_map(|(other, (_, keys))| Some((other, keys.as_ref()?))) {
             if *other != range && (own.contains(keys.start()) || keys.contains(own.start())) {
                 *self.overlap.lock().unwrap() = Some(format!("{range} serves {own:?} and {other} {keys:?}"));
@@ -92,7 +125,46 @@ pub(super) struct Service(pub(super) Arc<World>);
 pub(super) struct Process {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) log: Log<SimulatedDisk>,
-    pub(super) server: Mutex<std::sync::Weak<Server<Store>>>,
+    server: Mutex<Option<Weak<dyn AnyServer>>>,
+}
+
+impl Process {
+    pub(super) fn server(&self) -> Option<Arc<dyn AnyServer>> {
+        self.server.lock().unwrap().as_ref()?.upgrade()
+    }
+}
+
+/// A server of either program.
+pub(super) trait AnyServer: Send + Sync {
+    fn state(&self) -> Status;
+    fn is_healthy(&self) -> bool;
+    /// Only the older program has a client of the users' type.
+    fn client(&self) -> Option<Client<Store>>;
+    /// The status with the ranges' leaders. A remote client would not see those on its own host.
+    fn survey(&self) -> BoxFuture<'_, Result<Status, Error>>;
+    fn recover_range(&self, range: PartitionId) -> BoxFuture<'_, Result<(), Error>>;
+}
+
+impl<S: Shard> AnyServer for Server<S> {
+    fn state(&self) -> Status {
+        self.status()
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.health().is_ok()
+    }
+
+    fn client(&self) -> Option<Client<Store>> {
+        (self as &dyn std::any::Any).downcast_ref::<Server<Store>>().map(Server::client)
+    }
+
+    fn survey(&self) -> BoxFuture<'_, Result<Status, Error>> {
+        Box::pin(async { Server::client(self).status().await })
+    }
+
+    fn recover_range(&self, range: PartitionId) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { Server::client(self).recover_range(range).await })
+    }
 }
 
 impl Program for Service {
@@ -104,7 +176,9 @@ impl Program for Service {
         let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(32 << 10))
             .map_err(|error| error.to_string())?;
         let process = Arc::new(Process { transport: boot.transport.clone(), log, server: Mutex::default() });
-        let mut config = world.config.clone();
+        let (mut config, is_upgraded) =
+            (world.config.lock().unwrap().clone(), world.upgraded.lock().unwrap().contains(&node));
+        config.raft.format_revision |= u8::from(is_upgraded);
         (config.raft.node, config.simulation_seed) = (node, Some(boot.seed));
         let this = process.clone();
         boot.spawn(async move {
@@ -112,12 +186,17 @@ impl Program for Service {
             if world.dead.borrow().contains(&node) {
                 return;
             }
-            let reason = match Server::<Store>::start(config, this.log.group(0), this.transport.clone()).await
-            {
-                Ok(server) => follow(&world, &this, Arc::new(server)).await,
-                Err(error) => error.to_string(),
+            let reason = match is_upgraded {
+                true => serve::<Newer>(&world, &this, config).await,
+                false => serve::<Store>(&world, &this, config).await,
             };
-            let is_expected = reason.contains("was drained") || world.failing.lock().unwrap().contains(&node);
+            // The others may have left it out as dead, and have committed the newer version.
+            let is_outdated = !is_upgraded
+                && reason.contains("application version")
+                && world.upgraded.lock().unwrap().len() > 1;
+            let is_expected = reason.contains("was drained")
+                || is_outdated
+                || world.failing.lock().unwrap().contains(&node);
             assert!(is_expected, "node {node} stopped: {reason}");
         });
         Ok(process)
@@ -134,17 +213,21 @@ impl Program for Service {
 }
 
 /// Returns why the server stopped.
-async fn follow(world: &World, process: &Process, server: Arc<Server<Store>>) -> String {
-    *process.server.lock().unwrap() = Arc::downgrade(&server);
+async fn serve<S: Shard>(world: &World, process: &Process, config: Config) -> String {
+    let server = match Server::<S>::start(config, process.log.group(0), process.transport.clone()).await {
+        Ok(server) => Arc::new(server),
+        Err(error) => return error.to_string(),
+    };
+    *process.server.lock().unwrap() = Some(Arc::downgrade(&server) as _);
     let (mut events, mut statuses) = (server.events(), server.watch());
     loop {
         tokio::select! {
             biased;
-            Some(event) = events.next() => {
-                if let Event::KeysChanged { range, epoch, keys, .. } = event.unwrap() {
-                    world.check_ownership(range, epoch, keys);
-                }
-            }
+            Some(event) = events.next() => match event.unwrap() {
+                Event::KeysChanged { range, epoch, keys, .. } => world.check_ownership(range, epoch, keys),
+                event @ (Event::Raft { .. } | Event::ReplicaFailed { .. }) => return format!("{event:?}"),
+                _ => {}
+            },
             Some(status) = statuses.next() => world.observe(status),
             stop = server.stopped() => return stop.to_string(),
         }

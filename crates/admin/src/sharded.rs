@@ -1,0 +1,243 @@
+//! The commands for a cluster of `quorate-sharded`, whatever its state machine.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Subcommand;
+use futures_util::future::join_all;
+use quorate_raft::NodeId;
+use quorate_sharded::partition::PartitionId;
+use quorate_sharded::{
+    Client, ClientConfig, Context, Error, NodeState, NodeStatus, RangeStatus, Shard, Status,
+};
+use serde_json::{Value, json};
+
+use crate::arguments::Arguments;
+use crate::output::{Report, or_dash, printable, table, with_progress};
+use crate::{Failure, connect};
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// List the nodes and the ranges
+    Status,
+    /// Ask each node whether it may serve
+    Health,
+    /// Ask a node whether all its ranges would keep working without it
+    SafeToStop {
+        /// The node
+        node: NodeId,
+        /// After a yes, how long the other nodes count it as stopped
+        #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
+        reserve: Duration,
+    },
+    /// Move all replicas off a node, which may be dead, and remove it for good
+    Drain {
+        /// The node
+        node: NodeId,
+    },
+    /// Commit an application version in all ranges. The nodes then cannot go back to an older program
+    CommitVersion {
+        /// The version
+        #[arg(id = "number", value_name = "VERSION")]
+        version: u32,
+    },
+    /// Download a backup of all ranges
+    Backup {
+        /// A new file on this machine
+        file: PathBuf,
+    },
+    /// Check a backup's checksums. It needs no server
+    Verify {
+        /// The backup
+        file: PathBuf,
+    },
+    /// Restore a backup into a running cluster that has had no command, or resume that
+    Restore {
+        /// The backup
+        file: PathBuf,
+    },
+    /// Make a range that has lost its majority serve from its last copy. Writes that this copy lacks are lost
+    Recover {
+        /// The range, such as p7
+        #[arg(value_parser = range)]
+        range: PartitionId,
+        /// If no copy is left, start it empty
+        #[arg(long)]
+        abandon: bool,
+        /// Take out the command at this index, at which its replicas have panicked
+        #[arg(long, value_name = "INDEX", conflicts_with = "abandon")]
+        skip: Option<u64>,
+        /// Accept the loss
+        #[arg(long, required = true)]
+        yes: bool,
+    },
+}
+
+impl Command {
+    /// Whether it changes the cluster.
+    pub(crate) fn has_effect(&self) -> bool {
+        matches!(
+            self,
+            Self::Drain { .. } | Self::CommitVersion { .. } | Self::Restore { .. } | Self::Recover { .. }
+        )
+    }
+}
+
+pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Report, Failure> {
+    let done = |text: String| Report {
+        text: format!("{}\n", printable(&text)),
+        json: json!({ "result": "done" }),
+        status: 0,
+    };
+    let work = async {
+        let mut config = ClientConfig::default();
+        config.timeout = arguments.timeout;
+        let client = || -> Result<Client<Opaque>, Failure> {
+            let (transport, seed) = connect::transport(arguments)?;
+            Ok(Client::connect_with(transport, seed, &config)?)
+        };
+        Ok(match command {
+            Command::Status => status(&client()?.status().await?),
+            Command::Health => health(&client()?).await?,
+            Command::SafeToStop { node, reserve } => match client()?.reserve_stop(*node, *reserve).await {
+                Err(Error::Rejected(reason)) => crate::commands::stop_verdict(*node, Some(reason)),
+                result => result.map(|()| crate::commands::stop_verdict(*node, None))?,
+            },
+            Command::Drain { node } => {
+                client()?.drain(*node).await?;
+                done(format!("node {node} is drained and can be stopped"))
+            }
+            Command::CommitVersion { version } => {
+                client()?.commit_version(*version).await?;
+                done(format!("application version {version} is committed"))
+            }
+            Command::Backup { file } => {
+                client()?.backup_to(file).await?;
+                done(format!("wrote {}", file.display()))
+            }
+            Command::Verify { file } => {
+                let ranges = quorate_sharded::recovery::verify_backup(file)?;
+                Report {
+                    json: json!({ "result": "ok", "ranges": ranges }),
+                    ..done(format!("its {ranges} ranges are intact"))
+                }
+            }
+            Command::Restore { file } => {
+                client()?.restore_from(file).await?;
+                done(format!("restored {}", file.display()))
+            }
+            Command::Recover { range, abandon, skip, .. } => {
+                match (skip, abandon) {
+                    (Some(index), _) => client()?.skip_command(*range, *index).await?,
+                    (None, true) => client()?.abandon_range(*range).await?,
+                    (None, false) => client()?.recover_range(*range).await?,
+                }
+                done(format!("range {range} has a majority"))
+            }
+        })
+    };
+    with_progress(work, async || "waiting for the cluster".into()).await
+}
+
+fn status(status: &Status) -> Report {
+    let state = |node: &NodeStatus| format!("{:?}", node.state).to_lowercase();
+    let node_row = |node: &NodeStatus| {
+        [
+            node.id.to_string(),
+            node.address.clone(),
+            or_dash(Some(&node.zone)),
+            state(node),
+            node.replicas.to_string(),
+        ]
+    };
+    let nodes_of =
+        |range: &RangeStatus| Vec::from_iter(range.partition.replicas().iter().map(NodeId::to_string));
+    let start = |range: &RangeStatus| range.partition.start().escape_ascii().to_string();
+    let range_row = |range: &RangeStatus| {
+        let note = if !range.has_majority {
+            "no majority"
+        } else if range.is_stuck {
+            "stuck"
+        } else {
+            ""
+        };
+        let (id, start) = (range.partition.id().to_string(), format!("\"{}\"", start(range)));
+        [id, start, nodes_of(range).join(","), or_dash(range.leader), or_dash(range.bytes), note.to_owned()]
+    };
+    let node_object = |node: &NodeStatus| json!({ "id": node.id.to_string(), "address": node.address, "zone": node.zone, "state": state(node), "replicas": node.replicas });
+    let range_object = |range: &RangeStatus| {
+        json!({
+            "id": range.partition.id().to_string(), "start": start(range), "nodes": nodes_of(range),
+            "leader": range.leader.map(|it| it.to_string()), "bytes": range.bytes, "has_majority": range.has_majority,
+            "stuck": range.is_stuck,
+        })
+    };
+    let nodes = table(["ID", "ADDRESS", "ZONE", "STATE", "REPLICAS"], status.nodes.iter().map(node_row));
+    let ranges =
+        table(["RANGE", "START", "NODES", "LEADER", "BYTES", "NOTES"], status.ranges.iter().map(range_row));
+    let json = json!({
+        "fault_tolerance": status.fault_tolerance, "nodes": Value::from_iter(status.nodes.iter().map(node_object)),
+        "ranges": Value::from_iter(status.ranges.iter().map(range_object)),
+    });
+    Report {
+        text: format!("{nodes}\n{ranges}\nfault tolerance {}\n", status.fault_tolerance),
+        json,
+        status: 0,
+    }
+}
+
+/// A range without a majority fails it too, although that range's last node is healthy.
+async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
+    let Status { mut nodes, ranges, .. } = client.status().await?;
+    nodes.retain(|node| node.state != NodeState::Removed);
+    let ask = async |node: &NodeStatus| match client.node_health(node.id).await {
+        Err(Error::Rejected(problem) | Error::Unavailable(problem)) => Some(problem),
+        result => result.err().map(|error| error.to_string()),
+    };
+    let problems = join_all(nodes.iter().map(ask)).await;
+    let lost =
+        Vec::from_iter(ranges.iter().filter(|it| !it.has_majority).map(|it| it.partition.id().to_string()));
+    let is_healthy = lost.is_empty() && problems.iter().all(Option::is_none);
+    let rows = nodes.iter().zip(&problems).map(|(node, problem)| {
+        [node.id.to_string(), node.address.clone(), problem.as_deref().unwrap_or("ok").to_owned()]
+    });
+    let objects = nodes.iter().zip(&problems).map(|(node, problem)| {
+        json!({ "id": node.id.to_string(), "address": node.address, "healthy": problem.is_none(), "problem": problem })
+    });
+    let notes = String::from_iter(lost.iter().map(|range| format!("range {range} has no majority\n")));
+    Ok(Report {
+        text: table(["ID", "ADDRESS", "HEALTH"], rows) + &notes,
+        json: json!({ "healthy": is_healthy, "nodes": Value::from_iter(objects), "unavailable_ranges": lost }),
+        status: (!is_healthy).into(),
+    })
+}
+
+fn range(text: &str) -> Result<PartitionId, String> {
+    let number = text.strip_prefix('p').unwrap_or(text).parse();
+    number.map(PartitionId::new).map_err(|error| format!("{error}; write it as p7"))
+}
+
+/// The type of a client that sends no command or query.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Opaque;
+
+impl Shard for Opaque {
+    type Command = ();
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+
+    fn apply(&mut self, _: &[u8], (): (), _: &Context<'_>) {}
+
+    fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+
+    fn split(&mut self, _: &[u8]) -> Self {
+        Self
+    }
+
+    fn merge(&mut self, Self: Self) {}
+
+    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+        std::iter::empty::<(&[u8], u64)>()
+    }
+}

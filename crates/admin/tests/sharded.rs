@@ -1,0 +1,55 @@
+//! The commands for a sharded cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_kv::sharded::{Config, Server, ShardedKv};
+use quorate_kv::{Log, Seed};
+use quorate_net::Endpoint;
+use serde_json::{Value, json};
+
+async fn start(directory: &std::path::Path) -> (Server, String) {
+    let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
+    let seed = endpoint.local_addr().to_owned();
+    let mut config = Config::new(1, Seed::new(&seed, 1));
+    (config.replicas, config.remote_admin, config.raft.bootstrap_wait) = (1, true, Duration::from_millis(1));
+    let server = Server::start(config, Log::open(directory).unwrap(), Arc::new(endpoint)).await.unwrap();
+    server.ready().await.unwrap();
+    (server, seed)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_described_backed_up_and_restored() {
+    let directory = tempfile::tempdir().unwrap();
+    let paths = ["old", "new"].map(|name| directory.path().join(name));
+    let ((old, old_seed), (new, new_seed)) = tokio::join!(start(&paths[0]), start(&paths[1]));
+    let run = async |command: &str, seed: &str| {
+        let (status, output, _) =
+            crate::run(directory.path(), &format!("sharded {command} --seed {seed} --json")).await;
+        (status, serde_json::from_str::<Value>(&output).unwrap())
+    };
+    ShardedKv::from(old.client()).put("a", "1").await.unwrap();
+
+    let (_, status) = run("status", &old_seed).await;
+    assert_eq!((&status["nodes"][0]["state"], &status["ranges"][0]["nodes"]), (&json!("up"), &json!(["1"])));
+    assert_eq!(run("health", &old_seed).await.1["healthy"], true);
+    let (code, verdict) = run("safe-to-stop 1", &old_seed).await;
+    assert_eq!((code, &verdict["safe"]), (1, &json!(false)));
+    for (command, seed, code) in [
+        ("drain 1", &old_seed, 1),
+        ("commit-version 9", &old_seed, 1),
+        ("commit-version 0", &old_seed, 0),
+        ("recover p1", &old_seed, 2),
+        ("recover p1 --yes", &old_seed, 0),
+        ("recover p1 --yes --skip 3", &old_seed, 1),
+        ("backup file", &old_seed, 0),
+        ("verify file", &old_seed, 0),
+        ("verify old/store", &old_seed, 1),
+        ("restore file", &old_seed, 1),
+        ("restore file", &new_seed, 0),
+    ] {
+        let (status, output) = run(command, seed).await;
+        assert_eq!(status, code, "{command}: {output}");
+    }
+    assert_eq!(ShardedKv::from(new.client()).get("a").await.unwrap().unwrap().value, "1");
+}

@@ -1,0 +1,149 @@
+//! The operator's calls on the nodes and versions.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_core::NodeId;
+use tokio::time::sleep;
+
+use super::{Client, Shared};
+use crate::metadata::{Metadata, Rejection};
+use crate::protocol::{Acted, Admin, Request, Whole};
+use crate::{Error, NodeState, RangeStatus, Shard, Status};
+
+/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.
+impl<S: Shard> Client<S> {
+    /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node can be stopped,
+    /// however long the moves take. Repeating it is safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] for an unknown node or if too few would remain. Later, [`Error::DrainBlocked`] if only ranges without
+    /// a majority are left, or [`Error::DrainNeedsNode`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The drain goes on if the future is dropped.
+    #[doc(alias = "decommission")]
+    pub async fn drain(&self, node: impl Into<NodeId>) -> Result<(), Error> {
+        let node = node.into();
+        let answer: Result<(), Rejection> =
+            self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
+        answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
+        loop {
+            let metadata: Metadata = self.0.ask(&Request::Metadata).await.map_err(in_doubt)?;
+            let status = Status::of(&metadata);
+            if status.node(node).is_none_or(|node| node.state == NodeState::Removed) {
+                return Ok(());
+            }
+            let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
+            if let Some(first) = left.clone().next().filter(|_| left.all(|range| !range.has_majority)) {
+                return Err(Error::DrainBlocked { node, range: first.partition.id() });
+            }
+            let is_short = |range: &RangeStatus| {
+                let holds = |other: &NodeId| range.partition.replicas().contains(other);
+                let usable = status
+                    .nodes
+                    .iter()
+                    .map(|it| it.id)
+                    .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
+                holds(&node) && usable.count() < metadata.replicas
+            };
+            if status.is_idle && status.ranges.iter().any(is_short) {
+                return Err(Error::DrainNeedsNode { node });
+            }
+            sleep(self.0.pause()).await;
+        }
+    }
+
+    /// Commits an application version in all ranges, in a cluster with `raft.manual_version_commit`. No node can then go back to an
+    /// older program, or to release 0.1.2. Repeating it is safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] names a node that is down or runs an older program. [`Error::Indeterminate`] names a range that
+    /// has not answered, or has failed the trial of its migration. Other ranges may have the version then.
+    #[doc(alias = "finalize upgrade")]
+    pub async fn commit_version(&self, version: u32) -> Result<(), Error> {
+        let mut metadata = self.0.metadata().await?;
+        let is_unready = |node: &&u64| {
+            metadata.replicas_on(**node) > 0
+                && (!metadata.answers(**node) || metadata.nodes[node].version < version)
+        };
+        if let Some(node) = metadata.nodes.keys().find(is_unready) {
+            return Err(Error::Rejected(format!("node {node} is down, or does not have version {version}")));
+        }
+        self.0.administer(Admin::CommitVersion(None)).await.map_err(in_doubt)?;
+        // A range that splits meanwhile passes on its old version.
+        let (mut committed, mut outcome) = (BTreeSet::new(), Ok(()));
+        loop {
+            let ranges = metadata.groups.iter().filter(|(_, group)| committed.insert(group.id));
+            let ranges = Vec::from_iter(ranges.map(|(range, _)| *range));
+            if ranges.is_empty() {
+                return outcome;
+            }
+            for range in ranges {
+                let result = self.0.administer(Admin::CommitVersion(Some((range, version)))).await;
+                let Err(error) = result else { continue };
+                outcome = outcome.and(Err(Error::Indeterminate(format!("range {range}: {}", error.cause()))));
+                if !matches!(error, Error::Rejected(_)) {
+                    return outcome;
+                }
+            }
+            metadata = self.0.metadata().await.map_err(in_doubt)?;
+        }
+    }
+
+    /// Asks a node for its [`health`](crate::Handle::health).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] with the reason why it is unhealthy, or [`Error::Unavailable`] if it does not answer.
+    pub async fn node_health(&self, node: impl Into<NodeId>) -> Result<(), Error> {
+        self.0.ask_node(node.into(), Admin::Health, self.0.nodes.peers.timeout).await
+    }
+
+    /// Asks a node whether the cluster can do without it, as [`Replicated::reserve_stop`](crate::handle::Replicated::reserve_stop) does.
+    /// After a yes, the others count it as stopped for `time`, which may be zero.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] with the reason why that is not safe, or [`Error::Unavailable`] if it does not answer.
+    #[doc(alias = "safe to stop")]
+    pub async fn reserve_stop(&self, node: impl Into<NodeId>, time: Duration) -> Result<(), Error> {
+        self.0.ask_node(node.into(), Admin::ReserveStop(time), self.0.timeout).await
+    }
+}
+
+impl Shared {
+    /// Reads the current metadata, and learns the nodes' addresses.
+    pub(super) async fn metadata(&self) -> Result<Metadata, Error> {
+        let metadata: Metadata = self.ask(&Request::Metadata).await?;
+        self.nodes.learn(&metadata.directory());
+        Ok(metadata)
+    }
+
+    /// Repeats a call until a node answers.
+    pub(super) async fn administer(&self, request: Admin) -> Result<Acted, Error> {
+        accepted(self.ask(&Request::Admin(request)).await?)
+    }
+
+    async fn ask_node(&self, node: NodeId, request: Admin, limit: Duration) -> Result<(), Error> {
+        // This needs no majority of the metadata group.
+        let Whole { nodes, .. } = self.ask(&Request::Map).await?;
+        self.nodes.learn(&nodes);
+        let mut peers = self.nodes.peers.clone();
+        peers.timeout = limit;
+        let answer = peers.call(node, &Request::Admin(request)).await;
+        accepted(answer.map_err(|error| Error::Unavailable(error.to_string()))?).map(drop)
+    }
+}
+
+pub(super) fn accepted(answer: Acted) -> Result<Acted, Error> {
+    if let Acted::Refused(cause) = answer { Err(Error::Rejected(cause)) } else { Ok(answer) }
+}
+
+/// For a call that may have had an effect before it timed out.
+pub(super) fn in_doubt(error: Error) -> Error {
+    if let Error::Unavailable(cause) = error { Error::Indeterminate(cause) } else { error }
+}

@@ -1,0 +1,245 @@
+//! Recovers a range that has lost its majority.
+
+use futures_util::future::join_all;
+use quorate_partition::{PartitionId, Step};
+use tokio::time::{Instant, sleep};
+
+use super::admin::in_doubt;
+use super::{Client, Shared};
+use crate::metadata::Metadata;
+use crate::metadata::recovery::{Source, no_copy};
+use crate::protocol::{Acted, Admin, ReplicaState, Request};
+use crate::{Error, Shard};
+
+/// What the operator allows.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Remedy {
+    Copy,
+    CopyOrEmpty,
+    Skip(u64),
+}
+
+/// A node, and what it has of a range.
+type Holder = (u64, ReplicaState);
+
+/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.
+impl<S: Shard> Client<S> {
+    /// Makes a range serve again from its most recent copy, after the permanent loss of its majority. It does nothing to a range that has
+    /// one, so repeating it is safe.
+    ///
+    /// **Writes that have not reached that copy are lost.** The range's silent nodes count as dead from then on, and lose their replicas
+    /// of it if they return. It gets new replicas as after any death.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] if no node that answers has a copy, or if the copies have panicked. [`Error::Unavailable`] if a silent node
+    /// still runs its replica. After [`Error::Indeterminate`] the recovery may go on.
+    #[doc(alias("force recover", "unsafe recovery"))]
+    pub async fn recover_range(&self, range: PartitionId) -> Result<(), Error> {
+        self.0.recover(range, Remedy::Copy).await
+    }
+
+    /// Like [`recover_range`](Self::recover_range), but a range without any copy starts empty. First start one of its nodes on a new disk,
+    /// with its old ID.
+    ///
+    /// # Errors
+    ///
+    /// As for `recover_range`.
+    pub async fn abandon_range(&self, range: PartitionId) -> Result<(), Error> {
+        self.0.recover(range, Remedy::CopyOrEmpty).await
+    }
+
+    /// Takes the command at which a range's replicas have panicked out of its log, and recovers the range from one of them. All other
+    /// commands stay. [`ReplicaFailed`](crate::Event::ReplicaFailed) names the entry.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Rejected`] if the range serves, if `index` is not the furthest entry at which a replica has stopped, or if one of its nodes
+    /// is down but not dead. Also if a replica has applied the command, which may have been acknowledged. One that has yet to apply it is
+    /// tried first, and the range keeps the command if that succeeds. Otherwise as for [`recover_range`](Self::recover_range).
+    #[doc(alias("poison pill", "crash loop"))]
+    pub async fn skip_command(&self, range: PartitionId, index: u64) -> Result<(), Error> {
+        self.0.recover(range, Remedy::Skip(index)).await
+    }
+}
+
+impl Shared {
+    async fn recover(&self, range: PartitionId, remedy: Remedy) -> Result<(), Error> {
+        let start = Instant::now();
+        let first = loop {
+            match self.begin_recovery(&self.metadata().await?, range, remedy).await {
+                Err(Error::Unavailable(_)) if start.elapsed() < self.timeout => sleep(self.pause()).await,
+                result => break result?,
+            }
+        };
+        let (Some(mut source), start) = (first, Instant::now()) else { return Ok(()) };
+        loop {
+            let metadata = self.metadata().await.map_err(in_doubt)?;
+            if metadata.recoveries.source(range).is_none() {
+                break;
+            } else if start.elapsed() >= self.timeout {
+                let cause = format!("range {range} does not serve yet; check the health of its nodes");
+                return Err(Error::Indeterminate(cause));
+            }
+            // The copy may have panicked, or be lost.
+            match self.begin_recovery(&metadata, range, remedy).await {
+                Ok(next) => source = next.unwrap_or(source),
+                Err(Error::Unavailable(_)) => {}
+                Err(error) => return Err(Error::Indeterminate(error.cause().to_string())),
+            }
+            sleep(self.pause()).await;
+        }
+        match (remedy, source) {
+            (Remedy::Skip(index), Source::Copy { node, skip: None, .. }) => Err(Error::Rejected(format!(
+                "node {node} has applied entry {index} without a panic, and the range serves from its copy"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Also covers the other range of a running split or merge, without which the range cannot serve. Returns `None` for a range with a
+    /// majority.
+    pub(crate) async fn begin_recovery(
+        &self,
+        metadata: &Metadata,
+        range: PartitionId,
+        remedy: Remedy,
+    ) -> Result<Option<Source>, Error> {
+        let catalog = metadata.catalog.as_ref().filter(|_| metadata.groups.contains_key(&range));
+        let catalog = catalog.ok_or_else(|| Error::Rejected(format!("there is no range {range}")))?;
+        if metadata.running_restore().is_some() {
+            return Err(Error::Rejected("the cluster is being restored; restore into a new one".into()));
+        }
+        let is_stuck = catalog.stuck().any(|other| other == range);
+        let source = self.replace_group(metadata, range, remedy, is_stuck).await?;
+        let plain = if remedy == Remedy::CopyOrEmpty { remedy } else { Remedy::Copy };
+        let partner = metadata.steps().find_map(|step| match step {
+            // The split starts again from the parent's state.
+            Step::Split { left, right } if left.id() == range => Some((right.id(), Remedy::CopyOrEmpty)),
+            Step::Merge { merged, right } if merged.id() == range => Some((right.id(), plain)),
+            Step::Merge { merged, right } if right.id() == range => Some((merged.id(), plain)),
+            _ => None,
+        });
+        if let Some((partner, remedy)) = partner.filter(|_| source.is_some() || is_stuck) {
+            self.replace_group(metadata, partner, remedy, is_stuck).await?;
+        }
+        Ok(source)
+    }
+
+    async fn replace_group(
+        &self,
+        metadata: &Metadata,
+        range: PartitionId,
+        remedy: Remedy,
+        is_stuck: bool,
+    ) -> Result<Option<Source>, Error> {
+        let group = &metadata.groups[&range];
+        let ask = async |node: u64| {
+            let state = self.nodes.peers.call::<ReplicaState>(node.into(), &Request::Replica(group.id)).await;
+            // A node that the cluster still hears may have a later copy.
+            state.map(|state| (node, state)).map_err(|error| Error::Unavailable(error.to_string()))
+        };
+        let answering = group.replicas.keys().copied().filter(|node| metadata.answers(*node));
+        let states: Vec<_> = join_all(answering.map(ask)).await.into_iter().collect::<Result<_, _>>()?;
+        let (is_ready, running) = (group.bootstrapper.is_none(), metadata.recoveries.source(range));
+        let is_source = |(own, it): &Holder| {
+            matches!(running, Some(Source::Copy { node, .. }) if node == *own)
+                && it.last.1 > 0
+                && !it.has_panicked
+        };
+        if states.iter().any(is_source) {
+            return Ok(running);
+        }
+        let has_majority = 2 * states.iter().filter(|(_, it)| it.votes).count() > group.replicas.len();
+        // A stuck change of its members may need more votes than that.
+        let is_changing = is_stuck && group.replicas.len() > metadata.replicas;
+        let has_leader = is_ready && states.iter().any(|(node, it)| it.leader == Some(*node));
+        let is_forming = !is_ready
+            && metadata.initial_voters(group.replicas.keys().copied()).iter().all(|it| metadata.answers(*it));
+        // The copy that was to give it its keys may be lost too.
+        let gives_up = running == Some(Source::Salvage) && remedy == Remedy::CopyOrEmpty;
+        let is_orphan =
+            gives_up && metadata.salvage_holders(range).is_none_or(|(_, holders)| holders.is_empty());
+        if !is_orphan && (has_leader || is_forming || (has_majority && !is_changing)) {
+            return match remedy {
+                Remedy::Skip(_) => Err(Error::Rejected(format!("range {range} has a majority that runs"))),
+                _ => Ok(running),
+            };
+        }
+        // Nodes that do not reach the coordinator may still serve the range.
+        let silent = group.replicas.keys().copied().filter(|node| !metadata.answers(*node));
+        let voters = join_all(silent.map(ask)).await.into_iter().flatten().filter(|(_, it)| it.votes);
+        let leaders = states.iter().filter_map(|(_, it)| it.leader).filter(|node| !metadata.answers(*node));
+        if let Some(node) = voters.map(|(node, _)| node).chain(leaders).next() {
+            return Err(Error::Unavailable(format!(
+                "node {node} runs a replica of {range}, but does not answer the coordinator; reconnect or stop it"
+            )));
+        }
+        let copies = latest_copies(metadata, range, if is_ready && !is_orphan { &states } else { &[] });
+        let skip = if let Remedy::Skip(index) = remedy { Some(index) } else { None };
+        let absent = group.replicas.keys().find(|node| metadata.stays(**node) && !metadata.answers(**node));
+        if let Some((index, node)) = skip.zip(absent) {
+            return Err(Error::Rejected(format!(
+                "node {node} may have acknowledged entry {index}; restart it, drain it or wait for `dead_after`"
+            )));
+        }
+        let source = match copies.is_empty() && skip.is_none() && !states.is_empty() {
+            true => Source::Salvage,
+            false => choose_copy(range, &copies, skip).map_err(Error::Rejected)?,
+        };
+        let recover = async |source| self.administer(Admin::Recover { range, group: group.id, source }).await;
+        let answer = match recover(source).await {
+            Err(Error::Rejected(_)) if source == Source::Salvage && remedy == Remedy::CopyOrEmpty => {
+                recover(Source::Empty).await
+            }
+            answer => answer,
+        };
+        match answer.map_err(in_doubt)? {
+            Acted::Pending => Err(Error::Unavailable(format!("range {range} has changed meanwhile"))),
+            _ => Ok(Some(source)),
+        }
+    }
+}
+
+/// The copies of the latest group that has any. The terms of two groups cannot be compared.
+fn latest_copies(metadata: &Metadata, range: PartitionId, states: &[Holder]) -> Vec<Holder> {
+    let group = |(node, it): &Holder| {
+        let has_joined = it.votes || it.has_panicked || !metadata.recoveries.is_excused(range, *node);
+        let spare = metadata.recoveries.group_of_spare(range, *node);
+        if it.is_spare { spare } else { has_joined.then_some(metadata.groups[&range].id) }
+    };
+    let copies = states.iter().filter(|(_, it)| it.last.1 > 0 || it.has_panicked);
+    let latest = copies.clone().map(group).max();
+    copies.filter(|copy| Some(group(copy)) == latest).cloned().collect()
+}
+
+/// The latest copy that may run. A command is skipped only after each copy that has it has panicked, since it may have been acknowledged.
+fn choose_copy(range: PartitionId, copies: &[Holder], skip: Option<u64>) -> Result<Source, String> {
+    if let Some((index, (node, _))) = skip.zip(copies.iter().find(|(_, it)| Some(it.applied) >= skip)) {
+        return Err(format!("node {node} has applied entry {index}; recover the range instead"));
+    }
+    let stopped = copies.iter().filter(|(_, it)| it.has_panicked);
+    let is_past = |copy: &ReplicaState, stop: &ReplicaState| {
+        stop.poison.is_some_and(|index| copy.applied >= index)
+            || copy.last >= (stop.last.0, stop.poison.unwrap_or(stop.last.1))
+    };
+    let best = |is_able: &dyn Fn(&ReplicaState) -> bool| {
+        copies.iter().filter(|(_, it)| is_able(it)).max_by_key(|(_, it)| (!it.is_quarantined, it.last))
+    };
+    let running = best(&|it| !it.has_panicked && stopped.clone().all(|(_, stop)| is_past(it, stop)));
+    let furthest = stopped.clone().max_by_key(|(_, it)| it.poison);
+    let skipping = best(&|it| skip.is_some() && it.poison == skip)
+        .filter(|_| furthest.is_some_and(|(_, it)| it.poison == skip));
+    let source =
+        |(node, copy): &Holder, skip| Ok(Source::Copy { node: *node, is_spare: copy.is_spare, skip });
+    match (running, skipping, furthest, skip) {
+        (Some(copy), Some(_), ..) | (Some(copy), _, _, None) => source(copy, None),
+        (None, Some(copy), ..) => source(copy, skip),
+        (_, _, Some((node, ReplicaState { poison, .. })), _) => Err(format!(
+            "the replica of {range} on node {node} has panicked; fix the program{}",
+            poison.map(|index| format!(", or skip entry {index}")).unwrap_or_default()
+        )),
+        (.., Some(index)) => Err(format!("no replica of {range} has stopped at entry {index}")),
+        _ => Err(no_copy(range)),
+    }
+}

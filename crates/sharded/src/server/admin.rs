@@ -1,0 +1,143 @@
+//! Carries out an operator's calls.
+
+use quorate_partition::{BoxError, PartitionId};
+use quorate_raft::error::AdminError;
+use quorate_raft::{Node, SerdeStateMachine, StateMachine};
+
+use super::Shared;
+use super::replicas::RangeNode;
+use crate::Shard;
+use crate::blocking::blocking;
+use crate::coordinator::group::Group;
+use crate::machine::Entry;
+use crate::metadata::recovery::{Source, no_copy};
+use crate::metadata::{self, Metadata, Rejection, Restore, recovery};
+use crate::protocol::{Acted, Action, Admin};
+use crate::range::{Applied, Command, NOT_EMPTY, RestoreStep};
+
+impl<S: Shard> Shared<S> {
+    pub(super) async fn administer(&self, request: Admin) -> Result<Acted, BoxError> {
+        let verdict = |result: Result<(), String>| result.map_or_else(Acted::Refused, |()| Acted::Done);
+        match request {
+            Admin::BackupPage { download, offset, bytes_max } => {
+                self.download(download, offset, bytes_max).await
+            }
+            Admin::Restore(restore) => self.record_restore(restore).await,
+            Admin::RestoreRange(range, step) => {
+                Group::prepare(self, range).await?.call(Action::Restore(step)).await
+            }
+            Admin::Recover { range, group, source } => {
+                if let Err(refusal) = self.check_upgraded().await? {
+                    return Ok(Acted::Refused(refusal));
+                }
+                if source == Source::Salvage && Group::salvage_holder(self, range).await?.is_none() {
+                    return Ok(Acted::Refused(no_copy(range)));
+                }
+                let command = metadata::Command::Recovery(recovery::Command::Range { range, group, source });
+                Ok(self.propose(command).await?.map_or(Acted::Pending, |()| Acted::Done))
+            }
+            Admin::CommitVersion(None) => commit_version(&self.metadata, Metadata::APPLICATION_VERSION).await,
+            Admin::CommitVersion(Some((range, version))) => self.commit_range(range, version).await,
+            Admin::Health => Ok(verdict(self.health().map_err(|why| why.to_string()))),
+            Admin::ReserveStop(time) => Ok(verdict(self.reserve_stop_in_time(time).await)),
+        }
+    }
+
+    /// Refuses what release 0.1.2 cannot apply.
+    async fn check_upgraded(&self) -> Result<Result<(), String>, BoxError> {
+        self.metadata.read(|_| ()).await?;
+        let is_upgraded = self.metadata.status().application_version >= Metadata::APPLICATION_VERSION;
+        let advice = "the cluster can still go back to release 0.1.2; upgrade or drain those nodes and, with \
+                      `manual_version_commit`, call `commit_version`";
+        Ok(if is_upgraded { Ok(()) } else { Err(advice.to_owned()) })
+    }
+
+    async fn commit_range(&self, range: PartitionId, version: u32) -> Result<Acted, BoxError> {
+        if !self.metadata.read(move |metadata| metadata.groups.contains_key(&range)).await? {
+            return Ok(Acted::Done);
+        }
+        Group::prepare(self, range).await?.call(Action::CommitVersion(version)).await
+    }
+
+    /// The first range closes before the metadata records the restore, because only its log can rule out a command.
+    async fn record_restore(&self, restore: Restore) -> Result<Acted, BoxError> {
+        if let Err(refusal) = self.check_upgraded().await? {
+            return Ok(Acted::Refused(refusal));
+        }
+        let first = |it: &Metadata| Some((it.restore.is_some(), it.map()?.len(), it.map()?.lookup(b"").id()));
+        match self.metadata.read(move |it| first(it)).await?.ok_or("the cluster has not formed yet")? {
+            (true, ..) => {}
+            (false, 1, first) => {
+                let closed =
+                    Group::prepare(self, first).await?.call(Action::Restore(RestoreStep::Close)).await?;
+                // Another call may have begun this restore meanwhile.
+                if matches!(closed, Acted::Refused(_))
+                    && self.metadata.read(|it| it.restore.is_none()).await?
+                {
+                    return Ok(closed);
+                }
+            }
+            (false, ..) => return Ok(Acted::Refused(NOT_EMPTY.to_owned())),
+        }
+        match self.propose(metadata::Command::Restore(restore)).await? {
+            Err(rejection @ Rejection::Stale) => Err(rejection.into()),
+            result => Ok(result.map_or_else(|it| Acted::Refused(it.to_string()), |()| Acted::Done)),
+        }
+    }
+
+    /// Answers `Done` once the range has been restored, or has closed.
+    pub(super) async fn restore_replica(
+        &self,
+        node: RangeNode<S>,
+        mut step: RestoreStep,
+    ) -> Result<Acted, BoxError> {
+        // The client goes on from what was imported.
+        if let RestoreStep::Import(page) = &mut step {
+            page.is_last &= page.bytes.len() <= self.config.page_bytes;
+            page.bytes.truncate(self.config.page_bytes);
+        }
+        let is_inline = self.config.simulation_seed.is_some();
+        let (is_close, digest) = (matches!(step, RestoreStep::Close), step.digest());
+        let work = async move {
+            if let RestoreStep::Install(digest) = step {
+                // A state that the program cannot take would stop all replicas.
+                let read = move |range: &crate::range::Range<S>| {
+                    range.awaits_restore().then(|| range.imported_part(digest))
+                };
+                let Some(part) = node.read(move |range| read(range)).await?.transpose()? else {
+                    return Ok(Acted::Done);
+                };
+                let version = node.status().application_version;
+                if let Err(cause) =
+                    blocking(is_inline, move || part.rehearse::<S>(version, true).map(drop)).await
+                {
+                    return Ok(Acted::Refused(format!(
+                        "this program cannot take the backup's state: {cause}"
+                    )));
+                }
+            }
+            match node.propose(Entry::new(Command::Restore(step))).await? {
+                Applied::HandedOver(Err(cause)) if is_close => Ok(Acted::Refused(cause)),
+                Applied::HandedOver(Err(cause)) => Err(cause.into()),
+                _ => {
+                    let imported = node
+                        .local(move |range| Some(range.imported(digest?)).filter(|_| range.awaits_restore()));
+                    Ok(imported.await?.map_or(Acted::Done, Acted::Imported))
+                }
+            }
+        };
+        // A large state takes longer than a call, so the work must outlast it.
+        tokio::spawn(work).await?
+    }
+}
+
+pub(super) async fn commit_version(node: &Node<impl StateMachine>, version: u32) -> Result<Acted, BoxError> {
+    if node.status().application_version >= version {
+        return Ok(Acted::Done);
+    }
+    match node.commit_version(version).await {
+        Ok(()) => Ok(Acted::Done),
+        Err(error @ AdminError::VersionNotDeclared { .. }) => Ok(Acted::Refused(error.to_string())),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,120 @@
+//! Starts Raft nodes on the shared transport and log, and prepares their storage.
+
+use std::sync::Arc;
+
+use quorate_core::{NodeId, Rng, StoreId};
+use quorate_driver::handle::Publisher;
+use quorate_partition::PartitionId;
+use quorate_raft::config::Draws;
+use quorate_raft::error::StartError;
+use quorate_raft::links::TransportGroups;
+use quorate_raft::recovery::{self, Founding, RecoveryError, offline};
+use quorate_raft::status::{Event as RaftEvent, StopReason};
+use quorate_raft::storage::StorageError;
+use quorate_raft::{Config, Node, StateMachine};
+use tokio::sync::broadcast::error::RecvError;
+
+use super::storage::Store;
+use crate::blocking::blocking;
+use crate::protocol::ReplicaState;
+use crate::{Event, Status};
+
+pub(super) struct Launcher {
+    pub(super) node: NodeId,
+    pub(super) groups: TransportGroups,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) rng: Rng,
+}
+
+impl Launcher {
+    pub(super) async fn start<M: StateMachine>(
+        &mut self,
+        config: Config,
+        replica: u64,
+        machine: M,
+    ) -> Result<Node<M>, StartError> {
+        let links = Arc::new(self.groups.links(config.group));
+        let draws = Draws { boot: self.rng.next_u64().into(), seed: self.rng.next_u64() };
+        Node::start_with(config, self.store.open(replica), machine, links, draws).await
+    }
+
+    /// Returns the replica's store ID, and whether it has a log.
+    pub(super) async fn reserve(&mut self, replica: u64) -> Result<(StoreId, bool), StorageError> {
+        let (node, salt) = (self.node, self.rng.next_u64());
+        self.run(move |store| Founding::reserve(store.open(replica), node, salt)).await
+    }
+
+    pub(super) async fn found(&mut self, replica: u64, founding: Founding) -> Result<(), StorageError> {
+        self.run(move |store| founding.install(store.open(replica))).await
+    }
+
+    /// Makes the replica the only voter of its group. It can be repeated while the group has no other member.
+    pub(super) async fn force_recover(
+        &mut self,
+        replica: u64,
+        skip: Option<u64>,
+    ) -> Result<(), RecoveryError> {
+        let node = self.node;
+        let recover = move |store: &dyn Store| match skip
+            .map(|index| recovery::skip_command(store.open(replica), node, index))
+        {
+            None | Some(Err(RecoveryError::NotSkipped { .. })) => {
+                recovery::force_recover(store.open(replica), node)
+            }
+            Some(skipped) => skipped,
+        };
+        self.run(recover).await.map(drop)
+    }
+
+    /// Describes a stopped replica. One that cannot be read counts as empty.
+    pub(super) async fn inspect(&mut self, replica: u64) -> ReplicaState {
+        let stored = self.run(move |store| offline::Replica::read(store.open(replica), false)).await;
+        stored.map_or_else(
+            |_| ReplicaState::default(),
+            |it| ReplicaState {
+                last: (it.last.term, it.last.index),
+                is_quarantined: it.is_quarantined,
+                has_panicked: it.poison.is_some(),
+                poison: it.poison.filter(|(first, last)| first == last).map(|(index, _)| index),
+                ..ReplicaState::default()
+            },
+        )
+    }
+
+    pub(super) async fn remove(&mut self, replica: u64) -> Result<(), StorageError> {
+        self.run(move |store| store.remove(replica)).await
+    }
+
+    async fn run<T: Send + 'static>(&mut self, work: impl FnOnce(&dyn Store) -> T + Send + 'static) -> T {
+        let store = self.store.clone();
+        blocking(!store.blocks(), move || work(&*store)).await
+    }
+}
+
+/// Passes on the events of a node that an operator needs, until it stops.
+pub(super) fn watch<M: StateMachine>(
+    node: Node<M>,
+    range: Option<PartitionId>,
+    publisher: Publisher<Status, Event>,
+) -> impl Future<Output = StopReason> {
+    let mut events = node.events();
+    async move {
+        loop {
+            match events.recv().await {
+                Ok(
+                    event @ (RaftEvent::Damaged { .. }
+                    | RaftEvent::Diverged { .. }
+                    | RaftEvent::FieldsDropped { .. }
+                    | RaftEvent::LogSetAside
+                    | RaftEvent::MigrationFailed { .. }
+                    | RaftEvent::Quarantined { .. }
+                    | RaftEvent::Rebuilt
+                    | RaftEvent::RollbackDetected { .. }
+                    | RaftEvent::SnapshotFailed { .. }),
+                ) => publisher.emit(Event::Raft { range, event }),
+                Ok(_) | Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return node.stopped().await,
+            }
+        }
+    }
+}

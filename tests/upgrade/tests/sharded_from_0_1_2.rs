@@ -1,0 +1,139 @@
+//! A sharded service of release 0.1.2 beside the current one. Both run on the current Raft.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_transport::MemoryNetwork;
+use quorate_wal::SimulatedDisk;
+use sharded::{Client, Handle, Log, Seed};
+use tokio::time::{sleep, timeout};
+
+/// Each key's size, and how often it was set.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Sizes(BTreeMap<Vec<u8>, (u64, u64)>);
+
+macro_rules! release {
+    ($release:ident, $start:ident) => {
+        impl $release::Shard for Sizes {
+            type Command = u64;
+            type Response = u64;
+            type Query = ();
+            type Answer = ();
+
+            fn apply(&mut self, key: &[u8], bytes: u64, _: &$release::Context<'_>) -> u64 {
+                let entry = self.0.entry(key.to_vec()).or_default();
+                *entry = (bytes, entry.1 + 1);
+                entry.1
+            }
+
+            fn query(&self, _: &[u8], (): (), _: &$release::Context<'_>) {}
+
+            fn split(&mut self, at: &[u8]) -> Self {
+                Self(self.0.split_off(at))
+            }
+
+            fn merge(&mut self, right: Self) {
+                self.0.extend(right.0);
+            }
+
+            fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+                self.0.iter().map(|(key, (bytes, _))| (key, *bytes))
+            }
+        }
+
+        async fn $start(cluster: &Cluster, id: u64) -> $release::Server<Sizes> {
+            let mut config = $release::Config::new(id, Seed::new("memory:1,memory:2,memory:3", 3));
+            (config.simulation_seed, config.remote_admin) = (Some(cluster.starts), true);
+            let limits = &mut config.hot_spots;
+            (limits.split_bytes, limits.merge_bytes) = (600, 150);
+            (limits.sustain, limits.cooldown) = (Duration::from_secs(1), Duration::from_secs(1));
+            let transport = Arc::new(cluster.network.join(id.into()));
+            $release::Server::start(config, cluster.logs[&id].group(0), transport).await.unwrap()
+        }
+    };
+}
+
+release!(sharded, start_current);
+release!(sharded_0_1_2, start_released);
+
+struct Cluster {
+    network: MemoryNetwork,
+    logs: BTreeMap<u64, Log<SimulatedDisk>>,
+    current: BTreeMap<u64, sharded::Server<Sizes>>,
+    released: BTreeMap<u64, sharded_0_1_2::Server<Sizes>>,
+    starts: u64,
+}
+
+impl Cluster {
+    async fn restart(&mut self, id: u64, is_current: bool) {
+        if let Some(server) = self.current.remove(&id) {
+            server.shutdown().await;
+        } else if let Some(server) = self.released.remove(&id) {
+            server.shutdown().await;
+        }
+        self.network.crash(id.into());
+        self.starts += 1;
+        if is_current {
+            self.current.insert(id, start_current(self, id).await);
+        } else {
+            self.released.insert(id, start_released(self, id).await);
+        }
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.current.values().all(|it| it.health().is_ok())
+            && self.released.values().all(|it| it.health().is_ok())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
+    let config = quorate_wal::Config::with_segment_bytes(1 << 20);
+    let logs =
+        (1..=4).map(|id| (id, Log::with_disk(SimulatedDisk::new(id), config.clone()).unwrap())).collect();
+    let (current, released) = Default::default();
+    let mut cluster = Cluster { network: MemoryNetwork::new(1.into()), logs, current, released, starts: 0 };
+    for id in 1..=4 {
+        cluster.restart(id, false).await;
+    }
+    let client = Client::<Sizes>::connect(Arc::new(cluster.network.join(100.into())), "memory:1").unwrap();
+    let old_client =
+        sharded_0_1_2::Client::<Sizes>::connect(Arc::new(cluster.network.join(101.into())), "memory:1")
+            .unwrap();
+    let (directory, mut writes) = (tempfile::tempdir().unwrap(), 0);
+    let restarts =
+        [(1, true), (2, true), (3, true), (1, false), (2, false), (1, true), (2, true), (4, true), (3, true)];
+    for (id, is_current) in restarts {
+        for (bytes, ranges) in [(400, 6), (1, 1)] {
+            writes += 1;
+            for key in 0..6 {
+                let count = match key % 2 {
+                    0 => client.propose([key], bytes).await.unwrap(),
+                    _ => old_client.propose([key], bytes).await.unwrap(),
+                };
+                assert_eq!(count, writes);
+            }
+            if ranges > 1 {
+                sleep(Duration::from_secs(2)).await;
+                cluster.restart(id, is_current).await;
+            }
+            let settled = async {
+                while !(cluster.is_healthy()
+                    && client.status().await.is_ok_and(|it| it.is_idle && it.ranges.len() == ranges))
+                {
+                    sleep(Duration::from_millis(500)).await;
+                }
+            };
+            timeout(Duration::from_secs(300), settled).await.unwrap();
+        }
+        // Release 0.1.2 could not apply a restore. Once it is gone, the cluster is refused for its data instead.
+        let path = directory.path().join(writes.to_string());
+        if cluster.released.len() < 2 {
+            let local = cluster.current[&2].client();
+            local.backup_to(&path).await.unwrap();
+            let error = local.restore_from(&path).await.unwrap_err().to_string();
+            assert_eq!(error.contains("release 0.1.2"), !cluster.released.is_empty(), "{error}");
+        }
+    }
+}
