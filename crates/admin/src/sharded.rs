@@ -30,7 +30,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "0s", value_parser = humantime::parse_duration)]
         reserve: Duration,
     },
-    /// Move all replicas off a node, which may be dead, and remove it for good
+    /// Move all replicas off a node, which may be dead, and remove it permanently
     Drain {
         /// The node
         node: NodeId,
