@@ -247,6 +247,9 @@ impl SerdeStateMachine for Metadata {
             Command::Recovery(command) => self.recover(command)?,
             Command::Restore(restore) => self.record_restore(restore)?,
         }
+        if context.application_version() >= 1 {
+            self.randomize_ids();
+        }
         self.assign_groups(context.application_version() >= 1);
         Ok(())
     }

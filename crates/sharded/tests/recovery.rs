@@ -325,6 +325,68 @@ async fn a_node_keeps_the_ranges_that_the_recovered_metadata_lacks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_keeps_its_ranges_in_another_cluster_with_its_name_and_ids() {
+    let mut own = Cluster::new(3, |_| {}).await;
+    own.split(2).await;
+    own.kill(3).await;
+    recovery::rejoin(&config(3, 3), &own.log(3)).unwrap();
+    let mut other = Cluster::stopped(3, |_| {});
+    // As with real processes, the incarnations differ.
+    drop(other.network.join(1.into()));
+    other.start_all().await;
+    other.ready().await;
+    other.split(2).await;
+    other.client.propose("01", Command::Resize(1)).await.unwrap();
+    other.client.propose("00", Command::Resize(1)).await.unwrap();
+    other.until(|status| status.ranges.len() == 1).await;
+    other.kill(3).await;
+    other.logs.insert(3, own.log(3));
+    let groups = own.log(3).groups();
+    other.start(3).await;
+    let stop = timeout(ms(30_000), other.servers[&3].stopped()).await.unwrap();
+    assert!(stop.to_string().contains("check the seed"), "{stop}");
+    assert!(groups.iter().all(|group| own.log(3).groups().contains(group)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn metadata_from_the_middle_of_a_recovery_does_not_repeat_it() {
+    for has_served in [true, false] {
+        let mut cluster = Cluster::new(5, patient).await;
+        sleep(ms(3000)).await;
+        let status = cluster.until(|_| true).await;
+        let (own @ [first, second, last], range) = (nodes(&status, 0), status.ranges[0].partition.id());
+        let witness = (1..=5).find(|node| !own.contains(node)).unwrap();
+        cluster.client.propose("key", Command::Append(1)).await.unwrap();
+        sleep(ms(500)).await;
+        cluster.kill(first).await;
+        if has_served {
+            cluster.wipe(second).await;
+            cluster.wipe(first).await;
+        } else {
+            cluster.kill(second).await;
+        }
+        sleep(ms(5000)).await;
+        cluster.set_faults(|faults| faults.delay = ms(20));
+        let (client, mut statuses) = (cluster.servers[&last].client(), cluster.servers[&witness].watch());
+        let recovering = tokio::spawn(async move { client.recover_range(range).await });
+        while !statuses.next().await.unwrap().ranges[0].has_majority {}
+        cluster.kill(witness).await;
+        let mut history = vec![1];
+        if has_served {
+            recovering.await.unwrap().unwrap();
+            sleep(ms(5000)).await;
+            cluster.kill(last).await;
+            while cluster.servers[&first].client().query("key", ()).await.is_err() {}
+            cluster.servers[&first].client().propose("key", Command::Append(2)).await.unwrap();
+            history.push(2);
+        }
+        let survivors = if has_served { vec![witness, last, first, second] } else { vec![witness, last] };
+        recover_metadata(&mut cluster, &survivors).await;
+        assert_eq!(scan(&cluster.servers[&last].client()).await["key"].history, history);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_range_that_serves_without_reaching_the_coordinator_is_left_alone() {
     for range in 0..5 {
         let (cluster, status) = five().await;

@@ -6,8 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::admin::in_doubt;
 use super::{Client, Shared};
-use crate::metadata::Metadata;
 use crate::metadata::recovery::{Source, no_copy};
+use crate::metadata::{Group, Metadata};
 use crate::protocol::{Acted, Admin, ReplicaState, Request};
 use crate::{Error, Shard};
 
@@ -133,15 +133,10 @@ impl Shared {
         remedy: Remedy,
         is_stuck: bool,
     ) -> Result<Option<Source>, Error> {
-        let group = &metadata.groups[&range];
-        let ask = async |node: u64| {
-            let state = self.nodes.peers.call::<ReplicaState>(node.into(), &Request::Replica(group.id)).await;
-            // A node that the cluster still hears may have a later copy.
-            state.map(|state| (node, state)).map_err(|error| Error::Unavailable(error.to_string()))
-        };
-        let answering = group.replicas.keys().copied().filter(|node| metadata.answers(*node));
-        let states: Vec<_> = join_all(answering.map(ask)).await.into_iter().collect::<Result<_, _>>()?;
-        let (is_ready, running) = (group.bootstrapper.is_none(), metadata.recoveries.source(range));
+        let (group, running) = (&metadata.groups[&range], metadata.recoveries.source(range));
+        // A node that the cluster still hears may have a later copy.
+        let answers = self.ask_replicas(group, |node| metadata.answers(node)).await;
+        let states = answers.into_iter().collect::<Result<Vec<_>, _>>()?;
         let is_source = |(own, it): &Holder| {
             matches!(running, Some(Source::Copy { node, .. }) if node == *own)
                 && it.last.1 > 0
@@ -150,39 +145,20 @@ impl Shared {
         if states.iter().any(is_source) {
             return Ok(running);
         }
-        let has_majority = 2 * states.iter().filter(|(_, it)| it.votes).count() > group.replicas.len();
-        // A stuck change of its members may need more votes than that.
-        let is_changing = is_stuck && group.replicas.len() > metadata.replicas;
-        let has_leader = is_ready && states.iter().any(|(node, it)| it.leader == Some(*node));
-        let is_forming = !is_ready
-            && metadata.initial_voters(group.replicas.keys().copied()).iter().all(|it| metadata.answers(*it));
         // The copy that was to give it its keys may be lost too.
-        let gives_up = running == Some(Source::Salvage) && remedy == Remedy::CopyOrEmpty;
-        let is_orphan =
-            gives_up && metadata.salvage_holders(range).is_none_or(|(_, holders)| holders.is_empty());
-        if !is_orphan && (has_leader || is_forming || (has_majority && !is_changing)) {
+        let is_orphan = running == Some(Source::Salvage)
+            && remedy == Remedy::CopyOrEmpty
+            && metadata.salvage_holders(range).is_none_or(|(_, holders)| holders.is_empty());
+        if !is_orphan && can_serve(metadata, group, &states, is_stuck) {
             return match remedy {
                 Remedy::Skip(_) => Err(Error::Rejected(format!("range {range} has a majority that runs"))),
                 _ => Ok(running),
             };
         }
-        // Nodes that do not reach the coordinator may still serve the range.
-        let silent = group.replicas.keys().copied().filter(|node| !metadata.answers(*node));
-        let voters = join_all(silent.map(ask)).await.into_iter().flatten().filter(|(_, it)| it.votes);
-        let leaders = states.iter().filter_map(|(_, it)| it.leader).filter(|node| !metadata.answers(*node));
-        if let Some(node) = voters.map(|(node, _)| node).chain(leaders).next() {
-            return Err(Error::Unavailable(format!(
-                "node {node} runs a replica of {range}, but does not answer the coordinator; reconnect or stop it"
-            )));
-        }
-        let copies = latest_copies(metadata, range, if is_ready && !is_orphan { &states } else { &[] });
+        self.check_silent_nodes(metadata, range, remedy, &states).await?;
+        let has_keys = group.bootstrapper.is_none() && !is_orphan;
+        let copies = latest_copies(metadata, range, if has_keys { &states } else { &[] });
         let skip = if let Remedy::Skip(index) = remedy { Some(index) } else { None };
-        let absent = group.replicas.keys().find(|node| metadata.stays(**node) && !metadata.answers(**node));
-        if let Some((index, node)) = skip.zip(absent) {
-            return Err(Error::Rejected(format!(
-                "node {node} may have acknowledged entry {index}; restart it, drain it or wait for `dead_after`"
-            )));
-        }
         let source = match copies.is_empty() && skip.is_none() && !states.is_empty() {
             true => Source::Salvage,
             false => choose_copy(range, &copies, skip).map_err(Error::Rejected)?,
@@ -199,6 +175,54 @@ impl Shared {
             _ => Ok(Some(source)),
         }
     }
+
+    /// Nodes that do not reach the coordinator may still serve the range, or have acknowledged the command that is to be skipped.
+    async fn check_silent_nodes(
+        &self,
+        metadata: &Metadata,
+        range: PartitionId,
+        remedy: Remedy,
+        states: &[Holder],
+    ) -> Result<(), Error> {
+        let (group, is_silent) = (&metadata.groups[&range], |node: u64| !metadata.answers(node));
+        let voters =
+            self.ask_replicas(group, is_silent).await.into_iter().flatten().filter(|(_, it)| it.votes);
+        let leaders = states.iter().filter_map(|(_, it)| it.leader).filter(|node| is_silent(*node));
+        if let Some(node) = voters.map(|(node, _)| node).chain(leaders).next() {
+            return Err(Error::Unavailable(format!(
+                "node {node} runs a replica of {range}, but does not answer the coordinator; reconnect or stop it"
+            )));
+        }
+        match (remedy, group.replicas.keys().find(|node| metadata.stays(**node) && is_silent(**node))) {
+            (Remedy::Skip(index), Some(node)) => Err(Error::Rejected(format!(
+                "node {node} may have acknowledged entry {index}; restart it, drain it or wait for `dead_after`"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn ask_replicas(&self, group: &Group, chosen: impl Fn(u64) -> bool) -> Vec<Result<Holder, Error>> {
+        let ask = async |node: u64| {
+            let state = self.nodes.peers.call::<ReplicaState>(node.into(), &Request::Replica(group.id)).await;
+            state.map(|state| (node, state)).map_err(|error| Error::Unavailable(error.to_string()))
+        };
+        let nodes = Vec::from_iter(group.replicas.keys().copied().filter(|node| chosen(*node)));
+        join_all(nodes.into_iter().map(ask)).await
+    }
+}
+
+/// Whether a group serves, or will without help.
+fn can_serve(metadata: &Metadata, group: &Group, states: &[Holder], is_stuck: bool) -> bool {
+    let size = group.replicas.len();
+    let has_leader = match group.bootstrapper {
+        None => states.iter().any(|(node, it)| it.leader == Some(*node)),
+        Some(_) => {
+            metadata.initial_voters(group.replicas.keys().copied()).iter().all(|it| metadata.answers(*it))
+        }
+    };
+    // A lone replica that does not lead has the voters of a former group. A stuck change of members may need more votes too.
+    let has_other_voters = size == 1 || (is_stuck && size > metadata.replicas);
+    has_leader || (2 * states.iter().filter(|(_, it)| it.votes).count() > size && !has_other_voters)
 }
 
 /// The copies of the latest group that has any. The terms of two groups cannot be compared.

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use quorate_partition::{Partition, PartitionId, Step};
 use serde::{Deserialize, Serialize};
 
-use super::{Health, Metadata, Rejection};
+use super::{Group, Health, Metadata, Rejection};
 use crate::range::{Assumption, Span};
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Recoveries {
     /// Raft's ID of the latest forced recovery of the metadata group.
     metadata: Option<u64>,
-    /// The IDs that each such recovery has skipped: those after the first, up to the second.
+    /// The IDs that version 1 and each such recovery have skipped: those after the first, up to the second.
     skipped: Vec<(u64, u64)>,
     /// Whether the ranges that were lost with the metadata group's majority have yet to be recovered.
     pub(crate) needs_survey: bool,
@@ -115,9 +115,26 @@ impl Recoveries {
 }
 
 impl Metadata {
-    /// False for an ID of another cluster, or one that was issued after the copy from which the metadata was recovered.
-    pub(crate) fn has_issued(&self, id: u64) -> bool {
-        id <= self.last_id && self.recoveries.skipped.iter().all(|(after, last)| id <= *after || id > *last)
+    /// False for a replica of another cluster, or one that was added after the copy from which the metadata was recovered.
+    pub(crate) fn may_have_placed(&self, id: u64, node: u64) -> bool {
+        let has_other_use =
+            |group: &Group| group.id == id || group.replicas.iter().any(|it| *it.0 != node && *it.1 == id);
+        id <= self.last_id
+            && self.recoveries.skipped.iter().all(|(after, last)| id <= *after || id > *last)
+            && !self.groups.values().any(has_other_use)
+    }
+
+    /// Moves the next ID to a random place, once, so that two clusters do not issue the same ones.
+    pub(super) fn randomize_ids(&mut self) {
+        if let Some(member) = self.nodes.values().next().filter(|_| self.recoveries.skipped.is_empty()) {
+            // The upper 30 bits of a multiplicative hash.
+            self.skip_ids(member.boot.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 34);
+        }
+    }
+
+    fn skip_ids(&mut self, count: u64) {
+        self.recoveries.skipped.push((self.last_id, self.last_id + count));
+        self.last_id += count;
     }
 
     /// What a marked range must apply before any step.
@@ -153,14 +170,13 @@ impl Metadata {
             Command::Metadata(id) if self.recoveries.metadata == Some(id) => {}
             Command::Metadata(id) => {
                 // The lost entries may have used the next IDs, and another recovery those after its own gap.
-                let issued = self.last_id;
-                self.last_id += LOST_IDS_MAX + id % (16 * LOST_IDS_MAX);
-                self.recoveries.skipped.push((issued, self.last_id));
+                self.skip_ids(LOST_IDS_MAX + id % (16 * LOST_IDS_MAX));
                 (self.recoveries.metadata, self.recoveries.needs_survey) = (Some(id), true);
                 for &range in self.groups.keys() {
-                    let recovery =
-                        Recovery { generation: self.last_id, source: self.recoveries.source(range) };
-                    self.recoveries.ranges.insert(range, recovery);
+                    // The group of a recovered copy may have grown since, so the survey decides again.
+                    let source =
+                        self.recoveries.source(range).filter(|it| !matches!(it, Source::Copy { .. }));
+                    self.recoveries.ranges.insert(range, Recovery { generation: self.last_id, source });
                 }
             }
             Command::Surveyed => self.recoveries.needs_survey = false,

@@ -26,7 +26,7 @@ pub(super) async fn follow_metadata<S: Shard>(
 ) -> Result<Infallible, BoxError> {
     let mut keeper = Keeper::new(server, launcher);
     loop {
-        match server.metadata.read(|metadata| metadata.restores).await {
+        match catch_up(server).await {
             Ok(restores) => follow(server, &mut keeper, restores).await?,
             Err(error) => {
                 tracing::debug!(%error, "waiting for the metadata group");
@@ -37,6 +37,13 @@ pub(super) async fn follow_metadata<S: Shard>(
             }
         }
     }
+}
+
+/// Brings this node's copy up to date. Returns how often it has been replaced.
+async fn catch_up<S: Shard>(server: &Shared<S>) -> Result<u64, BoxError> {
+    // Until then a recovered copy may ask for the recovery of a range that has served since.
+    server.record_recovery().await?;
+    Ok(server.metadata.read(|metadata| metadata.restores).await?)
 }
 
 /// Returns when this node's copy of the metadata is quarantined or replaced, which may take it back.
@@ -120,7 +127,7 @@ impl<S: Shard> Shared<S> {
     pub(super) fn check_known(&self, metadata: &Metadata) -> Result<(), &'static str> {
         if !self.first_replicas.is_empty() && !metadata.nodes.contains_key(&self.id) {
             Err("this node has ranges, but the cluster that it has found does not know it; check the seed")
-        } else if !self.first_replicas.iter().all(|replica| metadata.has_issued(*replica)) {
+        } else if !self.first_replicas.iter().all(|replica| metadata.may_have_placed(*replica, self.id)) {
             Err(
                 "this node has replicas that the cluster's metadata lacks; check the seed, recover the metadata from a later copy, \
                  or empty this node to give them up",
