@@ -30,57 +30,41 @@ pub(crate) fn read_with_checksums(keys: &[Bytes]) -> Read {
 
 /// A key that the source of a transfer could not read.
 pub(crate) struct Unverified {
-    /// Stored as the checksum: the expected one, or zeros. Its further byte makes it match no record.
-    marker: [u8; MARKER_BYTES],
     /// The receiver's own record. It is never served, but may be the last copy of the current value.
-    record: Option<Bytes>,
+    pub(crate) record: Option<Bytes>,
 }
 
 impl Unverified {
-    pub(crate) fn new(expected: &[u8], record: Option<Bytes>) -> Self {
-        let mut marker = [0; MARKER_BYTES];
-        if expected.len() == TRAILER_BYTES {
-            marker[..TRAILER_BYTES].copy_from_slice(expected);
-        }
-        Self { marker, record }
-    }
-
     pub(crate) fn writes(self, key: Bytes) -> [Write; 2] {
-        let marker = Some(Bytes::copy_from_slice(&self.marker));
         let record = Write::Record { key: Key::new(RECORDS, key.clone()), record: self.record };
-        [record, Write::Record { key: Key::new(CHECKSUMS, key), record: marker }]
+        [record, Write::Record { key: Key::new(CHECKSUMS, key), record: Some(Bytes::from_static(&MARKER)) }]
     }
 
     /// Stages the marker, followed by the record as a change. Release 0.1.2 takes that for a corrupt change.
     pub(crate) fn staged_write(&self, key: Bytes) -> Write {
-        let body = [&self.marker[..], &encode_change(self.record.as_deref())].concat();
+        let body = [&MARKER[..], &encode_change(self.record.as_deref())].concat();
         let record = Some(Location::record(CHECKSUMS, &key).protect(&body));
         Write::Record { key: Key::new(STAGED, key), record }
     }
 
     pub(crate) fn read_staged(key: &[u8], stored: &Bytes) -> Option<Self> {
-        let body = Location::record(CHECKSUMS, key).verify(stored)?;
-        Some(Self { marker: *body.first_chunk()?, record: decode_change(&body.slice(MARKER_BYTES..))? })
+        let body = Location::record(CHECKSUMS, key).verify(stored).filter(|it| it.len() > MARKER.len())?;
+        Some(Self { record: decode_change(&body.slice(MARKER.len()..))? })
     }
 }
 
 /// The checksum that identifies an intact copy of a corrupt record. It is empty if that is unknown.
 ///
-/// A damaged value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
-/// is what is damaged. The two cases must stay apart, because a damaged value can equal an outdated one.
-///
-/// A record without a checksum, or a checksum or marker without a record, identifies nothing: the key may have been deleted.
+/// Another value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
+/// is what is damaged. Otherwise either can be left from an earlier value, which a lagging node may have too.
 pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
-    match (record, stored) {
-        (Some(_), Some(marker)) if marker.len() == MARKER_BYTES => marker.slice(..TRAILER_BYTES),
-        (Some(record), Some(stored)) if stored.len() == TRAILER_BYTES => {
-            let computed = Location::record(RECORDS, key).trailer(record);
-            let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
-            let is_near = bits.clone().sum::<u32>() <= 4 || bits.filter(|bits| *bits > 0).count() == 1;
-            Bytes::copy_from_slice(if is_near { &computed } else { stored })
-        }
-        _ => Bytes::new(),
-    }
+    let Some((record, stored)) = record.zip(stored.filter(|it| it.len() == TRAILER_BYTES)) else {
+        return Bytes::new();
+    };
+    let computed = Location::record(RECORDS, key).trailer(record);
+    let bits = computed.iter().zip(stored).map(|(one, other)| (one ^ other).count_ones());
+    let is_near = bits.clone().sum::<u32>() <= 4 || bits.filter(|bits| *bits > 0).count() == 1;
+    Bytes::copy_from_slice(if is_near { &computed } else { &[] })
 }
 
 /// Whether a record, or its absence, matches the stored checksum.
@@ -243,7 +227,8 @@ fn removal(index: u64) -> Write {
 /// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
 const SEGMENT_BYTES: usize = 14 << 10;
 const PAGE_BYTES: usize = 1 << 20;
-const MARKER_BYTES: usize = TRAILER_BYTES + 1;
+/// The checksum of an [`Unverified`] key. Its length makes it match no record.
+const MARKER: [u8; TRAILER_BYTES + 1] = [0; TRAILER_BYTES + 1];
 
 #[cfg(test)]
 mod tests {
@@ -285,19 +270,15 @@ mod tests {
         }
 
         #[test]
-        fn an_unverified_key_stays_corrupt_and_passes_on_its_expected_checksum_only_with_a_record(
-            current in bytes(), own in prop::option::of(bytes()), is_known in any::<bool>(),
-        ) {
-            let checksum = Location::record(RECORDS, b"key").trailer(&current);
-            let unverified = Unverified::new(if is_known { &checksum } else { &[] }, own.clone());
+        fn an_unverified_key_stays_corrupt_and_verifies_no_copy(own in prop::option::of(bytes())) {
+            let unverified = Unverified { record: own.clone() };
             let Write::Record { record: Some(staged), .. } = unverified.staged_write("key".into()) else { unreachable!() };
             prop_assert_eq!(read_staged(b"key", &staged), None);
             let writes = Unverified::read_staged(b"key", &staged).unwrap().writes("key".into());
             let [Write::Record { record, .. }, Write::Record { record: marker, .. }] = writes else { unreachable!() };
             prop_assert_eq!(&record, &own);
             prop_assert!(!is_intact(b"key", record.as_ref(), marker.as_ref()));
-            let expected = expected_checksum(b"key", record.as_ref(), marker.as_ref());
-            prop_assert_eq!(is_intact(b"key", Some(&current), Some(&expected)), is_known && own.is_some());
+            prop_assert!(expected_checksum(b"key", record.as_ref(), marker.as_ref()).is_empty());
         }
 
         #[test]

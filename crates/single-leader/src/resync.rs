@@ -5,7 +5,7 @@
 //! entries changed after the request was sent.
 //!
 //! For a key that is corrupt at the source, the node keeps its own record, which may be the last intact copy. It
-//! serves that record only if it came from the log during the transfer, or has the checksum that the source expects.
+//! serves that record only if it came from the log during the transfer, or the source has only a damaged checksum of it.
 //!
 //! A node with usable data [stages](staging) the records. Only one without any writes them in place.
 
@@ -286,7 +286,7 @@ impl Resync {
             if is_intact(&key, copy.as_ref(), Some(checksum)) {
                 records.write(cx, key, copy);
             } else {
-                records.write_corrupt(cx, key, Unverified::new(checksum, copy));
+                records.write_corrupt(cx, key, Unverified { record: copy });
             }
         }
         self.continue_page(cx, records, page, done + 1);

@@ -164,12 +164,12 @@ async fn a_state_transfer_keeps_the_last_intact_copy() {
             group.node(3).shutdown().await;
         }
         flip(group.disk(1), keyspace, in_key);
-        // A flipped key separates the source's record from its checksum, so nothing verifies the copy.
-        let served = |value| if in_key { Err(Error::Corrupt) } else { Ok(value) };
-        assert_transferred(&group, served(Some("100".into()))).await;
+        // Only a damaged checksum shows that the source's record, and so an equal copy, is current.
+        let served = |is_proved, value| if is_proved { Ok(value) } else { Err(Error::Corrupt) };
+        assert_transferred(&group, served(keyspace == CHECKSUMS && !in_key, Some("100".into()))).await;
         assert_eq!(stored(&group.disk(2), RECORDS), Some("100".into()));
         for node in [1, 2] {
-            assert_eq!(group.node(node).get("calance").await, served(None), "node {node}");
+            assert_eq!(group.node(node).get("calance").await, served(!in_key, None), "node {node}");
         }
     }
 }
@@ -437,6 +437,16 @@ async fn a_state_transfer_serves_no_outdated_copy() {
     for (old, keyspace) in [("101", RECORDS), ("101", CHECKSUMS), ("", RECORDS)] {
         let group = behind_the_log(2, old).await;
         flip(group.disk(1), keyspace, false);
+        assert_transferred(&group, Err(Error::Corrupt)).await;
+    }
+}
+
+/// The leader's disk has lost the write of one half of the latest value.
+#[tokio::test(start_paused = true)]
+async fn a_lost_write_brings_no_earlier_value_back() {
+    for keyspace in [RECORDS, CHECKSUMS] {
+        let group = behind_the_log(2, "101").await;
+        overwrite(group.disk(1), keyspace, "balance", stored(&group.disk(2), keyspace));
         assert_transferred(&group, Err(Error::Corrupt)).await;
     }
 }
