@@ -75,6 +75,40 @@ async fn the_timeouts_of_a_reqwest_client_and_request_apply_and_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_layers_own_limit_replaces_its_defaults_around_any_service() {
+    step_clock();
+    let (log, http) = (Log::default(), reqwest_client());
+    let (slow, frozen) = (scripted(Script::Wait(40), false, log.clone()).await, server(Script::Freeze).await);
+    let around = |seconds: u32, addresses: &[&String]| {
+        let balancer = Balancer::new(Policy::RoundRobin).unwrap();
+        let backend = |address: String| {
+            http.clone().map_request(move |mut request: reqwest::Request| {
+                *request.url_mut() = format!("http://{address}/").parse().unwrap();
+                request
+            })
+        };
+        balancer.update_with(addresses.iter().map(|it| it.to_string()), backend).unwrap();
+        ClientLayer::with_timeout(seconds * SECOND).unwrap().layer(Balance::new(balancer))
+    };
+    let get = || http.get("http://orders/").build().unwrap();
+    around(60, &[&slow]).oneshot(get()).await.unwrap();
+    assert_eq!(log.lock().unwrap().len(), 1);
+    let start = Instant::now();
+    assert!(around(5, &[&slow]).oneshot(get()).await.unwrap_err().is_timeout());
+    assert_eq!(start.elapsed().as_secs(), 5);
+    let client = around(60, &[&frozen, &server(Script::Work).await]);
+    for _ in 0..2 {
+        client.clone().oneshot(get()).await.unwrap();
+    }
+
+    let never = tower::service_fn(|_| std::future::pending::<std::io::Result<http::Response<Body>>>());
+    let (client, start) = (ClientLayer::with_timeout(45 * SECOND).unwrap().layer(never), Instant::now());
+    assert!(client.oneshot(http::Request::new(String::new())).await.unwrap_err().is_timeout());
+    assert_eq!(start.elapsed().as_secs(), 45);
+    assert!(ClientLayer::with_timeout(Duration::ZERO).is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_quiet_call_stays_open_and_one_to_a_frozen_server_ends() {
     step_clock();
     for (script, expected, seconds) in

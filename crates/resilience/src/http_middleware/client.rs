@@ -18,7 +18,7 @@ use std::time::Duration;
 use http::{Request, Response};
 use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
 use pin_project_lite::pin_project;
-use quorate_core::Outcome;
+use quorate_core::{InvalidConfig, Outcome};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -70,6 +70,8 @@ pub struct ClientLayer {
     pipelines: Pipelines,
     /// The default stages without their timeouts: for requests with a limit of their own, and for other gRPC calls.
     without_timeouts: Option<Arc<[Pipelines; 2]>>,
+    /// The user's limit for all attempts.
+    limit: Option<Duration>,
     classify: Classifier,
 }
 
@@ -94,11 +96,29 @@ impl Pipelines {
 impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts of 10 s each within 30 s, with the default backoff and retry budget.
     ///
-    /// These timeouts yield to a longer one of reqwest, and do not apply to gRPC calls through
+    /// These timeouts yield to a longer one of a reqwest request or of an inner `reqwest::Client`, and do not apply to gRPC calls through
     /// [`with_body`](Self::with_body). An attempt then ends early only to move from a silent backend of a `Balance` to
     /// another, or if its server answers nothing for 6 minutes. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
     pub fn new() -> Self {
+        Self::with_defaults(None)
+    }
+
+    /// Like [`new`](Self::new), but all attempts end after `limit`, and one slow attempt may take all of it.
+    ///
+    /// Use it whenever an inner service has a timeout of its own, which the layer cannot see. Only a `grpc-timeout` replaces the limit.
+    /// Around a `Balance`, an idempotent request still leaves a frozen backend, except in the form for a body that is `Clone`.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidConfig`] unless `limit` is between 1 ms and a day.
+    pub fn with_timeout(limit: Duration) -> Result<Self, InvalidConfig> {
+        let is_valid = (Duration::from_millis(1)..=Duration::from_secs(24 * 3600)).contains(&limit);
+        InvalidConfig::require(is_valid, "limit", format_args!("{limit:?}"), "1 ms to a day")?;
+        Ok(Self::with_defaults(Some(limit)))
+    }
+
+    fn with_defaults(limit: Option<Duration>) -> Self {
         let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the default is valid"));
         let retry = |total| {
             let policy = RetryPolicy::new(RetryConfig { total, ..RetryConfig::default() });
@@ -107,8 +127,11 @@ impl ClientLayer {
         let untimed =
             |total| Pipelines::new(Stages::new().retry(retry(total))).expect("these stages are valid");
         let without_timeouts = Some(Arc::new([Duration::MAX, TIMEOUT].map(untimed)));
-        let stages = Stages::new().timeout(TIMEOUT).retry(retry(TIMEOUT)).timeout(ATTEMPT_TIMEOUT);
-        Self { without_timeouts, ..Self::with_stages(stages).expect("these stages are valid") }
+        let stages = match limit {
+            Some(limit) => Stages::new().timeout(limit).retry(retry(Duration::MAX)),
+            None => Stages::new().timeout(TIMEOUT).retry(retry(TIMEOUT)).timeout(ATTEMPT_TIMEOUT),
+        };
+        Self { without_timeouts, limit, ..Self::with_stages(stages).expect("these stages are valid") }
     }
 
     /// Creates a layer from your own stages, such as other timeouts or a circuit breaker.
@@ -120,7 +143,12 @@ impl ClientLayer {
     ///
     /// [`StageError`] if the stages are invalid.
     pub fn with_stages(stages: Stages) -> Result<Self, StageError> {
-        Ok(Self { pipelines: Pipelines::new(stages)?, without_timeouts: None, classify: ByStatus::classify })
+        Ok(Self {
+            pipelines: Pipelines::new(stages)?,
+            without_timeouts: None,
+            limit: None,
+            classify: ByStatus::classify,
+        })
     }
 
     /// Replaces the [`Classifier`], which decides which responses are failures.

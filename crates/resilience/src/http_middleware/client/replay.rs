@@ -88,7 +88,7 @@ where
         let ReplayLayer { layer, wrap, is_idempotent, .. } = &self.layer;
         let is_idempotent = proof::is_idempotent(&parts.method, &parts.headers) || is_idempotent(&parts);
         let is_grpc = proof::is_grpc(&parts.headers);
-        let mut limit = proof::grpc_timeout(&parts.headers);
+        let mut limit = proof::grpc_timeout(&parts.headers).or(layer.limit);
         let inner_timeout = inner_timeout.filter(|timeout| *timeout > ATTEMPT_TIMEOUT);
         let without_timeouts = layer.without_timeouts.as_deref().and_then(|[with_limit, without_limit]| {
             limit.or(inner_timeout).map(|_| with_limit).or(is_grpc.then_some(without_limit))
