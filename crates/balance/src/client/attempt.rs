@@ -47,8 +47,13 @@ impl Call<'_> {
         mut pick: Pick<Endpoint>,
     ) -> Result<Response<ResponseBody>, Failed> {
         loop {
-            let (mut head, transport, start) = (self.head.clone(), pick.transport(), Instant::now());
-            pick.address(&mut head);
+            let (mut head, transport) = (self.head.clone(), pick.transport());
+            if pick.needs_version(&head, &transport) {
+                let halfway = Instant::now() + self.deadline().saturating_duration_since(Instant::now()) / 2;
+                Box::pin(pick.learn_version(&head, &transport, halfway)).await;
+            }
+            pick.address(&mut head, &transport);
+            let start = Instant::now();
             let checked = self.checks_liveness().then(|| pick.slot.clone());
             let left = self.caller_deadline.map(|deadline| deadline.saturating_duration_since(start));
             let (request, upload) = self.body.request(head, left);

@@ -101,10 +101,10 @@ impl Endpoint {
 
     /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another transport may take
     /// its address or TLS name from the URI, so there `Host` yields, as a malformed one does.
-    pub(super) fn address(&self, head: &mut Parts) {
+    pub(super) fn address(&self, head: &mut Parts, transport: &Transport) {
         head.uri = self.uri(&head.uri);
-        let (is_http2, is_https) =
-            (head.version == Version::HTTP_2, head.uri.scheme() == Some(&Scheme::HTTPS));
+        let is_http2 = head.version == Version::HTTP_2 || transport.chooses_http2.get() == Some(&true);
+        let is_https = head.uri.scheme() == Some(&Scheme::HTTPS);
         let must_yield = is_http2 && !self.0.dialer.is_direct
             || (is_http2 || is_https) && valid_host(&head.headers).is_none();
         let Some((host, authority)) =
@@ -120,9 +120,33 @@ impl Endpoint {
         }
     }
 
+    /// Whether `Host` can stay only over HTTP/1.1, and the transport has not shown its choice.
+    pub(super) fn needs_version(&self, request: &Parts, transport: &Transport) -> bool {
+        let differs =
+            |host: &HeaderValue| self.uri(&request.uri).authority().is_some_and(|it| host != it.as_str());
+        !self.0.dialer.is_direct
+            && request.version != Version::HTTP_2
+            && transport.chooses_http2.get().is_none()
+            && request.headers.get(HOST).is_some_and(differs)
+    }
+
+    /// Learns with `OPTIONS /` which version of HTTP a user's transport chooses.
+    pub(super) async fn learn_version(&self, request: &Parts, transport: &Transport, deadline: Instant) {
+        let mut check = self.check_beside(request).request().0;
+        check.headers_mut().remove(HOST);
+        let (uri, limit) = (check.uri().clone(), self.0.dialer.config.connect_timeout);
+        if let Ok(Ok(response)) =
+            timeout_at(deadline.min(Instant::now() + limit), transport.send(check)).await
+        {
+            self.note_connection(&response);
+            let is_http2 = response.version() == Version::HTTP_2 && is_from(&uri, response.extensions());
+            transport.chooses_http2.get_or_init(|| is_http2);
+        }
+    }
+
     fn check_beside(&self, request: &Parts) -> Check {
         let mut head = request.clone();
-        self.address(&mut head);
+        self.address(&mut head, &self.transport());
         Check::beside(&head)
     }
 
@@ -203,6 +227,17 @@ impl Endpoint {
             self.reconnect(transport);
         }
     }
+}
+
+/// False if reqwest has followed a redirect to another server.
+#[cfg_attr(not(feature = "reqwest"), expect(unused_variables))]
+fn is_from(uri: &Uri, response: &Extensions) -> bool {
+    #[cfg(feature = "reqwest")]
+    if let Some(reached) = response.get::<super::reqwest::Url>() {
+        return super::reqwest::Url::parse(&uri.to_string())
+            .is_ok_and(|asked| asked.origin() == reached.origin());
+    }
+    true
 }
 
 fn local_port(extensions: &Extensions) -> Option<u16> {

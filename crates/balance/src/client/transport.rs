@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub(super) struct Transport {
     answered: Mutex<Option<(Instant, Version)>>,
     /// When the latest liveness check began.
     checked: Mutex<Option<Instant>>,
+    /// Whether a user's transport has chosen HTTP/2 for a request that left it the choice.
+    pub(super) chooses_http2: OnceLock<bool>,
 }
 
 type SendFn = dyn Fn(&Transport, Request<ReplayBody>) -> Sending + Send + Sync;
@@ -58,7 +60,12 @@ pub struct Connector {
 
 impl Transport {
     fn new(send: impl Fn(&Self, Request<ReplayBody>) -> Sending + Send + Sync + 'static) -> Self {
-        Self { send: Box::new(send), answered: Mutex::default(), checked: Mutex::default() }
+        Self {
+            send: Box::new(send),
+            answered: Mutex::default(),
+            checked: Mutex::default(),
+            chooses_http2: OnceLock::new(),
+        }
     }
 
     pub(super) fn send(&self, request: Request<ReplayBody>) -> Sending {
