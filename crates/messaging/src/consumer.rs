@@ -14,7 +14,8 @@ use crate::broker::{Lease, Session, Settlement};
 use crate::error::{Error, Result};
 use crate::{Group, Message, Outcome, Payload, Schema, handover};
 
-/// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue.
+/// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue,
+/// unless you call [`retry_undecodable`](Self::retry_undecodable).
 ///
 /// Polling again after an error retries. Dropping the consumer gives its prefetched messages back.
 pub struct Consumer<T> {
@@ -47,6 +48,16 @@ impl<T: Payload> Consumer<T> {
         self
     }
 
+    /// Leaves a message that does not decode for a newer consumer, such as one with a new enum variant. **Use it if you deploy by
+    /// rolling upgrades.** By default such a message becomes a dead letter at once.
+    ///
+    /// The message is delivered again after `delay`, which uses an attempt. So choose a delay that lets the group's
+    /// [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. In an ordered group, its key waits meanwhile.
+    pub fn retry_undecodable(mut self, delay: Duration) -> Self {
+        self.group.undecodable_delay = Some(delay);
+        self
+    }
+
     /// Waits for the next delivery. It is cancel safe: the fetch continues in the next call. Drop a consumer that you
     /// stop polling, because that fetch can still lease a batch.
     ///
@@ -59,7 +70,7 @@ impl<T: Payload> Consumer<T> {
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Delivery<T>>> {
         loop {
             if let Some(Err(error)) = ready!(poll_slot(&mut self.rejecting, context)) {
-                tracing::warn!(%error, "cannot dead-letter an undecodable message; it will be delivered again");
+                tracing::warn!(%error, "cannot settle an undecodable message; it will be delivered again");
             }
             if let Some(session) = ready!(poll_slot(&mut self.joining, context)) {
                 self.session = Some(session?);
@@ -69,7 +80,7 @@ impl<T: Payload> Consumer<T> {
             }
             match (self.buffer.pop_front(), self.session.clone()) {
                 (Some(held), _) if held.is_expired() => {}
-                (Some(mut held), _) => match held.decode(self.group.schema) {
+                (Some(mut held), _) => match held.decode(&self.group) {
                     Ok(message) => return Poll::Ready(Ok(Delivery { message, held })),
                     Err(rejection) => {
                         self.rejecting = Some(async move { held.settle(rejection).await }.boxed())
@@ -191,11 +202,14 @@ impl Held {
     }
 
     /// The typed message, or the settlement for one that does not decode.
-    pub(crate) fn decode<T: Payload>(&self, schema: Schema) -> Result<Message<T>, Settlement> {
-        self.lease
-            .message
-            .decode_checked(schema)
-            .map_err(|error| Settlement::DeadLetter(format!("cannot decode the body: {error}")))
+    pub(crate) fn decode<T: Payload>(&self, group: &Group<T>) -> Result<Message<T>, Settlement> {
+        self.lease.message.decode_checked(group.schema).map_err(|error| {
+            let reason = format!("cannot decode the body: {error}");
+            match group.undecodable_delay {
+                None => Settlement::DeadLetter(reason),
+                delay => Settlement::Nack { delay, reason },
+            }
+        })
     }
 
     pub(crate) async fn settle(&mut self, settlement: Settlement) -> Result<()> {

@@ -20,11 +20,19 @@ pub struct Group<T> {
     /// Whether the next call creates the group if it is missing.
     lazy: Arc<AtomicBool>,
     pub(crate) schema: Schema,
+    /// When a message that does not decode is delivered again. Without it, that becomes a dead letter.
+    pub(crate) undecodable_delay: Option<Duration>,
 }
 
 impl<T: Payload> Group<T> {
     pub(crate) fn new(topic: Topic<T>, name: &str) -> Self {
-        Self { topic, name: name.into(), lazy: Arc::default(), schema: Schema::lenient() }
+        Self {
+            topic,
+            name: name.into(),
+            lazy: Arc::default(),
+            schema: Schema::lenient(),
+            undecodable_delay: None,
+        }
     }
 
     /// A group that its first use creates, unless it exists by then.

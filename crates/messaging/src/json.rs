@@ -3,6 +3,8 @@
 //! Serde hides those fields inside `tag`, `untagged` and `flatten`. So a field is suspect if a new encoding of the value lacks
 //! it, and is dropped if other values in its place change nothing.
 
+mod encode;
+
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
@@ -14,6 +16,8 @@ use quorate_core::schema::{Dropped, is_permutation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+
+pub(crate) use self::encode::encode_json;
 
 /// Adds the fields that `T` drops to `dropped`.
 pub fn decode_json<T: Serialize + DeserializeOwned>(

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{BoxError, Error, Result, ensure};
-use crate::json::decode_json;
+use crate::json::{decode_json, encode_json};
 use crate::subject::check_subject;
 
 /// A body with its routing data. The ID, key and headers may hold any text, and arrive unchanged.
@@ -140,11 +140,13 @@ impl Message {
 }
 
 /// A message body. Serde types are sent as JSON and [`Raw`] as it is. Implement it on a newtype for another format.
+///
+/// A serde value is refused if it would not decode from its JSON, or if an infinity, NaN or `Some(None)` in it would become `None`.
 pub trait Payload: Sized + Send + 'static {
     /// Converts the value to bytes.
     fn encode(&self) -> Result<Bytes, BoxError>;
 
-    /// Converts bytes to a value. On an error, the consumer moves the message to the dead-letter queue.
+    /// Converts bytes to a value. On an error, a consumer by default moves the message to the dead-letter queue.
     fn decode(bytes: &Bytes) -> Result<Self, BoxError>;
 
     /// Like [`decode`](Self::decode), but applies `schema` to fields that the type lacks. Consumers call this method, whose default
@@ -157,7 +159,7 @@ pub trait Payload: Sized + Send + 'static {
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn encode(&self) -> Result<Bytes, BoxError> {
-        Ok(serde_json::to_vec(self)?.into())
+        Ok(encode_json(self)?.into())
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, BoxError> {

@@ -1,3 +1,5 @@
+pub(crate) mod current;
+
 use std::any::Any;
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
@@ -68,6 +70,12 @@ impl<T: Payload> Worker<T> {
     /// As [`Consumer::schema`](crate::Consumer::schema).
     pub fn schema(mut self, schema: Schema) -> Self {
         self.group.schema = schema;
+        self
+    }
+
+    /// As [`Consumer::retry_undecodable`](crate::Consumer::retry_undecodable). Use it if you deploy by rolling upgrades.
+    pub fn retry_undecodable(mut self, delay: Duration) -> Self {
+        self.group.undecodable_delay = Some(delay);
         self
     }
 
@@ -247,7 +255,9 @@ where
     async fn process(self: Arc<Self>, mut held: Held) {
         let group = &self.worker.group;
         let (topic, sequence) = (group.topic.name(), held.lease.message.sequence);
-        let settlement = self.handle(&mut held).await;
+        let handling = async |held| (self.handle(held).await, current::is_acknowledging());
+        let (settlement, has_acknowledged) =
+            current::Current::of(&held.lease).scope(handling(&mut held)).await;
         let result = match &settlement {
             Settlement::Ack => "ok",
             Settlement::Nack { reason, .. } | Settlement::DeadLetter(reason) => {
@@ -259,7 +269,8 @@ where
         };
         telemetry::record_handled(topic, group.name(), result);
         let is_ack = matches!(settlement, Settlement::Ack);
-        if let Err(error) = held.settle(settlement).await {
+        let settled = if is_ack && has_acknowledged { Ok(()) } else { held.settle(settlement).await };
+        if let Err(error) = settled {
             tracing::warn!(topic, group = group.name(), sequence, %error, "cannot settle a message");
             self.publisher.emit(WorkerEvent::Unsettled { sequence, error });
         } else if is_ack {
@@ -269,18 +280,23 @@ where
     }
 
     async fn handle(&self, held: &mut Held) -> Settlement {
-        let message =
-            match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode(self.worker.group.schema))) {
-                Ok(Ok(message)) => message,
-                Ok(Err(rejection)) => return rejection,
-                Err(panic) => return Failure::permanent(describe_panic("decoder", &*panic)).0,
-            };
+        let message = match std::panic::catch_unwind(AssertUnwindSafe(|| held.decode(&self.worker.group))) {
+            Ok(Ok(message)) => message,
+            Ok(Err(rejection)) => return rejection,
+            Err(panic) => return Failure::permanent(describe_panic("decoder", &*panic)).0,
+        };
         let handling = AssertUnwindSafe(async { (self.handler)(message).await }).catch_unwind();
         let mut cancelled = self.cancelled.clone();
+        let lease_ends = async {
+            keep_leased(held).await;
+            if current::is_acknowledging() {
+                std::future::pending().await
+            }
+        };
         tokio::select! {
             biased;
             // It comes first, so that a handler takes no further step after a stall that outlasted its lease.
-            () = keep_leased(held) => Failure::retry_after(Duration::ZERO, "the lease could not be extended").0,
+            () = lease_ends => Failure::retry_after(Duration::ZERO, "the lease could not be extended").0,
             result = timeout(self.worker.handler_timeout, handling) => match result {
                 Ok(Ok(Ok(()))) => Settlement::Ack,
                 Ok(Ok(Err(failure))) => failure.0,

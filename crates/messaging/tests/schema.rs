@@ -1,4 +1,4 @@
-//! Messages with fields that the consumer's type lacks.
+//! Messages that do not fit the consumer's type, or JSON.
 
 use proptest::prelude::*;
 use quorate_messaging::{Bytes, Embedded, GroupConfig, Payload, Schema};
@@ -29,6 +29,35 @@ async fn a_strict_worker_dead_letters_a_message_instead_of_dropping_its_field() 
     worker.run(tokio::time::sleep(SECOND), |_| async { Ok(()) }).await.unwrap();
     assert_eq!(typed.group().replay_all().await.unwrap(), 1);
     assert_eq!(typed.consumer().receive().await.unwrap().body, Job::Mail { to: "a".into() });
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_worker_can_leave_a_new_variant_for_a_newer_one() {
+    let broker = Embedded::memory();
+    let (new, old) = (
+        jobs::<Value>(&broker, GroupConfig::default()).await,
+        jobs::<Job>(&broker, GroupConfig::default()).await,
+    );
+    let run = |seconds| {
+        let worker = old.worker().retry_undecodable(60 * SECOND);
+        worker.run(tokio::time::sleep(seconds * SECOND), |_| async { Ok(()) })
+    };
+    new.send(json!({ "kind": "Fax" })).await.unwrap();
+    run(90).await.unwrap();
+    let delivery = new.consumer().receive().await.unwrap();
+    assert_eq!(delivery.attempt, 3);
+    delivery.nack().await.unwrap();
+    run(600).await.unwrap();
+    assert!(old.group().dead_letters(0, 1).await.unwrap()[0].reason.contains("Fax"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_json_would_change_is_refused() {
+    let queue = jobs::<f64>(&Embedded::memory(), GroupConfig::default()).await;
+    assert!(matches!(queue.send(f64::INFINITY).await, Err(quorate_messaging::Error::Encode(_))));
+    assert!(vec![Some(f32::NAN)].encode().is_err() && Some(None::<u8>).encode().is_err());
+    assert!((0..200).fold(Value::Null, |inner, _| json!([inner])).encode().is_err());
+    assert!((Some(1.5), None::<f64>, "null".to_owned(), json!({ "a": null })).encode().is_ok());
 }
 
 #[test]
@@ -72,6 +101,13 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
 }
 
 proptest! {
+    #[test]
+    fn a_float_arrives_equal_or_is_refused(bits: u64) {
+        let number = Some(f64::from_bits(bits));
+        let arrived = number.encode().ok().map(|json| Option::<f64>::decode(&json).unwrap().map(f64::to_bits));
+        prop_assert_eq!(arrived, number.filter(|it| it.is_finite()).map(|_| Some(bits)));
+    }
+
     #[test]
     fn exactly_an_unknown_field_with_data_is_refused(to: String, name in "[b-j]{1,3}", number in -1..2) {
         let body = Bytes::from(json!({ "kind": "Mail", "to": to, &name: number }).to_string());

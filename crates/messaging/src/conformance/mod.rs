@@ -7,7 +7,7 @@
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 2).await?.run().await;
+//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 3).await?.run().await;
 //! assert!(failures.is_empty(), "{failures:#?}");
 //! # Ok(())
 //! # }
@@ -15,6 +15,7 @@
 
 mod queues;
 mod revision2;
+mod revision3;
 mod topics;
 
 use std::sync::Arc;
@@ -45,12 +46,12 @@ impl Suite {
     /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after this.
     ///
     /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of restarts, and of
-    /// messages that stay unacknowledged for long.
+    /// messages that stay unacknowledged for long. Revision 3 adds that a delayed message does not fill a topic.
     ///
     /// # Errors
-    /// [`Error::Invalid`] unless `revision` is 1 or 2, or those of [`Broker::create_topic`].
+    /// [`Error::Invalid`] unless `revision` is 1 to 3, or those of [`Broker::create_topic`].
     pub async fn prepare_revision(broker: Arc<dyn Broker>, revision: u32) -> Result<Self> {
-        within("revision", revision, 1..=2)?;
+        within("revision", revision, 1..=3)?;
         for check in checks(revision) {
             broker.create_topic(check.name, &check.config).await?;
         }
@@ -97,7 +98,7 @@ macro_rules! check {
 use check;
 
 fn checks(revision: u32) -> impl Iterator<Item = Check> {
-    let added = if revision >= 2 { revision2::checks() } else { Vec::new() };
+    let added = [revision2::checks(), revision3::checks()].into_iter().take(revision as usize - 1).flatten();
     queues::checks().into_iter().chain(topics::checks()).chain(added)
 }
 

@@ -1,0 +1,141 @@
+//! Writes users' values as JSON, unless they would not read back.
+
+use serde::de::DeserializeOwned;
+use serde::ser::{self, Error as _, Serialize, Serializer};
+use serde_json::{Error, Result};
+
+pub(crate) fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String> {
+    let json = serde_json::to_string(value)?;
+    let decoded: T = serde_json::from_str(&json)
+        .map_err(|error| Error::custom(format!("the value does not decode from its own JSON: {error}")))?;
+    if json.contains("null") && Census::of(value)? != Census::of(&decoded)? {
+        return Err(Error::custom(
+            "JSON has only `null` for NaN, an infinity or a nested `None`, so the value would change",
+        ));
+    }
+    Ok(json)
+}
+
+/// Counts the parts of a value that JSON can confuse with `None`.
+#[derive(PartialEq, Default)]
+struct Census {
+    somes: usize,
+    nans: usize,
+    /// Positive, then negative.
+    infinities: [usize; 2],
+}
+
+impl Census {
+    fn of(value: &impl Serialize) -> Result<Self> {
+        let mut census = Self::default();
+        value.serialize(&mut census).map(|()| census)
+    }
+}
+
+/// Implements the methods for which there is nothing to count.
+macro_rules! ignore {
+    ($($method:ident($($argument:ty),*) -> $output:tt;)*) => {$(
+        fn $method(self, $(_: $argument),*) -> Result<$output> {
+            Ok(ignore!(@$output self))
+        }
+    )*};
+    (@() $this:ident) => { () };
+    (@Self $this:ident) => { $this };
+}
+
+impl Serializer for &mut Census {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    ignore! {
+        serialize_bool(bool) -> ();
+        serialize_i8(i8) -> ();
+        serialize_i16(i16) -> ();
+        serialize_i32(i32) -> ();
+        serialize_i64(i64) -> ();
+        serialize_i128(i128) -> ();
+        serialize_u8(u8) -> ();
+        serialize_u16(u16) -> ();
+        serialize_u32(u32) -> ();
+        serialize_u64(u64) -> ();
+        serialize_u128(u128) -> ();
+        serialize_char(char) -> ();
+        serialize_str(&str) -> ();
+        serialize_bytes(&[u8]) -> ();
+        serialize_none() -> ();
+        serialize_unit() -> ();
+        serialize_unit_struct(&'static str) -> ();
+        serialize_unit_variant(&'static str, u32, &'static str) -> ();
+        serialize_seq(Option<usize>) -> Self;
+        serialize_tuple(usize) -> Self;
+        serialize_tuple_struct(&'static str, usize) -> Self;
+        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Self;
+        serialize_map(Option<usize>) -> Self;
+        serialize_struct(&'static str, usize) -> Self;
+        serialize_struct_variant(&'static str, u32, &'static str, usize) -> Self;
+    }
+
+    fn serialize_f32(self, number: f32) -> Result<()> {
+        self.serialize_f64(number.into())
+    }
+
+    fn serialize_f64(self, number: f64) -> Result<()> {
+        self.nans += usize::from(number.is_nan());
+        self.infinities[usize::from(number < 0.0)] += usize::from(number.is_infinite());
+        Ok(())
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
+        self.somes += 1;
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<()> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        _: &'static str,
+        value: &T,
+    ) -> Result<()> {
+        value.serialize(self)
+    }
+}
+
+/// Implements the traits for compound values, which visit each part.
+macro_rules! visit {
+    ($($compound:ident { $($method:ident($($name:ty)?)),+ })*) => {$(
+        impl ser::$compound for &mut Census {
+            type Ok = ();
+            type Error = Error;
+
+            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<()> {
+                value.serialize(&mut **self)
+            })+
+
+            fn end(self) -> Result<()> {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+visit! {
+    SerializeSeq { serialize_element() }
+    SerializeTuple { serialize_element() }
+    SerializeTupleStruct { serialize_field() }
+    SerializeTupleVariant { serialize_field() }
+    SerializeMap { serialize_key(), serialize_value() }
+    SerializeStruct { serialize_field(&'static str) }
+    SerializeStructVariant { serialize_field(&'static str) }
+}
