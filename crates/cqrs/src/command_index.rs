@@ -5,6 +5,7 @@
 //! commits. A marker is written after its values, so writers may race, crash or fail.
 
 use futures_util::future::try_join_all;
+use sha2::{Digest, Sha256};
 
 use crate::commit::StoredCheckpoint;
 use crate::{Commit, Error, EventStore, StreamId};
@@ -18,12 +19,13 @@ pub(crate) struct CommandIndex<'a> {
 }
 
 impl CommandIndex<'_> {
-    /// Whether a commit up to the stream's `version` has this ID. The caller has searched the last [`RECENT_IDS`].
-    pub(crate) async fn contains(&self, id: &str, version: u64) -> Result<bool, Error> {
-        let is_match = |commit: &Commit| commit.command_id() == Some(id) && commit.version() <= version;
+    /// Whether a commit up to the stream's `version` has one of these keys. The caller has searched the last [`RECENT_IDS`].
+    pub(crate) async fn contains(&self, keys: &[String], version: u64) -> Result<bool, Error> {
+        let is_match = |commit: &Commit| has_key(commit, keys) && commit.version() <= version;
         let (mut position, mut indexed) =
             self.marker().await?.map_or((0, 0), |last| (last.position(), last.version()));
-        if let Some(at) = self.store.get(&self.id_key(id)).await? {
+        for key in keys {
+            let Some(at) = self.store.get(&self.id_key(key)).await? else { continue };
             if self.store.read_stream(self.stream, at, 1).await?.iter().any(is_match) {
                 return Ok(true);
             }
@@ -43,7 +45,7 @@ impl CommandIndex<'_> {
             first.check_follows(indexed)?;
             (position, indexed) = (last.position(), last.version());
             found |= commits.iter().any(is_match);
-            if saving {
+            if saving && !last.is_provisional() {
                 if let Err(error) = self.save(&commits, last).await {
                     tracing::warn!(stream = %self.stream, %error, "cannot save the index of command IDs");
                     saving = false;
@@ -64,7 +66,7 @@ impl CommandIndex<'_> {
 
     async fn save(&self, commits: &[Commit], last: &Commit) -> Result<(), Error> {
         let entries =
-            commits.iter().filter_map(|commit| Some((self.id_key(commit.command_id()?), commit.position())));
+            commits.iter().filter_map(|commit| Some((self.id_key(commit.command_key()?), commit.position())));
         let entries = Vec::from_iter(entries);
         try_join_all(entries.iter().map(|(key, position)| self.store.put(key, position))).await?;
         self.store.put(&marker_key(self.stream), &StoredCheckpoint(last.checkpoint())).await
@@ -75,12 +77,25 @@ impl CommandIndex<'_> {
     }
 }
 
+pub(crate) fn has_key(commit: &Commit, keys: &[String]) -> bool {
+    keys.iter().any(|key| commit.command_key() == Some(key))
+}
+
+/// What is left of an erased command ID, so that a repeat of the command is still skipped. A digest is its own digest.
+pub(crate) fn digest(stream: &StreamId, id: &str) -> String {
+    if id.starts_with(DIGEST_PREFIX) {
+        return id.to_owned();
+    }
+    format!("{DIGEST_PREFIX}{:x}", Sha256::digest(format!("{}/{id}", marker_key(stream))))
+}
+
 /// The lengths make the key unambiguous. The `1` is the format version.
 pub(crate) fn marker_key(stream: &StreamId) -> String {
     let (aggregate, id) = (stream.aggregate(), stream.id());
     format!("commands1/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
 }
 
+const DIGEST_PREFIX: &str = "erased-sha256/";
 /// The events that may follow the marker before the index is extended, and the commits that one step adds.
 const LAG_MAX: usize = 128;
 const _: () = assert!(LAG_MAX <= RECENT_IDS);

@@ -11,6 +11,7 @@ use quorate_messaging::internal::decode_json;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::command_index::digest;
 use crate::{Aggregate, BoxError, Error, Event};
 
 /// Names the event stream of one aggregate instance.
@@ -79,6 +80,9 @@ struct Body {
     /// Format 2.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_erasure: bool,
+    /// Format 2: the [`digest`] of the erased command ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    command_digest: Option<String>,
 }
 
 /// The stored layout of a [`StreamId`]. It is frozen, so a new field there fails to compile here.
@@ -119,6 +123,7 @@ impl Commit {
             time_us: None,
             erased: None,
             is_erasure: false,
+            command_digest: None,
         };
         Ok((Self { position: 0, body: Arc::new(body) }, decoded))
     }
@@ -145,11 +150,18 @@ impl Commit {
         Self { position: 0, body: Arc::new(body) }.checked_and_timed()
     }
 
-    /// This commit without its events, command ID, metadata and time. Its checkpoint and versions stay.
+    /// This commit without its events, command ID, metadata and time. Its checkpoint, its versions and a digest of the ID stay.
     pub(crate) fn erased(&self) -> Self {
         let count = self.version() - self.expected_version();
         let body = Body::erased(self.body.id, self.stream(), self.expected_version(), count);
-        Self { position: self.position, body: Arc::new(Body { is_erasure: self.is_erasure(), ..body }) }
+        let command_digest = self.command_key().map(|key| digest(self.stream(), key));
+        let body = Body { is_erasure: self.is_erasure(), command_digest, ..body };
+        Self { position: self.position, body: Arc::new(body) }
+    }
+
+    /// The command's ID, or its [`digest`] once it is erased.
+    pub(crate) fn command_key(&self) -> Option<&str> {
+        self.command_id().or(self.body.command_digest.as_deref())
     }
 
     /// Whether this commit says that its stream's earlier events were [erased](crate::EventStore::erase). A projection must
@@ -162,7 +174,8 @@ impl Commit {
         self.is_erasure() && self.stream().aggregate() == A::NAME
     }
 
-    pub(crate) fn is_erased(&self) -> bool {
+    /// Whether an [erasure](crate::EventStore::erase) has deleted this commit's events, or this commit announces one.
+    pub fn is_erased(&self) -> bool {
         self.body.erased.is_some()
     }
 
@@ -262,6 +275,11 @@ impl Commit {
         Err(Error::Corrupt { reason: format!("the record at position {position} {reason}") })
     }
 
+    /// Whether its position is [provisional](crate::store::PROVISIONAL).
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.position >= crate::store::PROVISIONAL
+    }
+
     pub(crate) fn at(self, position: u64) -> Self {
         Self { position, ..self }
     }
@@ -358,6 +376,7 @@ impl Body {
             time_us: None,
             erased: Some(count),
             is_erasure: false,
+            command_digest: None,
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection};
 
 /// A transactional outbox relay: a [`Projection`] that publishes messages for stored events.
 ///
-/// The event store is the outbox, so a message is sent if and only if its event was stored. The relay saves its
+/// The event store is the outbox, so a message is sent if and only if its event was stored, and not [erased](Self::on_erasure) first. The relay saves its
 /// checkpoint in the store after the broker has confirmed a batch. After a crash it may repeat a message, with the same
 /// [ID](Message::id). The broker drops a repeat within its deduplication window, and the consumer's inbox drops the
 /// rest: see `sqlite::Inbox` and [`CommandOptions::with_id`](crate::CommandOptions::with_id).
@@ -105,12 +105,31 @@ impl<T: Payload> Relay<T> {
         self
     }
 
+    /// Adds a handler that returns the message for the [erasure](EventStore::erase) of an aggregate, if it has one. It counts as one
+    /// of the aggregate's [handlers](Self::on).
+    ///
+    /// It follows the aggregate's earlier messages. Those that the relay had not published at the erasure are never sent, which
+    /// is logged as a warning.
+    #[must_use]
+    pub fn on_erasure<A: Aggregate>(
+        mut self,
+        handler: impl Fn(&Commit) -> Option<Message<T>> + Send + Sync + 'static,
+    ) -> Self {
+        let handle = move |commit: &Commit| Ok(Vec::from_iter(commit.is_erasure().then(|| handler(commit))));
+        self.handlers.push((A::NAME, Box::new(handle)));
+        self
+    }
+
     /// The messages of a commit, in the order of their events.
     fn messages(&self, commit: &Commit) -> Result<impl Iterator<Item = Message<T>>, Error> {
         let prefix = format!("{}/{}/{:016x}", self.key(), commit.position(), commit.checkpoint().commit_id());
         let handlers =
             self.handlers.iter().filter(|(aggregate, _)| *aggregate == commit.stream().aggregate());
         let mut messages = Vec::new();
+        if commit.is_erased() && !commit.is_erasure() && handlers.clone().next().is_some() {
+            let (relay, stream, position) = (&self.name, commit.stream(), commit.position());
+            tracing::warn!(relay, %stream, position, "a commit was erased before the relay read it; its messages are not sent");
+        }
         for (number, (_, handler)) in handlers.enumerate() {
             for (event, message) in handler(commit)?.into_iter().enumerate() {
                 let Some(mut message) = message else { continue };

@@ -11,8 +11,9 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-use crate::command_index::{CommandIndex, RECENT_IDS};
+use crate::command_index::{CommandIndex, RECENT_IDS, digest, has_key};
 use crate::commit::StoredCheckpoint;
+use crate::store::PROVISIONAL;
 use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
 
 /// Runs commands with optimistic concurrency: it loads the aggregate, lets it decide, and appends the events with the
@@ -38,7 +39,7 @@ pub struct Versioned<A> {
     /// The number of events. It is 0 for an aggregate that has none.
     pub version: u64,
     /// The position of the last commit, or 0. A view that has [reached](crate::Projector::wait_for) it includes all
-    /// of these events.
+    /// of these events. It is also 0 inside a database transaction, while that commit has no position yet.
     pub position: u64,
 }
 
@@ -63,7 +64,7 @@ impl CommandOptions {
     /// ID.
     ///
     /// A snapshot holds the last 1,000 IDs. Older ones are found through an index, which has one stored value for each
-    /// ID and costs a command three more reads.
+    /// ID and costs a command up to four more reads.
     #[must_use]
     #[doc(alias("idempotency key", "inbox"))]
     pub fn with_id(self, id: impl Into<String>) -> Self {
@@ -117,6 +118,13 @@ impl<A: Aggregate> Repository<A> {
         Self { snapshots: Some(Snapshots { interval, schema_version, encode: to_raw_value, decode }), ..self }
     }
 
+    /// For `quorate-postgres`: the same settings on another store.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_store(&self, store: EventStore) -> Self {
+        Self { store, ..self.clone() }
+    }
+
     /// Returns an aggregate's current state. An unknown ID gives the default state and version 0.
     ///
     /// # Errors
@@ -156,6 +164,7 @@ impl<A: Aggregate> Repository<A> {
         loop {
             let (mut replay, is_repeat) = self.replay(&stream, options.id.as_deref()).await?;
             if is_repeat {
+                self.store.confirm().await?;
                 return Ok(replay.into_versioned());
             }
             if let Some(expected) = options.expected_version.filter(|&expected| expected != replay.version) {
@@ -171,12 +180,14 @@ impl<A: Aggregate> Repository<A> {
                 Commit::new(&stream, replay.version, &events, options.id.clone(), options.metadata.clone())?;
             let random = commit.checkpoint().commit_id();
             attempts += 1;
+            // A snapshot names its last commit by position, which a transaction's own commits lack.
+            if self.store.is_transaction() {
+                self.save_snapshot(&stream, &mut replay).await;
+            }
             match self.store.append_commit(commit).await {
                 Ok(commit) => {
                     replay.advance(&commit, &events);
-                    if let Err(error) = self.save_snapshot(&stream, &mut replay).await {
-                        tracing::warn!(%stream, %error, "cannot save a snapshot");
-                    }
+                    self.save_snapshot(&stream, &mut replay).await;
                     return Ok(replay.into_versioned());
                 }
                 Err(Error::Conflict { .. }) if attempts < self.attempts_max => {}
@@ -190,20 +201,22 @@ impl<A: Aggregate> Repository<A> {
     async fn replay(&self, stream: &StreamId, command_id: Option<&str>) -> Result<(Replay<A>, bool), Error> {
         let mut replay = self.load_snapshot(stream).await?.unwrap_or_default();
         let has_older_ids = replay.command_ids.len() >= RECENT_IDS;
-        let mut is_repeat = replay.command_ids.iter().any(|id| Some(id.as_str()) == command_id);
+        let mut keys = Vec::from_iter(command_id.map(str::to_owned));
+        keys.extend(command_id.filter(|_| self.store.can_erase()).map(|id| digest(stream, id)));
+        let mut is_repeat = replay.command_ids.iter().any(|id| keys.contains(id));
         loop {
             let commits = self.store.read_stream(stream, replay.last.position() + 1, PAGE).await?;
             for commit in &commits {
                 commit.check_follows(replay.version)?;
                 replay.advance(commit, &commit.events()?);
-                is_repeat |= command_id.is_some() && commit.command_id() == command_id;
+                is_repeat |= has_key(commit, &keys);
             }
             if commits.len() < PAGE {
                 break;
             }
         }
-        if let Some(id) = command_id.filter(|_| has_older_ids && !is_repeat) {
-            is_repeat = CommandIndex { store: &self.store, stream }.contains(id, replay.version).await?;
+        if command_id.is_some() && has_older_ids && !is_repeat {
+            is_repeat = CommandIndex { store: &self.store, stream }.contains(&keys, replay.version).await?;
         }
         Ok((replay, is_repeat))
     }
@@ -227,9 +240,16 @@ impl<A: Aggregate> Repository<A> {
     }
 
     // The reference is unique so that the future is `Send` for a state that is not `Sync`.
-    async fn save_snapshot(&self, stream: &StreamId, replay: &mut Replay<A>) -> Result<(), Error> {
+    async fn save_snapshot(&self, stream: &StreamId, replay: &mut Replay<A>) {
+        if let Err(error) = self.try_save_snapshot(stream, replay).await {
+            tracing::warn!(%stream, %error, "cannot save a snapshot");
+        }
+    }
+
+    async fn try_save_snapshot(&self, stream: &StreamId, replay: &mut Replay<A>) -> Result<(), Error> {
         let age = replay.version - replay.snapshot_version;
-        let Some(snapshots) = self.snapshots.as_ref().filter(|snapshots| age >= snapshots.interval) else {
+        let is_due = |snapshots: &&Snapshots<A>| age >= snapshots.interval && replay.position() > 0;
+        let Some(snapshots) = self.snapshots.as_ref().filter(is_due) else {
             return Ok(());
         };
         let snapshot = Snapshot {
@@ -292,18 +312,23 @@ impl<A: Aggregate> Replay<A> {
     fn advance(&mut self, commit: &Commit, events: &[A::Event]) {
         if commit.is_erasure() {
             // The erased events may have been read just before.
-            *self = Self::default();
+            let command_ids = self.command_ids.iter().map(|id| digest(commit.stream(), id)).collect();
+            *self = Self { command_ids, ..Self::default() };
         }
         events.iter().for_each(|event| self.state.apply(event));
         (self.version, self.last) = (commit.version(), commit.checkpoint());
-        self.command_ids.extend(commit.command_id().map(str::to_owned));
+        self.command_ids.extend(commit.command_key().map(str::to_owned));
         if self.command_ids.len() > RECENT_IDS {
             self.command_ids.pop_front();
         }
     }
 
     fn into_versioned(self) -> Versioned<A> {
-        Versioned { state: self.state, version: self.version, position: self.last.position() }
+        Versioned { position: self.position(), state: self.state, version: self.version }
+    }
+
+    fn position(&self) -> u64 {
+        Some(self.last.position()).filter(|position| *position < PROVISIONAL).unwrap_or(0)
     }
 }
 

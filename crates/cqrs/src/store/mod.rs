@@ -102,7 +102,10 @@ impl EventStore {
     /// [tells projections](Commit::is_erasure). Returns that commit's position, or `None` for a stream without events.
     ///
     /// The stream's name and version stay, so put no personal data in an ID. The aggregate loads as its default, and can
-    /// take new commands. Messages that a relay has published are not recalled. Repeating the call is safe.
+    /// take new commands. A SHA-256 digest of each command ID stays too, so that a repeated command is still skipped.
+    ///
+    /// Messages that a relay has published are not recalled, and those that it has yet to publish never are:
+    /// [`Relay::on_erasure`](crate::Relay::on_erasure) tells their consumers. Repeating the call is safe.
     ///
     /// # Errors
     /// [`Error::Invalid`] unless the backend can erase, as [`Memory`] and PostgreSQL can, or an error of the backend.
@@ -225,6 +228,14 @@ impl EventStore {
         self.backend()?.check_usable().await
     }
 
+    pub(crate) async fn confirm(&self) -> Result<(), Error> {
+        self.backend()?.confirm().await
+    }
+
+    pub(crate) fn is_transaction(&self) -> bool {
+        self.backend.is_transaction()
+    }
+
     pub(crate) fn can_erase(&self) -> bool {
         self.backend.can_erase()
     }
@@ -288,6 +299,18 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the value of a key.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
 
+    /// Waits until the commits that earlier reads have returned are as durable as an append makes them. A command that finds its own
+    /// ID calls it before it succeeds. By default, it returns at once.
+    async fn confirm(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// For `quorate-postgres`: whether this is one open transaction, whose appends get [`PROVISIONAL`] positions.
+    #[doc(hidden)]
+    fn is_transaction(&self) -> bool {
+        false
+    }
+
     /// Whether [`erase`](Self::erase) is implemented. Each snapshot then costs one more read. By default, it is not.
     fn can_erase(&self) -> bool {
         false
@@ -323,6 +346,10 @@ pub trait Backend: Send + Sync + 'static {
 
 /// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next.
 pub type Availability = broker::Availability<Error>;
+
+/// For `quorate-postgres`: inside a transaction, a commit without a position has this one plus its expected version.
+#[doc(hidden)]
+pub const PROVISIONAL: u64 = 1 << 62;
 
 fn missing(position: u64) -> Error {
     Error::Corrupt { reason: format!("the commit at position {position} is missing") }
