@@ -295,9 +295,15 @@ impl Metadata {
         nodes.clone().filter(votes).count().checked_sub(nodes.count() / 2 + 1)
     }
 
-    /// The nodes that count towards a range's majority.
+    /// The nodes that count towards a range's majority. One whose removal is stuck may still be a voter.
     pub(crate) fn voters<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = u64> + Clone {
-        let nodes = partition.replicas().iter().map(|node| node.get());
+        let is_stuck = self.catalog.iter().flat_map(Catalog::stuck).any(|id| id == partition.id());
+        let leaving = self.steps().take_while(|_| is_stuck).find_map(|step| match step {
+            Step::RemoveReplica { partition: other, node } if other.id() == partition.id() => Some(node),
+            _ => None,
+        });
+        let leaving = leaving.filter(|node| !partition.replicas().contains(node));
+        let nodes = partition.replicas().iter().chain(leaving).map(|node| node.get());
         nodes.filter(|node| !self.recoveries.is_excused(partition.id(), *node))
     }
 

@@ -72,6 +72,26 @@ async fn a_range_is_recovered_from_its_last_copy_and_a_returning_node_gives_its_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_range_is_recovered_although_its_idle_leader_has_not_noticed_the_loss() {
+    let sleepy = |config: &mut Config| {
+        patient(config);
+        config.raft.sleep_after = Some(ms(80));
+    };
+    let mut cluster = Cluster::new(5, sleepy).await;
+    sleep(ms(5000)).await;
+    let range = cluster.until(|_| true).await.ranges.remove(0);
+    let leader = range.leader.unwrap();
+    for node in range.partition.replicas().iter().filter(|node| **node != leader) {
+        cluster.kill(node.get()).await;
+    }
+    let server = &cluster.servers[&leader.get()];
+    let mut statuses = server.watch();
+    while statuses.next().await.unwrap().ranges[0].has_majority {}
+    server.client().recover_range(range.partition.id()).await.unwrap();
+    assert_eq!(server.client().propose("key", Command::Append(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_range_without_a_copy_starts_empty_only_if_it_is_abandoned() {
     let (mut cluster, status) = five().await;
     let ([first, second, last], range) = (nodes(&status, 0), status.ranges[0].partition.id());

@@ -103,19 +103,32 @@ fn scenario(run: &mut Run, coverage: &Coverage) -> Result<(), Violation> {
         let upgrade = async {
             if upgraded > 0 { faults::upgrade(&cluster, upgraded == 1, coverage).await } else { Ok(()) }
         };
-        tokio::select! {
-            biased;
-            result = try_join(script.run(&mut operator, fill), upgrade) => result?.0,
-            violation = backups.take(&mut archivist, coverage) => return Err(violation),
-            violation = faults::inject(&cluster, chance, coverage) => return Err(violation),
-            violation = first.work() => return Err(violation),
-            violation = second.work() => return Err(violation),
-            () = faults::kill(&cluster, deaths, coverage) => {}
-            () = weather => {}
-        }
-        faults::end(&cluster).await?;
-        let lost = check_recovery(&mut operator).await?;
+        let survive = async {
+            tokio::select! {
+                biased;
+                result = try_join(script.run(&mut operator, fill), upgrade) => result?.0,
+                violation = backups.take(&mut archivist, coverage) => return Err(violation),
+                violation = faults::inject(&cluster, chance, coverage) => return Err(violation),
+                violation = first.work() => return Err(violation),
+                violation = second.work() => return Err(violation),
+                () = faults::kill(&cluster, deaths, coverage) => {}
+                () = weather => {}
+            }
+            faults::end(&cluster).await?;
+            check_recovery(&mut operator).await
+        };
+        let lost = survive.await;
         recorder.demand_linearizable(&Register::default(), &Budget::default(), &trace)?;
+        let lost = match lost {
+            // Nothing is repaired without the metadata.
+            Err(stall)
+                if stall.detail.starts_with("timed out")
+                    && cluster.program().0.has_lost_metadata(script.drained) =>
+            {
+                return Ok(());
+            }
+            lost => lost?,
+        };
         if !lost.is_empty() && cluster.program().0.can_recover() {
             count(coverage, "range", "lost");
             recover(&mut operator, lost).await?;
@@ -212,7 +225,14 @@ async fn check_recovery(operator: &mut User<'_>) -> Result<Vec<PartitionId>, Vio
             status => latest = status.ok().or(latest),
         }
         if cluster.now() > deadline {
-            let detail = format!("with {:?} dead: {latest:?}", world.dead.borrow());
+            let servers = cluster.nodes().iter().filter_map(|node| {
+                Some((node, stored(cluster, *node), cluster.node(*node)?.server()?.health()))
+            });
+            let detail = format!(
+                "timed out with {:?} dead: {latest:?}; {:?}",
+                *world.dead.borrow(),
+                Vec::from_iter(servers)
+            );
             return Err(Violation::new("each range that keeps a majority is repaired", detail));
         }
         cluster.pass(ms(300)).await;
@@ -295,7 +315,7 @@ fn stored(cluster: &Cluster<Service>, node: NodeId) -> Option<usize> {
     let process = cluster.node(node)?;
     let server = process.server()?;
     let is_drained = server.state().node(node).is_some_and(|it| it.state == NodeState::Draining);
-    (is_drained || server.is_healthy()).then(|| process.log.groups().len())
+    (is_drained || server.health().is_ok()).then(|| process.log.groups().len())
 }
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
 //! Recovers a range that has lost its majority.
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_partition::{PartitionId, Step};
 use tokio::time::{Instant, sleep};
@@ -8,7 +9,7 @@ use super::admin::in_doubt;
 use super::{Client, Shared};
 use crate::metadata::recovery::{Source, no_copy};
 use crate::metadata::{Group, Metadata};
-use crate::protocol::{Acted, Admin, ReplicaState, Request};
+use crate::protocol::{Acted, Action, Admin, ReplicaState, Request};
 use crate::{Error, Shard};
 
 /// What the operator allows.
@@ -149,7 +150,7 @@ impl Shared {
         let is_orphan = running == Some(Source::Salvage)
             && remedy == Remedy::CopyOrEmpty
             && metadata.salvage_holders(range).is_none_or(|(_, holders)| holders.is_empty());
-        if !is_orphan && can_serve(metadata, group, &states, is_stuck) {
+        if !is_orphan && self.can_serve(metadata, group, &states, is_stuck).await? {
             return match remedy {
                 Remedy::Skip(_) => Err(Error::Rejected(format!("range {range} has a majority that runs"))),
                 _ => Ok(running),
@@ -209,20 +210,34 @@ impl Shared {
         let nodes = Vec::from_iter(group.replicas.keys().copied().filter(|node| chosen(*node)));
         join_all(nodes.into_iter().map(ask)).await
     }
-}
 
-/// Whether a group serves, or will without help.
-fn can_serve(metadata: &Metadata, group: &Group, states: &[Holder], is_stuck: bool) -> bool {
-    let size = group.replicas.len();
-    let has_leader = match group.bootstrapper {
-        None => states.iter().any(|(node, it)| it.leader == Some(*node)),
-        Some(_) => {
-            metadata.initial_voters(group.replicas.keys().copied()).iter().all(|it| metadata.answers(*it))
+    /// Whether a group serves, or will without help.
+    async fn can_serve(
+        &self,
+        metadata: &Metadata,
+        group: &Group,
+        states: &[Holder],
+        is_stuck: bool,
+    ) -> Result<bool, Error> {
+        let size = group.replicas.len();
+        // A lone replica that does not lead has the voters of a former group. A stuck change of members may need more votes too.
+        let has_other_voters = size == 1 || (is_stuck && size > metadata.replicas);
+        if 2 * states.iter().filter(|(_, it)| it.votes).count() > size && !has_other_voters {
+            return Ok(true);
+        } else if group.bootstrapper.is_some() {
+            return Ok(metadata
+                .initial_voters(group.replicas.keys().copied())
+                .iter()
+                .all(|it| metadata.answers(*it)));
         }
-    };
-    // A lone replica that does not lead has the voters of a former group. A stuck change of members may need more votes too.
-    let has_other_voters = size == 1 || (is_stuck && size > metadata.replicas);
-    has_leader || (2 * states.iter().filter(|(_, it)| it.votes).count() > size && !has_other_voters)
+        let Some((leader, _)) = states.iter().find(|(node, it)| it.leader == Some(*node)) else {
+            return Ok(false);
+        };
+        // An idle leader notices that it has no majority only at a call, such as this linearizable read.
+        let read = Request::Act(group.id, Action::Salvage { start: Bytes::new(), offset: 0, bytes_max: 0 });
+        let confirmed = self.nodes.peers.call::<Acted>((*leader).into(), &read).await;
+        confirmed.map(|_| true).map_err(|error| Error::Unavailable(error.to_string()))
+    }
 }
 
 /// The copies of the latest group that has any. The terms of two groups cannot be compared.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quorate_core::NodeId;
 use quorate_partition::{BoxError, Partition, PartitionId, PartitionMap, Step};
 use quorate_raft::Node;
-use quorate_raft::error::StartError;
+use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::recovery::RecoveryError;
 use quorate_raft::status::{Availability, RoleKind, StopReason};
 use quorate_raft::storage::StorageError;
@@ -143,6 +143,13 @@ impl<'a, S: Shard> Keeper<'a, S> {
             (_, _, StopReason::Shutdown) => Ok(None),
             (range, group, _) if self.server.replica(range, group).is_none() => Ok(None),
             (range, _, StopReason::StateMachine(cause)) if is_panic(&cause) => Ok(Some((range, cause))),
+            // It has declared the version of other nodes' programs, and starts again with its own.
+            (range, _, StopReason::Misconfigured(Misconfiguration::ApplicationTooOld { cluster, .. }))
+                if cluster <= S::APPLICATION_VERSION =>
+            {
+                lock(&self.server.replicas).remove(&range);
+                Ok(None)
+            }
             (range, _, reason) => Err(format!("the replica of {range} stopped: {reason}").into()),
         }
     }

@@ -103,7 +103,7 @@ impl Backups {
                 }
             }
             let is_healthy =
-                |node| cluster.node(node).is_some_and(|it| it.server().is_some_and(|it| it.is_healthy()));
+                |node| cluster.node(node).is_some_and(|it| it.server().is_some_and(|it| it.health().is_ok()));
             while !(1..=3).all(is_healthy) {
                 cluster.pass(ms(100)).await;
             }

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, Weak};
 
 use futures_util::future::BoxFuture;
 use quorate_core::{NodeId, Rng};
+use quorate_sharded::handle::Unhealthy;
 use quorate_sharded::partition::PartitionId;
+use quorate_sharded::raft::recovery::offline::Replica;
 use quorate_sharded::{Client, Config, Error, Event, Handle, Keys, Log, Server, Shard, Status};
 use quorate_sim::Swarm;
 use quorate_sim::driver::{Boot, Program};
@@ -89,6 +91,25 @@ impl World {
         self.config.lock().unwrap().raft.format_revision > 0
     }
 
+    /// Whether half of the metadata group's voters are dead, by a live node's log. Two deaths suffice while it has four, as after a drain.
+    pub(super) fn has_lost_metadata(&self, drained: Option<u64>) -> bool {
+        let (dead, first_group) = (self.dead.borrow(), self.config.lock().unwrap().first_group);
+        let logs = self
+            .disks
+            .lock()
+            .unwrap()
+            .clone()
+            .into_iter()
+            .filter(|(node, _)| !dead.contains(node))
+            .filter_map(|(_, disk)| {
+                Replica::read(open_log(disk.fork(disk.operations())).ok()?.group(first_group), false).ok()
+            });
+        let members = logs.max_by_key(|log| (log.last.term, log.last.index)).unwrap().members;
+        let voters =
+            Vec::from_iter(members.iter().filter(|(node, _, votes)| *votes && Some(node.get()) != drained));
+        2 * voters.iter().filter(|(node, ..)| dead.contains(node)).count() >= voters.len()
+    }
+
     pub(super) fn stop_checking_ownership(&self) {
         self.checks_ownership.store(false, Relaxed);
     }
@@ -137,7 +158,7 @@ impl Process {
 /// A server of either program.
 pub(super) trait AnyServer: Send + Sync {
     fn state(&self) -> Status;
-    fn is_healthy(&self) -> bool;
+    fn health(&self) -> Result<(), Unhealthy>;
     /// Only the older program has a client of the users' type.
     fn client(&self) -> Option<Client<Store>>;
     /// The status with the ranges' leaders. A remote client would not see those on its own host.
@@ -150,8 +171,8 @@ impl<S: Shard> AnyServer for Server<S> {
         self.status()
     }
 
-    fn is_healthy(&self) -> bool {
-        self.health().is_ok()
+    fn health(&self) -> Result<(), Unhealthy> {
+        Handle::health(self)
     }
 
     fn client(&self) -> Option<Client<Store>> {
@@ -173,8 +194,7 @@ impl Program for Service {
     async fn start(&self, boot: Boot) -> Result<Arc<Process>, String> {
         let (world, node) = (self.0.clone(), boot.node);
         let disk = world.disks.lock().unwrap()[&node].clone();
-        let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(32 << 10))
-            .map_err(|error| error.to_string())?;
+        let log = open_log(disk)?;
         let process = Arc::new(Process { transport: boot.transport.clone(), log, server: Mutex::default() });
         let (mut config, is_upgraded) =
             (world.config.lock().unwrap().clone(), world.upgraded.lock().unwrap().contains(&node));
@@ -210,6 +230,10 @@ impl Program for Service {
         disks.insert(node, old.fork(old.operations()));
         self.0.failing.lock().unwrap().remove(&node);
     }
+}
+
+fn open_log(disk: SimulatedDisk) -> Result<Log<SimulatedDisk>, String> {
+    Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(32 << 10)).map_err(|error| error.to_string())
 }
 
 /// Returns why the server stopped.
