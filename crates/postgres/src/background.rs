@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::Outcome;
 use quorate_driver::handle::Publisher;
-use sqlx::Row;
+use quorate_messaging::BoxError;
 use sqlx::postgres::{PgListener, PgPoolOptions};
-use tokio::time::{sleep, timeout};
+use sqlx::{AssertSqlSafe, Row};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::Error;
-use crate::database::{Abort, Database, Retry};
+use crate::database::{Database, Options, Retry};
 
 /// The state of a [`Postgres`](crate::Postgres).
 #[derive(Clone, Debug, Default)]
@@ -34,7 +36,8 @@ pub enum Event {
 /// Returns when the pool is closed.
 pub(crate) async fn run(database: Arc<Database>, publisher: Publisher<Status, Event>) -> Error {
     tokio::select! {
-        () = database.pool.close_event() => {}
+        () = database.connections.pool.close_event() => {}
+        () = count_topics(&database) => {}
         () = clean(&database, &publisher) => {}
         () = listen(&database, &publisher), if database.config.notify => {}
     }
@@ -43,25 +46,20 @@ pub(crate) async fn run(database: Arc<Database>, publisher: Publisher<Status, Ev
 
 async fn clean(database: &Database, publisher: &Publisher<Status, Event>) {
     loop {
-        let round = database.transact(Retry::Never, |scope| {
-            Box::pin(async move {
-                Ok::<bool, Abort<Error>>(
-                    database.query("SELECT @.clean()").fetch_one(scope.sql()).await?.try_get(0)?,
-                )
-            })
-        });
-        let mut round = std::pin::pin!(round);
+        let mut round =
+            std::pin::pin!(has_more(database, database.options(Retry::Never), "SELECT @.clean()"));
         // The pool retries a refused connection for a long time.
-        let result = match timeout(CHECK_TIMEOUT, &mut round).await {
-            Ok(result) => result,
-            Err(_) => {
-                report(
-                    publisher,
-                    Some(Error::timed_out(
-                        quorate_core::Outcome::NotDone,
-                        "waiting for the server or a pooled connection",
-                    )),
-                );
+        let is_silent = async {
+            sleep(CHECK_TIMEOUT).await;
+            while is_only_busy(database).await {
+                sleep(CHECK_TIMEOUT).await;
+            }
+        };
+        let result = tokio::select! {
+            biased;
+            result = &mut round => result,
+            () = is_silent => {
+                report(publisher, Some(Error::timed_out(Outcome::NotDone, "waiting for the server or a pooled connection")));
                 round.await
             }
         };
@@ -70,6 +68,34 @@ async fn clean(database: &Database, publisher: &Publisher<Status, Event>) {
             sleep(CLEAN_INTERVAL).await;
         }
     }
+}
+
+/// Whether the server answers, and all of the pool's connections are in use. That counts as a failure once calls time out.
+async fn is_only_busy(database: &Database) -> bool {
+    let (pool, deadline) = (&database.connections.pool, Instant::now() + CHECK_TIMEOUT);
+    let options = Options { deadline, may_use_reserve: true, ..database.options(Retry::Never) };
+    pool.num_idle() == 0
+        && pool.size() >= pool.options().get_max_connections()
+        && database.execute(options, "SELECT").await.is_ok()
+}
+
+/// Counts the messages from before revision 1 of the schema, which can take long. It never returns.
+async fn count_topics(database: &Database) {
+    loop {
+        let options = Options { deadline: Instant::now() + COUNT_TIMEOUT, ..database.options(Retry::Never) };
+        match has_more(database, options, "SELECT @.count_topic()").await {
+            Ok(false) => std::future::pending().await,
+            Ok(true) => sleep(database.config.poll_interval).await,
+            Err(error) => {
+                tracing::debug!(%error, "cannot count a topic's messages yet");
+                sleep(CLEAN_INTERVAL).await;
+            }
+        }
+    }
+}
+
+async fn has_more(database: &Database, options: Options, statement: &str) -> Result<bool, Error> {
+    Ok(database.execute(options, statement).await?.iter().any(|row| row.try_get(0).unwrap_or(false)))
 }
 
 fn report(publisher: &Publisher<Status, Event>, error: Option<Error>) {
@@ -83,7 +109,7 @@ fn report(publisher: &Publisher<Status, Event>, error: Option<Error>) {
     }
 }
 
-/// It has a connection of its own, so that it takes none from the user's pool.
+/// Sends and receives notifications. It has a connection of its own, so that it takes none from the user's pool.
 async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
     let set = |is_listening| {
         publisher
@@ -95,18 +121,18 @@ async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
             .acquire_timeout(CHECK_TIMEOUT)
             .max_lifetime(None)
             .idle_timeout(None);
-        let pool = options.connect_lazy_with((*database.pool.connect_options()).clone());
+        let pool = options.connect_lazy_with((*database.connections.pool.connect_options()).clone());
         let listening = async {
-            let mut listener = PgListener::connect_with(&pool).await?;
-            listener.eager_reconnect(false);
-            listener.listen(&database.config.schema).await?;
+            let connecting = async {
+                let mut listener = PgListener::connect_with(&pool).await?;
+                listener.eager_reconnect(false);
+                listener.listen(&database.config.schema).await.map(|()| listener)
+            };
+            let listener = timeout(database.config.timeout, connecting).await??;
             set(true);
             // What was sent before is lost.
-            database.wake(None);
-            while let Some(notification) = listener.try_recv().await? {
-                database.wake(notification.payload().parse().ok());
-            }
-            Ok::<_, sqlx::Error>(())
+            database.signals.wake(None);
+            exchange_notifications(database, listener).await
         };
         if let Err(error) = listening.await {
             tracing::debug!(%error, "cannot listen for notifications; polling");
@@ -116,5 +142,34 @@ async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
     }
 }
 
+/// Returns when the connection has ended or gone silent.
+async fn exchange_notifications(database: &Database, mut listener: PgListener) -> Result<(), BoxError> {
+    let mut sent = Instant::now();
+    loop {
+        let unsent = async {
+            tokio::time::sleep_until(sent + NOTIFY_INTERVAL).await;
+            tokio::time::timeout_at(sent + PING_INTERVAL, database.signals.take_unsent())
+                .await
+                .unwrap_or_default()
+        };
+        tokio::select! {
+            biased;
+            signals = unsent => {
+                let schema = &database.config.schema;
+                let script = String::from_iter(signals.iter().map(|signal| format!("NOTIFY \"{schema}\", '{signal}';")));
+                timeout(PING_INTERVAL, sqlx::raw_sql(AssertSqlSafe(script + "SELECT")).execute(&mut listener)).await??;
+                sent = Instant::now();
+            }
+            notification = listener.try_recv() => match notification? {
+                Some(notification) => database.signals.wake(notification.payload().parse().ok()),
+                None => return Ok(()),
+            },
+        }
+    }
+}
+
+const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const COUNT_TIMEOUT: Duration = Duration::from_secs(3600);
 const CLEAN_INTERVAL: Duration = Duration::from_secs(2);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);

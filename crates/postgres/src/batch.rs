@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use futures_util::future::BoxFuture;
 use quorate_core::Outcome;
 use quorate_messaging::internal::in_abortable_task;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::Error;
-use crate::database::{Database, Retry, lock};
+use crate::database::{Database, Options, Retry, lock};
 
 /// A kind of call that can be batched.
 pub(crate) trait Batched: Sized + Send + Sync + 'static {
@@ -25,7 +26,7 @@ pub(crate) trait Batched: Sized + Send + Sync + 'static {
         database: &Database,
         key: &Self::Key,
         calls: &[Self],
-        retry: Retry,
+        options: Options,
     ) -> impl Future<Output = Result<Vec<Self::Output>, Error>> + Send;
 }
 
@@ -88,27 +89,42 @@ impl<C: Batched> Batcher<C> {
 
 async fn drain<C: Batched>(database: Arc<Database>, queues: Arc<Queues<C>>, key: C::Key) {
     while let Some((calls, replies)) = take(&queues, &key) {
-        match C::run(&database, &key, &calls, Retry::UnlessLocked).await {
+        run(database.clone(), key.clone(), calls, replies, database.options(Retry::UnlessLocked)).await;
+        // The callers that were just answered can then join the next batch.
+        tokio::task::yield_now().await;
+    }
+}
+
+/// A batch that meets a lock goes on in halves, beside the next batches, until only the calls that it concerns wait for it.
+fn run<C: Batched>(
+    database: Arc<Database>,
+    key: C::Key,
+    mut calls: Vec<C>,
+    mut replies: Vec<Reply<C>>,
+    options: Options,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        match C::run(&database, &key, &calls, options).await {
             Ok(outputs) => {
                 replies.into_iter().zip(outputs).for_each(|((reply, _), output)| drop(reply.send(Ok(output))))
             }
-            // Alone, each call waits only for the transaction that concerns it.
-            Err(error) if error.is_lock_conflict() => {
-                for (call, (reply, permit)) in calls.into_iter().zip(replies) {
-                    let (database, key) = (database.clone(), key.clone());
-                    tokio::spawn(async move {
-                        let output = C::run(&database, &key, &[call], Retry::Politely)
-                            .await
-                            .map(|mut outputs| outputs.remove(0));
-                        drop((reply.send(output), permit));
-                    });
+            Err(error)
+                if error.is_lock_conflict()
+                    && error.outcome() == Outcome::NotDone
+                    && options.retry == Retry::UnlessLocked =>
+            {
+                let later = (calls.split_off(calls.len() / 2), replies.split_off(replies.len() / 2));
+                for (calls, replies) in
+                    [(calls, replies), later].into_iter().filter(|(calls, _)| !calls.is_empty())
+                {
+                    let retry = if calls.len() == 1 { Retry::Politely } else { Retry::UnlessLocked };
+                    let options = Options { retry, takes_turns: true, ..options };
+                    tokio::spawn(run(database.clone(), key.clone(), calls, replies, options));
                 }
             }
             Err(error) => replies.into_iter().for_each(|(reply, _)| drop(reply.send(Err(error.clone())))),
         }
-        // The callers that were just answered can then join the next batch.
-        tokio::task::yield_now().await;
-    }
+    })
 }
 
 /// The next batch, without cancelled calls.

@@ -5,8 +5,9 @@ mod catalog;
 mod publish;
 mod removal;
 mod session;
+mod settlement;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -21,7 +22,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 pub(crate) use self::publish::publish_in;
-pub(crate) use self::session::ack_in;
+pub(crate) use self::settlement::ack_in;
 use crate::Postgres;
 use crate::batch::Batcher;
 use crate::database::{Database, in_task, lock};
@@ -34,14 +35,21 @@ pub(crate) struct PgBroker(pub(crate) Postgres);
 /// What the brokers of one [`Postgres`] share.
 pub(crate) struct State {
     publishes: Batcher<publish::Publish>,
-    acks: Batcher<session::Receipt>,
+    settlements: Batcher<settlement::Settle>,
+    /// The topics and groups that this process has consumed from.
+    joined: Mutex<BTreeSet<(String, String)>>,
     /// The publishes that found each topic full.
     rejected: Mutex<BTreeMap<String, u64>>,
 }
 
 impl State {
     pub(crate) fn new(database: &Arc<Database>) -> Self {
-        Self { publishes: Batcher::new(database), acks: Batcher::new(database), rejected: Mutex::default() }
+        Self {
+            publishes: Batcher::new(database),
+            settlements: Batcher::new(database),
+            joined: Mutex::default(),
+            rejected: Mutex::default(),
+        }
     }
 
     fn count_rejection(&self, topic: &str, result: &Result<Published>) {
@@ -155,7 +163,12 @@ impl Broker for PgBroker {
 
     async fn consume(&self, topic: &str, group: &str) -> Result<Arc<dyn Session>> {
         let open = session::PgSession::open(self.0.clone(), topic.to_owned(), group.to_owned());
-        Ok(Arc::new(session::in_task(open).await?))
+        let (joined, names) = (&self.0.broker_state().joined, (topic.to_owned(), group.to_owned()));
+        let session = session::in_task(open).await;
+        let session =
+            session.map_err(|error| if lock(joined).contains(&names) { passing(error) } else { error })?;
+        lock(joined).insert(names);
+        Ok(Arc::new(session))
     }
 
     async fn dead_letters(
@@ -248,6 +261,14 @@ fn time(micros: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + duration(micros)
 }
 
+/// Where a consumer has worked before, a refusal may pass, as while a restore has yet to grant privileges. A worker must not stop.
+fn passing(error: Error) -> Error {
+    match error {
+        Error::Refused(source) => Error::Unavailable { outcome: Outcome::NotDone, source },
+        error => error,
+    }
+}
+
 /// A call that has changed something must not report that it changed nothing.
 fn partly_done(error: Error) -> Error {
     let outcome = Outcome::Unknown;
@@ -256,12 +277,8 @@ fn partly_done(error: Error) -> Error {
         Error::Unavailable { source, .. } | Error::Refused(source) => source,
         error => Arc::new(error),
     };
-    match source.downcast_ref() {
-        Some(
-            crate::Error::Unavailable { source, .. }
-            | crate::Error::Permission { source, .. }
-            | crate::Error::Refused(source),
-        ) => crate::Error::Unavailable { outcome, source: Arc::clone(source) }.into(),
-        _ => Error::Unavailable { outcome, source },
+    match source.downcast_ref::<crate::Error>() {
+        Some(error) => error.clone().in_doubt().into(),
+        None => Error::Unavailable { outcome, source },
     }
 }

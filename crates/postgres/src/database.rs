@@ -3,7 +3,6 @@
 //! Each call is an explicit transaction of unnamed statements, and sets nothing that outlasts it. So it works behind a
 //! transaction pooler and under any default isolation level, and only a failed `COMMIT` has an unknown outcome.
 
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,28 +11,28 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use quorate_core::{Backoff, Jitter, Outcome, Rng};
 use quorate_messaging::internal::in_abortable_task;
-use sqlx::postgres::PgArguments;
+use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::connections::{Connection, Connections};
+use crate::signals::Signals;
 use crate::{Config, Error};
 
 pub(crate) type Query = sqlx::query::Query<'static, sqlx::Postgres, PgArguments>;
 pub(crate) type Transaction = sqlx::Transaction<'static, sqlx::Postgres>;
 
 pub(crate) struct Database {
-    pub(crate) pool: PgPool,
+    pub(crate) connections: Connections,
     pub(crate) config: Config,
+    pub(crate) signals: Signals,
+    /// Once a login has worked, a refused one is taken to pass, as during a failover.
+    has_connected: AtomicBool,
     is_closed: AtomicBool,
     /// Keeps the transactions that wait for a lock to a quarter of the pool.
     waiters: Semaphore,
-    /// Wakes the waiting readers of each topic, and of the event store.
-    signals: Mutex<BTreeMap<i32, watch::Sender<()>>>,
 }
-
-/// The signal of the event store. Topics count from 1.
-pub(crate) const EVENTS: i32 = 0;
 
 /// What a transaction does after a failure that may pass.
 #[derive(Clone, Copy, PartialEq)]
@@ -49,12 +48,25 @@ pub(crate) enum Retry {
     Never,
 }
 
-/// The connection of a transaction. The lifetime lets its work borrow from the caller.
-pub(crate) struct Scope<'a>(pub(crate) Transaction, PhantomData<&'a ()>);
+/// How a transaction runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    pub(crate) retry: Retry,
+    pub(crate) deadline: Instant,
+    pub(crate) lock_timeout: Duration,
+    /// The server ends the transaction if this process is silent in it for that long, so that its locks do not last.
+    pub(crate) idle_timeout: Duration,
+    /// Whether it is likely to wait for a lock.
+    pub(crate) takes_turns: bool,
+    pub(crate) may_use_reserve: bool,
+}
 
-impl Scope<'_> {
+/// The connection of a transaction. `'a` lets its work borrow from the caller.
+pub(crate) struct Scope<'c, 'a>(&'c mut PgConnection, PhantomData<&'a ()>);
+
+impl Scope<'_, '_> {
     pub(crate) fn sql(&mut self) -> &mut PgConnection {
-        &mut self.0
+        self.0
     }
 }
 
@@ -85,13 +97,17 @@ aborts!(Error, quorate_messaging::Error, quorate_cqrs::Error);
 impl Database {
     pub(crate) fn new(pool: PgPool, config: Config) -> Self {
         let waiters = Semaphore::new((pool.options().get_max_connections() as usize / 4).max(1));
-        Self { pool, config, waiters, is_closed: false.into(), signals: Mutex::default() }
+        let (connections, signals) = (Connections::new(pool), Signals::default());
+        Self { connections, config, signals, waiters, has_connected: false.into(), is_closed: false.into() }
     }
 
-    /// A statement in which `@.` stands for the schema. Only its checked name is ever put into SQL text.
+    /// A statement in which `@.` stands for the schema. Only its checked name and numbers are ever put into SQL text.
     pub(crate) fn query(&self, sql: &str) -> Query {
-        sqlx::query(AssertSqlSafe(sql.replace("@.", &format!("\"{}\".", self.config.schema))))
-            .persistent(false)
+        sqlx::query(AssertSqlSafe(self.qualify(sql))).persistent(false)
+    }
+
+    fn qualify(&self, sql: &str) -> String {
+        sql.replace("@.", &format!("\"{}\".", self.config.schema))
     }
 
     /// The channel to notify, if any.
@@ -99,25 +115,67 @@ impl Database {
         self.config.notify.then_some(&self.config.schema)
     }
 
+    /// The same for a batch, which is [announced](Signals::announce) after its commit in any case.
+    pub(crate) fn channel_if_quiet(&self) -> Option<&str> {
+        self.channel().filter(|_| self.signals.is_quiet())
+    }
+
+    /// The usual options for a call that starts now.
+    pub(crate) fn options(&self, retry: Retry) -> Options {
+        let limit = self.config.timeout;
+        let is_brief = matches!(retry, Retry::UnlessLocked | Retry::Politely);
+        Options {
+            retry,
+            deadline: Instant::now() + limit,
+            lock_timeout: if is_brief { BRIEF_LOCK_TIMEOUT } else { limit },
+            idle_timeout: limit,
+            takes_turns: retry == Retry::Politely,
+            may_use_reserve: false,
+        }
+    }
+
     /// Runs `work` in a transaction at the level `READ COMMITTED`, within the timeout.
     pub(crate) async fn transact<'a, T, E: From<Error>>(
         &'a self,
         retry: Retry,
-        work: impl for<'c> Fn(&'c mut Scope<'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync,
+        work: impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync,
     ) -> Result<T, E> {
-        self.try_transact(retry, work).await?
+        self.try_transact(self.options(retry), work).await?
     }
 
     /// Keeps the database's failures apart from those of `work`.
     pub(crate) async fn try_transact<'a, T, E>(
         &'a self,
-        retry: Retry,
-        work: impl for<'c> Fn(&'c mut Scope<'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync,
+        options: Options,
+        work: impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync,
     ) -> Result<Result<T, E>, Error> {
-        let (deadline, mut outcome) = (Instant::now() + self.config.timeout, Outcome::NotDone);
+        self.with_retries(options, || self.attempt(options, &work)).await
+    }
+
+    /// Runs a statement without parameters as a transaction of its own. The server commits it without a further message, so
+    /// no lock waits for this process.
+    pub(crate) async fn execute(&self, options: Options, sql: &str) -> Result<Vec<PgRow>, Error> {
+        let attempt = || async {
+            let mut connection = self.acquire(options).await?;
+            let script =
+                format!("SET TRANSACTION {READ_COMMITTED}; {}; {}", options.limits(), self.qualify(sql));
+            timeout_at(options.deadline, sqlx::raw_sql(AssertSqlSafe(script)).fetch_all(connection.sql()))
+                .await
+                .map_err(|_| Error::timed_out(Outcome::Unknown, "in a statement or its commit"))?
+                .map_err(|error| Error::of(error, true))
+        };
+        self.with_retries(options, attempt).await
+    }
+
+    async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        Options { retry, deadline, .. }: Options,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        let mut outcome = Outcome::NotDone;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::None, Rng::from_seed(0));
         loop {
-            let error = match self.attempt(retry, deadline, &work).await {
+            let error = match attempt().await {
                 Ok(result) => return Ok(result),
                 Err(error) => error,
             };
@@ -133,13 +191,7 @@ impl Database {
                 Error::Unavailable { .. } if may_retry && Instant::now() + pause < deadline => {
                     sleep(pause).await
                 }
-                Error::Unavailable { source, .. } => return Err(Error::Unavailable { outcome, source }),
-                Error::Refused(source) | Error::Permission { source, .. } if outcome == Outcome::Unknown => {
-                    return Err(Error::Unavailable { outcome, source });
-                }
-                Error::Closed if outcome == Outcome::Unknown => {
-                    return Err(Error::timed_out(outcome, "at the shutdown"));
-                }
+                error if outcome == Outcome::Unknown => return Err(error.in_doubt()),
                 error => return Err(self.explain(error).await),
             }
         }
@@ -147,52 +199,62 @@ impl Database {
 
     async fn attempt<'a, T, E>(
         &'a self,
-        retry: Retry,
-        deadline: Instant,
-        work: &(impl for<'c> Fn(&'c mut Scope<'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync),
+        options: Options,
+        work: &(impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync),
     ) -> Result<Result<T, E>, Error> {
-        let lock_timeout = if matches!(retry, Retry::UnlessLocked | Retry::Politely) {
-            BRIEF_LOCK_TIMEOUT
-        } else {
-            self.config.timeout
+        let (deadline, not_done) = (options.deadline, |what| Error::timed_out(Outcome::NotDone, what));
+        let _turn = match options.takes_turns {
+            true => Some(
+                timeout_at(deadline, self.waiters.acquire())
+                    .await
+                    .map_err(|_| not_done("behind other calls that wait for a lock"))?,
+            ),
+            false => None,
         };
-        let _turn = match retry {
-            Retry::Politely => Some(timeout_at(deadline, self.waiters.acquire()).await.map_err(|_| {
-                Error::timed_out(Outcome::NotDone, "behind other calls that wait for a lock")
-            })?),
-            _ => None,
-        };
-        let mut scope =
-            Scope(self.begin("ISOLATION LEVEL READ COMMITTED", deadline, lock_timeout).await?, PhantomData);
-        let worked = timeout_at(deadline, work(&mut scope)).await;
-        match worked
-            .map_err(|_| Error::timed_out(Outcome::NotDone, "in a statement, which may wait for a lock"))?
-        {
-            Ok(value) => commit(scope.0, deadline).await.map(|()| Ok(value)),
+        let mut connection = self.acquire(options).await?;
+        let begun =
+            timeout_at(deadline, connection.begin(format!("BEGIN {READ_COMMITTED}; {}", options.limits())))
+                .await;
+        let mut transaction = begun
+            .map_err(|_| not_done("waiting for the server"))?
+            .map_err(|error| Error::of(error, false))?;
+        let worked = timeout_at(deadline, work(&mut Scope(&mut transaction, PhantomData))).await;
+        match worked.map_err(|_| not_done("in a statement, which may wait for a lock"))? {
+            Ok(value) => commit(transaction, deadline).await.map(|()| Ok(value)),
             Err(Abort::Other(error)) => Ok(Err(error)),
             Err(Abort::Sql(error)) => Err(Error::of(error, false)),
         }
     }
 
-    /// The server ends the transaction if this process freezes in it, so that its locks do not last.
-    pub(crate) async fn begin(
+    pub(crate) async fn acquire(&self, options: Options) -> Result<Connection, Error> {
+        let connection = self.connect(options, self.connections.acquire(options.may_use_reserve)).await?;
+        self.has_connected.store(true, Ordering::Relaxed);
+        Ok(connection)
+    }
+
+    /// Begins a transaction that owns its connection.
+    pub(crate) async fn begin(&self, mode: &str, options: Options) -> Result<Transaction, Error> {
+        let begin = AssertSqlSafe(format!("BEGIN {mode}; {}", options.limits()));
+        self.connect(options, self.connections.pool.begin_with(begin)).await
+    }
+
+    async fn connect<T>(
         &self,
-        mode: &str,
-        deadline: Instant,
-        lock_timeout: Duration,
-    ) -> Result<Transaction, Error> {
+        options: Options,
+        connecting: impl Future<Output = sqlx::Result<T>>,
+    ) -> Result<T, Error> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(Error::Closed);
         }
-        let (limit, lock_timeout) = (self.config.timeout.as_millis(), lock_timeout.as_millis());
-        let begin = format!(
-            "BEGIN {mode}; SET LOCAL lock_timeout = {lock_timeout}; SET LOCAL statement_timeout = {limit}; \
-             SET LOCAL idle_in_transaction_session_timeout = {limit}"
-        );
-        let begun = timeout_at(deadline, self.pool.begin_with(AssertSqlSafe(begin))).await;
-        begun
+        timeout_at(options.deadline, connecting)
+            .await
             .map_err(|_| Error::timed_out(Outcome::NotDone, "waiting for the server or a pooled connection"))?
-            .map_err(|error| Error::of(error, false))
+            .map_err(|error| match Error::of(error, false) {
+                Error::Refused(source) if self.has_connected.load(Ordering::Relaxed) => {
+                    Error::Unavailable { outcome: Outcome::NotDone, source }
+                }
+                error => error,
+            })
     }
 
     /// Runs `work` inside the caller's transaction.
@@ -217,8 +279,7 @@ impl Database {
     async fn explain(&self, error: Error) -> Error {
         let (Error::Refused(source), Some("42501")) = (&error, error.code().as_deref()) else { return error };
         let found = async {
-            let mut transaction =
-                self.begin("", Instant::now() + EXPLAIN_TIMEOUT, EXPLAIN_TIMEOUT).await.ok()?;
+            let mut transaction = self.begin("", self.options(Retry::Never)).await.ok()?;
             let query =
                 self.query(include_str!("privileges.sql")).bind(&self.config.schema).bind(source.to_string());
             query.fetch_one(&mut *transaction).await.ok()?.try_get::<Option<String>, _>(0).ok()?
@@ -230,23 +291,21 @@ impl Database {
         Error::Permission { missing, source: source.clone() }
     }
 
-    pub(crate) fn subscribe(&self, signal: i32) -> watch::Receiver<()> {
-        let mut signals = lock(&self.signals);
-        signals.retain(|_, sender| !sender.is_closed());
-        signals.entry(signal).or_default().subscribe()
-    }
-
-    /// Wakes the readers of one signal, or of all.
-    pub(crate) fn wake(&self, signal: Option<i32>) {
-        let signals = lock(&self.signals);
-        signals
-            .range(signal.map_or(0..=i32::MAX, |signal| signal..=signal))
-            .for_each(|(_, sender)| sender.send_replace(()));
-    }
-
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
-        self.wake(None);
+        self.signals.wake(None);
+    }
+}
+
+impl Options {
+    fn limits(self) -> String {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        let [lock, statement, idle] =
+            [self.lock_timeout, left, self.idle_timeout].map(|limit| limit.as_millis().max(1));
+        format!(
+            "SET LOCAL lock_timeout = {lock}; SET LOCAL statement_timeout = {statement}; \
+             SET LOCAL idle_in_transaction_session_timeout = {idle}"
+        )
     }
 }
 
@@ -281,5 +340,6 @@ pub(crate) fn signed(number: impl TryInto<i64>) -> i64 {
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-const BRIEF_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+const READ_COMMITTED: &str = "ISOLATION LEVEL READ COMMITTED";
+pub(crate) const BRIEF_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);

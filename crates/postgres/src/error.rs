@@ -11,7 +11,7 @@ pub enum Error {
     /// A setting is out of range.
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    /// The schema holds other tables, or was migrated by a newer release. Nothing was changed.
+    /// The schema holds other tables, or has a newer version that this release cannot use. Nothing was changed.
     #[error("cannot use schema {schema:?}: {reason}")]
     #[non_exhaustive]
     Schema {
@@ -97,14 +97,22 @@ impl Error {
     }
 
     pub(crate) fn timed_out(outcome: Outcome, what: &str) -> Self {
-        let source =
-            sqlx::Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, format!("timed out {what}")));
-        Self::Unavailable { outcome, source: source.into() }
+        Self::Unavailable { outcome, source: timed_out(what).into() }
+    }
+
+    /// The same failure, in a call that may have taken effect before.
+    pub(crate) fn in_doubt(self) -> Self {
+        match self {
+            Self::Permission { source, .. } | Self::Unavailable { source, .. } | Self::Refused(source) => {
+                Self::Unavailable { outcome: Outcome::Unknown, source }
+            }
+            _ => Self::timed_out(Outcome::Unknown, "at the shutdown"),
+        }
     }
 
     /// Whether it gave up waiting for another transaction.
     pub(crate) fn is_lock_conflict(&self) -> bool {
-        matches!(self.code().as_deref(), Some("55P03" | "40P01"))
+        matches!(self, Self::Unavailable { source, .. } if is_lock_conflict(source))
     }
 
     fn is_disk_full(&self) -> bool {
@@ -113,6 +121,14 @@ impl Error {
 }
 
 quorate_core::impl_has_outcome!(Error);
+
+pub(crate) fn timed_out(what: &str) -> sqlx::Error {
+    sqlx::Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, format!("timed out {what}")))
+}
+
+pub(crate) fn is_lock_conflict(error: &sqlx::Error) -> bool {
+    matches!(code(error).as_deref(), Some("55P03" | "40P01"))
+}
 
 fn code(error: &sqlx::Error) -> Option<String> {
     error.as_database_error()?.code().map(Into::into)

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use quorate_cqrs::Error;
-use sqlx::PgConnection;
+use sqlx::{PgConnection, Row};
 
 use crate::Postgres;
-use crate::database::{Retry, in_task, signed};
+use crate::database::{Abort, Retry, in_task, signed};
 
 /// An idempotent consumer: it records a message's ID in the same transaction as the message's effect.
 ///
-/// Use it in a `Worker`, or for messages from another broker. With a `Consumer` of this broker, [`Postgres::ack`] is simpler.
+/// Use it for messages from another broker, or that may be published twice. Otherwise [`Postgres::transactional`] is simpler.
 ///
 /// ```no_run
 /// use quorate_postgres::sqlx::{self, PgPool};
@@ -47,10 +47,12 @@ impl Inbox {
             return Err(Error::Invalid { field: "message_id", reason: "it is empty".to_owned() });
         }
         let database = self.postgres.database();
-        let claim = database
-            .query("INSERT INTO @.inbox VALUES (@.now_us(), sha256($1), sha256($2)) ON CONFLICT DO NOTHING");
+        let claim = database.query(
+            "WITH new AS (INSERT INTO @.inbox VALUES (@.now_us(), sha256($1), sha256($2)) ON CONFLICT DO NOTHING RETURNING 1)
+             SELECT @.confirm() WHERE NOT EXISTS (SELECT FROM new)",
+        );
         let claim = claim.bind(self.name.as_bytes()).bind(message_id.as_bytes());
-        database.in_transaction(async { Ok(claim.execute(transaction).await?.rows_affected() == 1) }).await
+        database.in_transaction(async { Ok(claim.fetch_optional(transaction).await?.is_none()) }).await
     }
 
     /// Forgets the IDs that are at least `age` old by the server's clock, and returns their number.
@@ -64,15 +66,34 @@ impl Inbox {
     pub async fn prune(&self, age: Duration) -> Result<u64, Error> {
         let (database, name) = (self.postgres.database().clone(), self.name.clone());
         in_task(async move {
-            let pruned = database.transact(Retry::IfNotDone, |scope| {
-                let prune = database.query(
-                    "DELETE FROM @.inbox WHERE name = sha256($1) AND received_at <= (SELECT @.now_us()) - $2",
-                );
-                let prune = prune.bind(name.as_bytes()).bind(signed(age.as_micros()));
-                Box::pin(async move { Ok(prune.execute(scope.sql()).await?.rows_affected()) })
-            });
-            pruned.await
+            let (mut total, mut next) = (0, Some(Vec::new()));
+            while let Some(after) = &next {
+                let part = database.try_transact(database.options(Retry::IfNotDone), |scope| {
+                    let prune = database
+                        .query(PRUNE_PART)
+                        .bind(name.as_bytes())
+                        .bind(signed(age.as_micros()))
+                        .bind(after);
+                    Box::pin(async move {
+                        let row = prune.fetch_one(scope.sql()).await?;
+                        Ok::<(i64, Option<Vec<u8>>), Abort<Error>>((row.try_get(0)?, row.try_get(1)?))
+                    })
+                });
+                let count;
+                (count, next) =
+                    part.await.map_err(|error| if total > 0 { error.in_doubt() } else { error })??;
+                total += count.unsigned_abs();
+            }
+            Ok(total)
         })
         .await
     }
 }
+
+/// Looks at the 10,000 IDs after `$3`. It returns how many it has deleted, and the last one unless it has reached the end.
+const PRUNE_PART: &str = "
+    WITH part AS (SELECT id, received_at FROM @.inbox WHERE name = sha256($1) AND id > $3 ORDER BY id LIMIT 10000),
+    removed AS (
+      DELETE FROM @.inbox WHERE name = sha256($1)
+        AND id = ANY (ARRAY(SELECT id FROM part WHERE received_at <= (SELECT @.now_us()) - $2)) RETURNING 1)
+    SELECT (SELECT count(*) FROM removed), (SELECT id FROM part ORDER BY id OFFSET 9999)";

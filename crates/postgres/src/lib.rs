@@ -1,4 +1,5 @@
 //! [operations]: manual::operations
+//! [recovery]: manual::recovery
 //! [design]: manual::design
 //!
 #![doc = include_str!("../README.md")]
@@ -22,17 +23,23 @@ pub mod manual {
 
     #[doc = include_str!("../docs/operations.md")]
     pub mod operations {}
+
+    #[doc = include_str!("../docs/recovery.md")]
+    pub mod recovery {}
 }
 
 mod background;
 mod batch;
 mod broker;
 mod config;
+mod connections;
 mod database;
 mod error;
+mod exclusive;
 mod inbox;
 mod migrate;
 mod postgres;
+mod signals;
 mod store;
 mod view;
 

@@ -4,7 +4,8 @@ use quorate_core::Outcome;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use crate::Error;
-use crate::database::{Abort, Database, Retry};
+use crate::database::{Abort, Database};
+use crate::exclusive::Lock;
 
 /// Migration `n` leads from version `n - 1` to `n`.
 const MIGRATIONS: [&str; 5] = [
@@ -15,37 +16,62 @@ const MIGRATIONS: [&str; 5] = [
     include_str!("../migrations/5_deletions.sql"),
 ];
 
+/// Revision `n` of the latest version. A process can use a schema with any later revision.
+const REVISIONS: [&[&str]; 1] = [&[
+    include_str!("../migrations/5.1/1_tables.sql"),
+    include_str!("../migrations/5.1/2_recovery.sql"),
+    include_str!("../migrations/5.1/3_publishing.sql"),
+    include_str!("../migrations/5.1/4_consuming.sql"),
+    include_str!("../migrations/5.1/5_events.sql"),
+    include_str!("../migrations/5.1/6_cleaning.sql"),
+]];
+
 /// A current schema is only read, so a role without `CREATE` can open it.
 pub(crate) async fn migrate(database: &Database) -> Result<(), Error> {
-    let migrated = database.transact(Retry::Always, |scope| {
-        Box::pin(async move {
-            if version(database, scope.sql()).await? == Some(MIGRATIONS.len()) {
-                return Ok(());
-            }
-            let lock = "SELECT pg_advisory_xact_lock(hashtext('quorate migrations'), hashtext($1))";
-            database.query(lock).bind(&database.config.schema).execute(scope.sql()).await?;
-            let (schema, version) = (&database.config.schema, version(database, scope.sql()).await?);
-            let mut script = if version.is_none() { format!("CREATE SCHEMA \"{schema}\";") } else { String::new() };
-            script += &format!("SET LOCAL search_path = \"{schema}\", pg_temp;");
-            if version.unwrap_or(0) == 0 {
-                script += "CREATE TABLE quorate_migrations (version integer PRIMARY KEY, applied_at timestamptz NOT NULL DEFAULT now());";
-            }
-            for (number, migration) in (1..).zip(MIGRATIONS).skip(version.unwrap_or(0)) {
-                script += &format!("{migration}\nINSERT INTO quorate_migrations VALUES ({number});");
-            }
-            sqlx::raw_sql(AssertSqlSafe(script)).execute(scope.sql()).await?;
-            Ok(())
-        })
-    });
-    migrated.await.map_err(|error: Error| match error {
+    let migrated = match migrate_once(database).await {
+        Err(error) if error.outcome() == Outcome::Unknown => migrate_once(database).await,
+        result => result,
+    };
+    migrated.map_err(|error| match error {
         // Opening again is safe either way.
         Error::Unavailable { source, .. } => Error::Unavailable { outcome: Outcome::NotDone, source },
         error => error,
     })
 }
 
-/// `None` without the schema, and 0 if it is empty.
-async fn version(database: &Database, sql: &mut PgConnection) -> Result<Option<usize>, Abort<Error>> {
+async fn migrate_once(database: &Database) -> Result<(), Error> {
+    let migrated = database.exclusively(Lock::Messages, |scope| {
+        Box::pin(async move {
+            if version(database, scope.sql()).await?.is_some_and(|(_, revision)| revision >= REVISIONS.len()) {
+                return Ok(());
+            }
+            let lock = "SELECT pg_advisory_xact_lock(hashtext('quorate migrations'), hashtext($1))";
+            database.query(lock).bind(&database.config.schema).execute(scope.sql()).await?;
+            let (schema, found) = (&database.config.schema, version(database, scope.sql()).await?);
+            let (version, revision) = found.unwrap_or_default();
+            let mut script = if found.is_none() { format!("CREATE SCHEMA \"{schema}\";") } else { String::new() };
+            script += &format!("SET LOCAL search_path = \"{schema}\", pg_temp;");
+            if version == 0 {
+                script += "CREATE TABLE quorate_migrations (version integer PRIMARY KEY, applied_at timestamptz NOT NULL DEFAULT now());";
+            }
+            for (number, migration) in (1..).zip(MIGRATIONS).skip(version) {
+                script += &format!("{migration}\nINSERT INTO quorate_migrations VALUES ({number});");
+            }
+            for (number, files) in (1..).zip(REVISIONS).skip(revision) {
+                script += &format!("{}\nINSERT INTO quorate_revisions VALUES ({number});", files.concat());
+            }
+            sqlx::raw_sql(AssertSqlSafe(script)).execute(scope.sql()).await?;
+            Ok(())
+        })
+    });
+    migrated.await
+}
+
+/// The version and the revision. `None` without the schema, and zeros if it is empty.
+async fn version(
+    database: &Database,
+    sql: &mut PgConnection,
+) -> Result<Option<(usize, usize)>, Abort<Error>> {
     let schema = &database.config.schema;
     let unusable = |reason| Abort::Other(Error::Schema { schema: schema.clone(), reason });
     let tables = "SELECT ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = n.oid) FROM pg_namespace n WHERE nspname = $1";
@@ -54,14 +80,25 @@ async fn version(database: &Database, sql: &mut PgConnection) -> Result<Option<u
     };
     let tables: Vec<String> = row.try_get(0)?;
     if !tables.iter().any(|table| table == "quorate_migrations") {
-        return tables.first().map_or(Ok(Some(0)), |table| {
+        return tables.first().map_or(Ok(Some((0, 0))), |table| {
             Err(unusable(format!("it holds {table:?}; choose a schema of its own")))
         });
     }
-    let version: i32 =
-        database.query("SELECT max(version) FROM @.quorate_migrations").fetch_one(sql).await?.try_get(0)?;
+    let version: i32 = database
+        .query("SELECT max(version) FROM @.quorate_migrations")
+        .fetch_one(&mut *sql)
+        .await?
+        .try_get(0)?;
+    let mut revision = 0_i32;
+    if tables.iter().any(|table| table == "quorate_revisions") {
+        revision = database
+            .query("SELECT max(revision) FROM @.quorate_revisions")
+            .fetch_one(sql)
+            .await?
+            .try_get(0)?;
+    }
     match usize::try_from(version) {
-        Ok(version) if version <= MIGRATIONS.len() => Ok(Some(version)),
+        Ok(version) if version <= MIGRATIONS.len() => Ok(Some((version, revision.try_into().unwrap_or(0)))),
         _ => Err(unusable(format!(
             "it has version {version}, but this release knows up to {}; upgrade the program",
             MIGRATIONS.len()

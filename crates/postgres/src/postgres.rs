@@ -3,17 +3,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use quorate_core::Checkable;
-use quorate_cqrs::{self as cqrs, Commit, EventStore, StreamId};
+use quorate_cqrs::{
+    self as cqrs, Aggregate, CommandError, CommandOptions, Commit, EventStore, Repository, StreamId,
+    Versioned,
+};
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use quorate_messaging::broker::{Availability, Due, Published};
-use quorate_messaging::{self as messaging, Broker, Delivery, Message, Payload, Topic};
+use quorate_messaging::{self as messaging, Broker, Delivery, Failure, Message, Payload, Topic};
 use sqlx::{PgConnection, PgPool};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::background::{self, Event, Status};
 use crate::broker::PgBroker;
-use crate::database::{self, Database};
+use crate::database::{self, Database, Retry};
 use crate::{Config, Error, broker, migrate, store};
 
 /// A schema of queues and events in a PostgreSQL database. Clones share it. See the [example](crate#example).
@@ -59,11 +63,13 @@ impl Postgres {
         let publisher = Publisher::new(Status::default());
         let (observer, shared) = (publisher.observer(), database.clone());
         let task = Task::spawn(|shutdown| async move {
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
                 () = shutdown.requested() => Ok(()),
-                error = background::run(shared, publisher) => Err(error),
-            }
+                error = background::run(shared.clone(), publisher) => Err(error),
+            };
+            shared.connections.close_reserve().await;
+            result
         });
         let (broker, store) = (broker::State::new(&database), store::State::new(&database));
         Ok(Self(Arc::new(Shared { database, broker, store, observer, task })))
@@ -76,7 +82,7 @@ impl Postgres {
 
     /// The event store. Create it once and clone it, so that commands for one aggregate take turns.
     pub fn event_store(&self) -> EventStore {
-        EventStore::new(store::PgStore(self.clone()))
+        EventStore::new(store::PgStore::new(self.clone()))
     }
 
     /// Publishes a message in your transaction. A rollback leaves no message and no ID, but a gap in the sequence numbers.
@@ -114,7 +120,8 @@ impl Postgres {
     /// Acknowledges a delivery in your transaction, so that its effects there happen exactly once. No other consumer gets the
     /// message while the transaction is open. After a rollback, nack the delivery or let its lease end.
     ///
-    /// Above `READ COMMITTED`, it fails with a serialization error if the lease was extended after the transaction began.
+    /// Above `READ COMMITTED`, begin the transaction after you receive the delivery. A lease that has run out then still counts, unless the
+    /// message was delivered again.
     ///
     /// # Errors
     ///
@@ -124,7 +131,88 @@ impl Postgres {
         transaction: &mut PgConnection,
         delivery: &Delivery<T>,
     ) -> Result<(), messaging::Error> {
-        broker::ack_in(self, transaction, delivery.lease()).await
+        broker::ack_in(self.database(), transaction, &delivery.lease().receipt).await
+    }
+
+    /// Makes a handler for a `Worker` that runs in a transaction, which also acknowledges the message. So its effects in this database
+    /// happen exactly once. A failure rolls the transaction back, and the message is retried as usual.
+    ///
+    /// Each running handler holds a connection of the pool. The transaction has the connection's default isolation level, unless the
+    /// handler starts with `SET TRANSACTION`. See the [example](crate#example).
+    #[doc(alias("exactly-once", "transactional worker"))]
+    pub fn transactional<T: Send + 'static, H>(
+        &self,
+        handler: H,
+    ) -> impl Fn(Message<T>) -> BoxFuture<'static, Result<(), Failure>> + Send + Sync + use<T, H>
+    where
+        H: for<'a> Fn(&'a mut PgConnection, Message<T>) -> BoxFuture<'a, Result<(), Failure>>
+            + Send
+            + Sync
+            + 'static,
+    {
+        let shared = Arc::new((self.clone(), handler));
+        move |message| {
+            let shared = shared.clone();
+            Box::pin(async move {
+                let (postgres, handler) = &*shared;
+                let receipt = messaging::internal::current_receipt()
+                    .ok_or("a transactional handler must run in its worker's task")?;
+                let database = postgres.database();
+                // The worker limits this wait, and keeps the lease meanwhile.
+                let mut connection = loop {
+                    match database.acquire(database.options(Retry::Never)).await {
+                        Err(Error::Unavailable { .. }) => sleep(database.config.poll_interval).await,
+                        result => break result?,
+                    }
+                };
+                let mut transaction = connection.begin("BEGIN".into()).await?;
+                handler(&mut transaction, message).await?;
+                messaging::internal::note_acknowledgement();
+                broker::ack_in(database, &mut transaction, &receipt).await?;
+                Ok(postgres.commit(transaction).await?)
+            })
+        }
+    }
+
+    /// Runs a command in your transaction, with the repository's settings. It sees the transaction's earlier events, and needs no other
+    /// connection.
+    ///
+    /// The events get their position after the commit, so the result's is 0. To wait for a view then, use `EventStore::head`.
+    ///
+    /// # Errors
+    ///
+    /// As for `Repository::execute_with`.
+    pub async fn execute<A: Aggregate>(
+        &self,
+        transaction: &mut PgConnection,
+        repository: &Repository<A>,
+        id: &str,
+        command: A::Command,
+        options: CommandOptions,
+    ) -> Result<Versioned<A>, CommandError<A::Error>> {
+        store::in_transaction(self, transaction, |store| async move {
+            repository.on_store(store).execute_with(id, command, options).await
+        })
+        .await
+    }
+
+    /// Loads an aggregate as your transaction sees it.
+    ///
+    /// # Errors
+    ///
+    /// As for `Repository::load`.
+    pub async fn load<A: Aggregate>(
+        &self,
+        transaction: &mut PgConnection,
+        repository: &Repository<A>,
+        id: &str,
+    ) -> Result<Versioned<A>, cqrs::Error> {
+        store::in_transaction(
+            self,
+            transaction,
+            |store| async move { repository.on_store(store).load(id).await },
+        )
+        .await
     }
 
     /// Appends events in your transaction, and returns the stream's new version. They get their position after the commit, so
@@ -160,7 +248,7 @@ impl Postgres {
             .map_err(|error| Error::of(error, false))?;
         database::commit(transaction, deadline).await?;
         if !database.config.notify {
-            database.wake(None);
+            database.signals.wake(None);
         }
         Ok(())
     }

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::Postgres;
 use crate::database::{Abort, Database, Retry, Transaction, in_task, lock};
+use crate::exclusive::Lock;
 
 /// A read model whose checkpoint is stored in the same transaction as its rows. Clones are cheap.
 ///
@@ -158,9 +159,9 @@ impl View {
         &self,
         patience: Duration,
     ) -> Result<(Option<u64>, Arc<Mutex<Option<Transaction>>>), Error> {
-        let (database, limit) = (self.database(), self.database().config.timeout);
+        let database = self.database();
         let mut snapshot = database
-            .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", Instant::now() + limit, limit)
+            .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", database.options(Retry::Never))
             .await?;
         // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before that is taken.
         let load = async {
@@ -252,7 +253,7 @@ impl View {
 
     async fn recreate(self) -> Result<(), Error> {
         let view = &self;
-        let reset = view.database().transact(Retry::Politely, |scope| {
+        let reset = view.database().exclusively(Lock::Checkpoints, |scope| {
             Box::pin(async move {
                 view.database().query("LOCK @.checkpoints").execute(scope.sql()).await?;
                 view.create(scope.sql(), true).await

@@ -7,7 +7,9 @@ use quorate_postgres::{Error, Handle, Postgres};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
-use crate::{config, count, execute, soon, start};
+use crate::load::{PUBLISH, overlap};
+use crate::server::Server;
+use crate::{config, count, execute, soon, start, until};
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
@@ -57,13 +59,12 @@ async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
         queue.consumer().receive().await?.dead_letter("test").await?;
         Ok::<_, messaging::BoxError>(queue.group().replay_all().await?)
     };
-    let grants = include_str!("../docs/operations.md").lines().filter(|line| line.starts_with("GRANT"));
     let named = [
         "USAGE ON SCHEMA quorate",
         "SELECT, INSERT, UPDATE, DELETE ON TABLE quorate.quorate_migrations",
         "UPDATE ON SEQUENCE quorate.credit_1",
     ];
-    for (grant, missing) in grants.zip(named) {
+    for (grant, missing) in grants().zip(named) {
         let error = work("jobs").await.unwrap_err().to_string();
         assert!(error.contains(&format!("the role lacks {missing} (")), "{error}");
         execute(&owner, grant).await;
@@ -80,15 +81,58 @@ async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_schema_of_version_4_is_migrated_and_keeps_its_messages() {
-    let (_server, pool, postgres) = start().await;
-    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap().send(7).await.unwrap();
-    execute(&pool, "DROP TABLE quorate.deletions; DELETE FROM quorate.quorate_migrations WHERE version = 5")
-        .await;
-    let postgres = Postgres::open(&pool).await.unwrap();
-    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
-    assert_eq!(soon(queue.consumer().receive()).await.unwrap().body, 7);
-    postgres.broker().delete_topic("jobs").await.unwrap();
+async fn an_older_schema_is_migrated_while_another_role_publishes_and_a_newer_revision_is_opened() {
+    for version in [4, 5] {
+        let server = Server::start();
+        let owner = PgPool::connect(&server.url()).await.unwrap();
+        let mut script =
+            "CREATE ROLE app LOGIN; CREATE SCHEMA quorate; SET LOCAL search_path = quorate, pg_temp;
+            CREATE TABLE quorate_migrations (version integer PRIMARY KEY);"
+                .to_owned();
+        for (number, name) in (1..=version).zip(["tables", "publishing", "consuming", "events", "deletions"])
+        {
+            script += &std::fs::read_to_string(format!("migrations/{number}_{name}.sql")).unwrap();
+            script += &format!("INSERT INTO quorate_migrations VALUES ({number});");
+        }
+        let settings = messaging::internal::encode_topic(&Default::default());
+        script += &format!(
+            "INSERT INTO topics (name, settings) VALUES ('events', '{settings}'); CREATE SEQUENCE numbers_1;
+            CREATE SEQUENCE credit_1 INCREMENT -1 MAXVALUE 9223372036854775807 START 0;"
+        );
+        script.extend(grants());
+        sqlx::raw_sql(sqlx::AssertSqlSafe(script)).execute(&owner).await.unwrap();
+        let pool = PgPool::connect(&server.url().replace("postgres@", "app@")).await.unwrap();
+        let upgrade = async {
+            until(&owner, "SELECT count(*) FROM quorate.messages").await;
+            let _postgres = Postgres::open(&owner).await.unwrap();
+            until(&owner, "SELECT count(*) FROM quorate.usage_changes WHERE count > 0 AND first_seq > 0")
+                .await;
+            until(&owner, "SELECT 1 - count(*) FROM quorate.uncounted_topics").await;
+        };
+        tokio::select! {
+            () = overlap(&pool, PUBLISH) => {}
+            () = upgrade => {}
+        }
+        assert_eq!(
+            count(&owner, "SELECT count - (SELECT count(*) FROM quorate.messages) FROM quorate.usage(1)")
+                .await,
+            0
+        );
+        // Release 0.1.2 opens a schema up to this version.
+        assert_eq!(count(&owner, "SELECT max(version)::bigint FROM quorate.quorate_migrations").await, 5);
+        execute(&owner, "INSERT INTO quorate.quorate_revisions VALUES (99)").await;
+        let topic = messaging::Topic::<u32>::attach(Postgres::open(&pool).await.unwrap().broker(), "events")
+            .await
+            .unwrap();
+        assert_eq!(
+            soon(topic.attach_group("all").await.unwrap().consumer().receive()).await.unwrap().body,
+            7
+        );
+    }
+}
+
+fn grants() -> impl Iterator<Item = &'static str> {
+    include_str!("../docs/operations.md").lines().filter(|line| line.starts_with("GRANT"))
 }
 
 #[tokio::test]

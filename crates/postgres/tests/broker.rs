@@ -15,11 +15,11 @@ use crate::server::Server;
 use crate::{MOMENT, config, count, execute, soon, start};
 
 async fn conforms(postgres: &Postgres) {
-    let failures = Suite::prepare_revision(postgres.broker(), 2).await.unwrap().run().await;
+    let failures = Suite::prepare_revision(postgres.broker(), 3).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-async fn take(consumer: &mut Consumer<u32>) -> u32 {
+pub(crate) async fn take(consumer: &mut Consumer<u32>) -> u32 {
     let delivery = soon(consumer.receive()).await.unwrap();
     let body = delivery.body;
     delivery.ack().await.map(|()| body).unwrap()
@@ -111,7 +111,7 @@ async fn an_acknowledgement_commits_with_its_transaction_even_after_the_lease() 
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn an_old_snapshot_fails_instead_of_missing_a_group_or_a_waiting_key() {
+async fn an_old_snapshot_fails_instead_of_missing_a_group() {
     let (_server, pool, postgres) = start().await;
     let snapshot = async || {
         pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM quorate.topics").await.unwrap()
@@ -122,18 +122,6 @@ async fn an_old_snapshot_fails_instead_of_missing_a_group_or_a_waiting_key() {
     let error = postgres.publish(&mut transaction, &topic, Message::new(1)).await.unwrap_err();
     assert_eq!(code(&error).as_deref(), Some("40001"));
     assert!(postgres.commit(transaction).await.is_err());
-
-    let queue = ordered(&postgres).await;
-    queue.publish(Message::new(1).with_key("k")).await.unwrap();
-    let (mut consumer, held) = (queue.consumer(), queue.consumer().receive().await.unwrap());
-    let mut transaction = snapshot().await;
-    queue.publish(Message::new(2).with_key("k")).await.unwrap();
-    queue.send(3).await.unwrap();
-    assert_eq!(take(&mut consumer).await, 3);
-    assert_eq!(code(&postgres.ack(&mut transaction, &held).await.unwrap_err()).as_deref(), Some("40001"));
-    drop(transaction);
-    held.ack().await.unwrap();
-    assert_eq!(take(&mut consumer).await, 2);
 }
 
 #[tokio::test]
@@ -267,9 +255,8 @@ async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished()
     assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 50_001);
     assert!(count(&pool, "SELECT count(DISTINCT xmin::text) FROM quorate.deliveries").await >= 3);
 
-    // The copy is left to the next group.
+    // The copy is left to the periodic cleaning, or to the next group.
     broker.delete_group("jobs", queue.group().name()).await.unwrap();
-    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.deliveries").await, 50_001);
     queue.send(8).await.unwrap();
     assert_eq!(ordered(&postgres).await.group().stats().await.unwrap().lag, 50_001);
 }

@@ -3,11 +3,15 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
 mod access;
+mod address;
 mod broker;
 mod events;
+mod failovers;
+mod load;
 mod outages;
 mod released;
 mod server;
+mod transactions;
 
 use std::time::Duration;
 
@@ -38,6 +42,16 @@ async fn execute(pool: &PgPool, sql: &'static str) {
 
 async fn count(pool: &PgPool, sql: &'static str) -> i64 {
     sqlx::query_scalar(sql).fetch_one(pool).await.unwrap()
+}
+
+/// Waits until the number that `sql` selects is above 0.
+async fn until(pool: &PgPool, sql: &'static str) {
+    soon(async {
+        while !sqlx::query_scalar(sql).fetch_one(pool).await.is_ok_and(|number: i64| number > 0) {
+            let _ = sqlx::query("SELECT pg_sleep(0.01)").execute(pool).await;
+        }
+    })
+    .await;
 }
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {

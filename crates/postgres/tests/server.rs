@@ -23,6 +23,16 @@ impl Server {
     }
 
     pub(crate) fn with_options(options: &str) -> Self {
+        Self::create(options, "initdb", &["-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale"])
+    }
+
+    /// Starts a streaming standby.
+    pub(crate) fn standby(&self) -> Self {
+        Self::create(&self.options, "pg_basebackup", &["-d", &self.url(), "-R", "-c", "fast"])
+    }
+
+    /// Starts a server on the data directory that `tool` makes.
+    fn create(options: &str, tool: &str, arguments: &[&str]) -> Self {
         let mut server = Self {
             directory: tempfile::tempdir().unwrap(),
             port: 0,
@@ -32,11 +42,7 @@ impl Server {
         if server.directory.path().metadata().unwrap().uid() == 0 {
             chown(server.directory.path(), Some(NOBODY), Some(NOBODY)).unwrap();
         }
-        let mut initdb = server.command(program("initdb"));
-        let output = initdb
-            .args(["-D", "data", "-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale", "--no-sync"])
-            .output();
-        assert!(output.as_ref().is_ok_and(|it| it.status.success()), "is PostgreSQL installed? {output:?}");
+        server.run(tool, &[&["-D", "data", "--no-sync"], arguments].concat());
         // Another test may take the port first.
         let has_started = (0..5).any(|_| {
             server.port = free_port();
@@ -44,6 +50,37 @@ impl Server {
         });
         assert!(has_started, "{}", server.log());
         server
+    }
+
+    pub(crate) fn promote(&self) {
+        self.run("pg_ctl", &["promote", "-w", "-D", "data"]);
+    }
+
+    /// Sets whether commits wait for a standby.
+    pub(crate) fn require_standby(&self, is_required: bool) {
+        self.sql(&format!(
+            "ALTER SYSTEM SET synchronous_standby_names = '{}'",
+            if is_required { "*" } else { "" }
+        ));
+        self.sql("SELECT pg_reload_conf()");
+    }
+
+    /// Copies the database with `pg_dump`.
+    pub(crate) fn dump_into(&self, target: &Self, arguments: &[&str]) {
+        self.run("pg_dump", &[&["-Fc", "-f", "dump", "-d", &self.url()], arguments].concat());
+        self.run("pg_restore", &["-1", "-d", &target.url(), "dump"]);
+    }
+
+    pub(crate) fn sql(&self, statement: &str) {
+        self.run("psql", &["-X", "-d", &self.url(), "-c", statement]);
+    }
+
+    fn run(&self, tool: &str, arguments: &[&str]) {
+        let output = self.command(program(tool)).args(arguments).output();
+        assert!(
+            output.as_ref().is_ok_and(|it| it.status.success()),
+            "{tool} failed; is PostgreSQL installed? {output:?}"
+        );
     }
 
     pub(crate) fn url(&self) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_transport::MemoryNetwork;
+use quorate_transport::{Faults, Faulty, MemoryNetwork};
 use quorate_wal::SimulatedDisk;
 use sharded::{Client, Handle, Log, Seed};
 use tokio::time::{sleep, timeout};
@@ -48,7 +48,11 @@ macro_rules! release {
             let limits = &mut config.hot_spots;
             (limits.split_bytes, limits.merge_bytes) = (600, 150);
             (limits.sustain, limits.cooldown) = (Duration::from_secs(1), Duration::from_secs(1));
-            let transport = Arc::new(cluster.network.join(id.into()));
+            let (transport, mut faults) =
+                (Faulty::new(Arc::new(cluster.network.join(id.into())), id), Faults::default());
+            faults.delay = Duration::from_millis(5);
+            transport.set(faults);
+            let transport = Arc::new(transport);
             $release::Server::start(config, cluster.logs[&id].group(0), transport).await.unwrap()
         }
     };
@@ -66,6 +70,20 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// Starts this many nodes of release 0.1.2.
+    async fn released(size: u64) -> Self {
+        let config = quorate_wal::Config::with_segment_bytes(1 << 20);
+        let logs = (1..=size)
+            .map(|id| (id, Log::with_disk(SimulatedDisk::new(id), config.clone()).unwrap()))
+            .collect();
+        let (current, released) = Default::default();
+        let mut cluster = Self { network: MemoryNetwork::new(1.into()), logs, current, released, starts: 0 };
+        for id in 1..=size {
+            cluster.restart(id, false).await;
+        }
+        cluster
+    }
+
     async fn restart(&mut self, id: u64, is_current: bool) {
         if let Some(server) = self.current.remove(&id) {
             server.shutdown().await;
@@ -89,14 +107,7 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
-    let config = quorate_wal::Config::with_segment_bytes(1 << 20);
-    let logs =
-        (1..=4).map(|id| (id, Log::with_disk(SimulatedDisk::new(id), config.clone()).unwrap())).collect();
-    let (current, released) = Default::default();
-    let mut cluster = Cluster { network: MemoryNetwork::new(1.into()), logs, current, released, starts: 0 };
-    for id in 1..=4 {
-        cluster.restart(id, false).await;
-    }
+    let mut cluster = Cluster::released(4).await;
     let client = Client::<Sizes>::connect(Arc::new(cluster.network.join(100.into())), "memory:1").unwrap();
     let old_client =
         sharded_0_1_2::Client::<Sizes>::connect(Arc::new(cluster.network.join(101.into())), "memory:1")
@@ -136,4 +147,40 @@ async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
             assert_eq!(error.contains("release 0.1.2"), !cluster.released.is_empty(), "{error}");
         }
     }
+}
+
+/// All nodes stop at once, at each stage of the split in turn.
+#[tokio::test(start_paused = true)]
+async fn a_split_that_the_release_began_is_finished() {
+    let mut interrupted = 0;
+    for wait in (0..).step_by(25) {
+        let mut cluster = Cluster::released(3).await;
+        let client =
+            Client::<Sizes>::connect(Arc::new(cluster.network.join(100.into())), "memory:1").unwrap();
+        for key in 0..2 {
+            client.propose([key], 400).await.unwrap();
+        }
+        let mut statuses = cluster.released[&1].watch();
+        while statuses.next().await.unwrap().steps.is_empty() {}
+        sleep(Duration::from_millis(wait)).await;
+        if cluster.released[&1].status().ranges.len() == 2 {
+            break;
+        }
+        (1..=3).for_each(|id| cluster.network.crash(id.into()));
+        for server in std::mem::take(&mut cluster.released).into_values() {
+            server.shutdown().await;
+        }
+        for id in 1..=3 {
+            cluster.restart(id, true).await;
+        }
+        let mut statuses = cluster.current[&1].watch();
+        timeout(Duration::from_secs(60), async { while statuses.next().await.unwrap().ranges.len() < 2 {} })
+            .await
+            .unwrap();
+        for key in 0..2 {
+            assert_eq!(client.propose([key], 400).await.unwrap(), 2);
+        }
+        interrupted += 1;
+    }
+    assert!(interrupted >= 4, "{interrupted}");
 }

@@ -8,7 +8,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use super::catalog::{self, require_group};
-use super::publish::{Publish, store};
+use super::publish::{Publish, store_one};
 use super::{Result, Work, duration, message, text};
 use crate::database::{Database, Retry, signed};
 
@@ -121,13 +121,13 @@ pub(super) async fn resolve(
             let row = take.bind(found.id).bind(signed(id)).fetch_optional(scope.sql()).await?;
             let message = message(&row.ok_or_else(|| internal::missing_dead_letter(topic, group, id))?)?;
             if resolution == Resolution::Replay {
-                let calls = [Publish { message, due: None }];
-                store(database, scope.sql(), topic, &calls, Some(found.id)).await?.1.remove(0)?;
+                store_one(database, scope.sql(), topic, Publish { message, due: None }, Some(found.id))
+                    .await??;
             }
             Ok(found.topic)
         })
     });
-    resolved.await.map(|topic| database.wake(Some(topic)))
+    resolved.await.map(|topic| database.signals.wake(Some(topic)))
 }
 
 const PAGE_MAX: usize = 1024;

@@ -7,12 +7,11 @@ use sqlx::{PgConnection, Row};
 use super::removal::finish_deletions;
 use super::{Result, Work, partly_done};
 use crate::database::{Database, Retry, signed};
+use crate::exclusive::Lock;
 
 pub(super) struct Group {
     pub(super) id: i32,
     pub(super) topic: i32,
-    /// Tells this schema from others.
-    pub(super) schema: i32,
     pub(super) config: GroupConfig,
     has_backlog_to_copy: bool,
 }
@@ -43,16 +42,15 @@ async fn find_group(
     group: &str,
 ) -> Work<Option<Group>> {
     internal::check_name("topic", topic).and(internal::check_name("group", group))?;
-    let query = "SELECT g.id, t.id, @.topic_locks(), g.settings::text, g.copied < g.backlog_end FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE t.name = $1 AND g.name = $2";
+    let query = "SELECT g.id, t.id, g.settings::text, g.copied < g.backlog_end FROM @.topics t JOIN @.groups g ON g.topic = t.id WHERE t.name = $1 AND g.name = $2";
     let Some(row) = database.query(query).bind(topic).bind(group).fetch_optional(sql).await? else {
         return Ok(None);
     };
     Ok(Some(Group {
         id: row.try_get(0)?,
         topic: row.try_get(1)?,
-        schema: row.try_get(2)?,
-        config: internal::decode_group(row.try_get(3)?)?,
-        has_backlog_to_copy: row.try_get(4)?,
+        config: internal::decode_group(row.try_get(2)?)?,
+        has_backlog_to_copy: row.try_get(3)?,
     }))
 }
 
@@ -65,7 +63,7 @@ pub(super) async fn require_group(
     Ok(find_group(database, sql, topic, group).await?.ok_or_else(|| missing_group(topic, group))?)
 }
 
-/// Returns a group that has its whole backlog. That is copied in parts, so that publishers go on in between.
+/// Returns a group that has its whole backlog. That is copied in parts, because a transaction has a time limit.
 pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Result<Group> {
     loop {
         let found = database
@@ -76,9 +74,8 @@ pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Resu
         }
         // A late acknowledgement in a queue's deleted group would remove a message after its copy.
         finish_deletions(database, topic).await?;
-        let copied = database.transact(Retry::Politely, |scope| {
+        let copied = database.transact(Retry::Always, |scope| {
             Box::pin(async move {
-                lock_topic(database, scope.sql(), found.topic).await?;
                 Work::Ok(
                     database.query("SELECT @.copy_backlog($1)").bind(found.id).execute(scope.sql()).await?,
                 )
@@ -102,18 +99,19 @@ pub(super) async fn save_topic(
     update: bool,
 ) -> Result<TopicConfig> {
     config.validate()?;
-    let saved = database.transact(Retry::Politely, |scope| {
+    let saved = database.exclusively(Lock::Topic(topic), |scope| {
         Box::pin(async move {
             let settings = internal::encode_topic(config);
             let (id, stored) = loop {
                 if let Some(found) = find_topic(database, scope.sql(), topic).await? {
                     break found;
                 }
+                check_sequences(database, scope.sql()).await?;
                 let insert = "INSERT INTO @.topics (name, settings) VALUES ($1, $2::jsonb) ON CONFLICT DO NOTHING RETURNING id";
                 if let Some(row) = database.query(insert).bind(topic).bind(&settings).fetch_optional(scope.sql()).await? {
                     let id: i32 = row.try_get(0)?;
                     for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START 0", i64::MAX)] {
-                        database.query(&format!("CREATE SEQUENCE @.{sequence}")).execute(scope.sql()).await?;
+                        database.query(&format!("CREATE SEQUENCE IF NOT EXISTS @.{sequence}")).execute(scope.sql()).await?;
                     }
                     if config.retention == Retention::UntilAcked {
                         insert_placeholder(database, scope.sql(), id).await?;
@@ -150,7 +148,7 @@ pub(super) async fn save_group(
     update: bool,
 ) -> Result<GroupConfig> {
     config.validate()?;
-    let saved = database.transact(Retry::Politely, |scope| {
+    let saved = database.exclusively(Lock::Topic(topic), |scope| {
         Box::pin(async move {
             let found = match find_group(database, scope.sql(), topic, group).await? {
                 Some(found) => found,
@@ -194,21 +192,20 @@ async fn create_group(
         let others = database.query("SELECT count(*) FROM @.groups WHERE topic = $1 AND name <> $2");
         let others: i64 = others.bind(id).bind(group).fetch_one(&mut *sql).await?.try_get(0)?;
         internal::check_group(&storage, config, others as usize)?;
-        if let Some(new) = insert_group(database, sql, id, group, config).await? {
-            database.query("SELECT @.copy_backlog($1)").bind(new).execute(&mut *sql).await?;
-        }
+        insert_group(database, sql, id, group, config).await?;
     }
     require_group(database, sql, topic, group).await
 }
 
-/// Adds a group, with its backlog yet to copy, and returns its ID unless it exists. The topic must be new or locked.
+/// Adds a group, with its backlog yet to copy, unless it exists. The topic must be new or locked.
 async fn insert_group(
     database: &Database,
     sql: &mut PgConnection,
     topic: i32,
     group: &str,
     config: &GroupConfig,
-) -> Work<Option<i32>> {
+) -> Work<()> {
+    check_sequences(database, sql).await?;
     let after = match config.start {
         Start::Earliest => 0,
         Start::Sequence(sequence) => signed(sequence) - 1,
@@ -217,9 +214,13 @@ async fn insert_group(
     let insert = "
         INSERT INTO @.groups (topic, name, settings, copied, backlog_end)
         SELECT id, $2, $3::jsonb, $4, (SELECT coalesce(max(seq), 0) FROM @.messages WHERE topic = $1)
-        FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING RETURNING id";
+        FROM @.topics WHERE id = $1 ON CONFLICT DO NOTHING";
     let insert = database.query(insert).bind(topic).bind(group).bind(internal::encode_group(config));
-    Ok(insert.bind(after).fetch_optional(sql).await?.map(|row| row.try_get(0)).transpose()?)
+    Ok(insert.bind(after).execute(sql).await.map(drop)?)
+}
+
+async fn check_sequences(database: &Database, sql: &mut PgConnection) -> Work<()> {
+    Ok(database.query("SELECT @.check_sequences(0)").execute(sql).await.map(drop)?)
 }
 
 /// A placeholder collects a queue's deliveries until it becomes the queue's group. The first group thus neither waits for
@@ -227,5 +228,5 @@ async fn insert_group(
 pub(super) async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
     let mut config = GroupConfig::default();
     config.order = Order::PerKey;
-    insert_group(database, sql, topic, "", &config).await.map(drop)
+    insert_group(database, sql, topic, "", &config).await
 }

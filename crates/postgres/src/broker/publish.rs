@@ -1,15 +1,18 @@
 //! Stores messages, in batches or in the user's transaction.
 
+use std::time::SystemTime;
+
 use quorate_messaging::broker::{Due, Published};
+use quorate_messaging::settings::TopicConfig;
 use quorate_messaging::{Error, Message, internal};
 use sqlx::{PgConnection, Row};
-use tokio::time::{Instant, sleep};
 
 use super::catalog::missing_topic;
 use super::{Result, Work, time};
 use crate::Postgres;
 use crate::batch::Batched;
-use crate::database::{Database, Retry, signed};
+use crate::database::{Abort, Database, Options, signed};
+use crate::error::{is_lock_conflict, timed_out};
 
 pub(super) struct Publish {
     pub(super) message: Message,
@@ -28,18 +31,23 @@ impl Batched for Publish {
         database: &Database,
         topic: &String,
         calls: &[Self],
-        retry: Retry,
+        options: Options,
     ) -> std::result::Result<Vec<Self::Output>, crate::Error> {
-        let start = Instant::now();
-        let stored = database
-            .try_transact(retry, |scope| Box::pin(store(database, scope.sql(), topic, calls, None)))
-            .await?;
-        let (id, results) = stored.unwrap_or_else(|error| (0, vec![Err(error); calls.len()]));
+        let stored = database.try_transact(options, |scope| {
+            Box::pin(async move {
+                let opened = open(database, scope.sql(), topic).await.map_err(|error| match error {
+                    // All calls of the batch would wait for the topic's lock, so it is repeated whole.
+                    Abort::Sql(error) if is_lock_conflict(&error) => {
+                        Abort::Sql(timed_out("waiting for a change of the topic"))
+                    }
+                    error => error,
+                })?;
+                store(database, scope.sql(), opened, calls, None, database.channel_if_quiet()).await
+            })
+        });
+        let (id, results) = stored.await?.unwrap_or_else(|error| (0, vec![Err(error); calls.len()]));
         if results.iter().any(Result::is_ok) {
-            database.wake(Some(id));
-        } else if results.iter().any(|result| matches!(result, Err(Error::Full { .. }))) {
-            // Each rejection counts the topic's messages. Producers that retry at once must not keep the server at that.
-            sleep(start.elapsed().min(database.config.poll_interval)).await;
+            database.signals.announce(id);
         }
         Ok(results)
     }
@@ -52,24 +60,53 @@ pub(crate) async fn publish_in(
     message: Message,
     due: Option<Due>,
 ) -> Result<Published> {
-    let (database, calls) = (postgres.database(), [Publish { message, due }]);
-    let result = database.in_transaction(store(database, sql, topic, &calls, None)).await?.1.remove(0);
+    let database = postgres.database();
+    let result =
+        database.in_transaction(store_one(database, sql, topic, Publish { message, due }, None)).await?;
     postgres.broker_state().count_rejection(topic, &result);
     result
 }
 
-/// Returns the topic's ID, and a result for each message. With `only_group`, they are replayed dead letters.
-pub(super) async fn store(
+/// With `only_group`, the message is a replayed dead letter.
+pub(super) async fn store_one(
     database: &Database,
     sql: &mut PgConnection,
     topic: &str,
+    call: Publish,
+    only_group: Option<i32>,
+) -> Work<Result<Published>> {
+    let opened = open(database, sql, topic).await?;
+    Ok(store(database, sql, opened, &[call], only_group, database.channel()).await?.1.remove(0))
+}
+
+/// A topic whose lock the transaction shares.
+struct Opened<'a> {
+    topic: &'a str,
+    id: i32,
+    config: TopicConfig,
+    now: SystemTime,
+}
+
+async fn open<'a>(database: &Database, sql: &mut PgConnection, topic: &'a str) -> Work<Opened<'a>> {
+    let open = database.query("SELECT id, settings::text, @.now_us() FROM @.open_topic($1)").bind(topic);
+    let row = open.fetch_optional(sql).await?.ok_or_else(|| missing_topic(topic))?;
+    Ok(Opened {
+        topic,
+        id: row.try_get(0)?,
+        config: internal::decode_topic(row.try_get(1)?)?,
+        now: time(row.try_get(2)?),
+    })
+}
+
+/// Returns the topic's ID, and a result for each message.
+async fn store(
+    database: &Database,
+    sql: &mut PgConnection,
+    Opened { topic, id, config, now }: Opened<'_>,
     calls: &[Publish],
     only_group: Option<i32>,
+    channel: Option<&str>,
 ) -> Work<(i32, Vec<Result<Published>>)> {
-    let open = database.query("SELECT id, settings::text, @.now_us() FROM @.open_topic($1)").bind(topic);
-    let row = open.fetch_optional(&mut *sql).await?.ok_or_else(|| missing_topic(topic))?;
-    let (id, config, now): (i32, _, _) =
-        (row.try_get(0)?, internal::decode_topic(row.try_get(1)?)?, time(row.try_get(2)?));
     let delays = Vec::from_iter(calls.iter().map(|Publish { message, due }| {
         message.validate(&config)?;
         due.map(|due| due.delay(message, &config, now).map(|delay| signed(delay.as_nanos().div_ceil(1000))))
@@ -92,7 +129,7 @@ pub(super) async fn store(
             .bind(Vec::from_iter(valid().map(headers)))
             .bind(Vec::from_iter(valid().map(|message| &message.body[..])))
             .bind(only_group)
-            .bind(database.channel());
+            .bind(channel);
         numbers = publish.fetch_one(sql).await?.try_get(0)?;
     }
     let mut numbers = numbers.into_iter();

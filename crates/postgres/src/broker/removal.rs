@@ -12,6 +12,7 @@ use super::catalog::{
 };
 use super::{Result, Work, partly_done};
 use crate::database::{Database, Retry};
+use crate::exclusive::Lock;
 
 /// What to remove.
 #[derive(Clone, Copy)]
@@ -34,11 +35,11 @@ pub(super) async fn purge(database: &Database, topic: &str, group: &str) -> Resu
 
 /// Deletes one group, or a topic with all its groups.
 pub(super) async fn delete(database: &Database, topic: &str, group: Option<&str>) -> Result<()> {
-    let deleted =
-        database.transact(Retry::Politely, |scope| Box::pin(unlist(database, scope.sql(), topic, group)));
+    let deleted = database
+        .exclusively(Lock::Topic(topic), |scope| Box::pin(unlist(database, scope.sql(), topic, group)));
     match deleted.await {
         Ok(id) => {
-            database.wake(Some(id));
+            database.signals.wake(Some(id));
             finish_deletions(database, topic).await.map_err(partly_done)
         }
         // This call may repeat one that was interrupted.
@@ -57,6 +58,7 @@ async fn unlist(database: &Database, sql: &mut PgConnection, topic: &str, group:
     let statement = "
         WITH g AS (DELETE FROM @.groups WHERE topic = $1 AND name = coalesce($2, name) RETURNING id),
         t AS (DELETE FROM @.topics WHERE id = $1 AND $2 IS NULL RETURNING id),
+        u AS (DELETE FROM @.usage_totals WHERE topic IN (SELECT id FROM t)),
         d AS (DELETE FROM @.drops WHERE group_id IN (SELECT id FROM g))
         INSERT INTO @.deletions SELECT $3, false, id FROM g UNION ALL SELECT $3, true, id FROM t";
     let deleted = database.query(statement).bind(id).bind(group).bind(topic).execute(&mut *sql).await?;

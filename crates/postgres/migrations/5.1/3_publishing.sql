@@ -1,0 +1,223 @@
+CREATE FUNCTION note_usage() RETURNS trigger LANGUAGE plpgsql AS $$
+DECLARE
+  sign integer := CASE tg_op WHEN 'INSERT' THEN 1 ELSE -1 END;
+BEGIN
+  IF EXISTS (SELECT FROM changed) THEN
+    PERFORM check_sequences(0);
+    INSERT INTO usage_changes (count, bytes, first_seq, last_seq, topic)
+    SELECT sign * count(*), sign * sum(size), min(seq) FILTER (WHERE sign > 0), max(seq) FILTER (WHERE sign > 0), topic FROM changed GROUP BY topic;
+  END IF;
+  RETURN NULL;
+END $$;
+
+CREATE TRIGGER note_additions AFTER INSERT ON messages REFERENCING NEW TABLE AS changed EXECUTE FUNCTION note_usage();
+CREATE TRIGGER note_removals AFTER DELETE ON messages REFERENCING OLD TABLE AS changed EXECUTE FUNCTION note_usage();
+INSERT INTO uncounted_topics SELECT id FROM topics;
+INSERT INTO usage_changes (count, bytes, first_seq, topic) SELECT 0, 0, 0, id FROM topics;
+
+-- What a topic holds, with the changes up to `until`. No message is before `first_seq`, and none was ever after `last_seq`.
+CREATE FUNCTION usage(topic_id integer, until bigint DEFAULT 9223372036854775807, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint)
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  total usage_totals := (SELECT u FROM usage_totals u WHERE topic = topic_id ORDER BY through DESC LIMIT 1);
+BEGIN
+  SELECT coalesce(total.count, 0) + coalesce(sum(c.count), 0), coalesce(total.bytes, 0) + coalesce(sum(c.bytes), 0),
+    least(total.first_seq, min(c.first_seq)), greatest(total.last_seq, max(c.last_seq))
+  INTO count, bytes, first_seq, last_seq FROM usage_changes c WHERE c.topic = topic_id AND c.id > coalesce(total.through, 0) AND c.id <= until;
+END $$;
+
+-- Adds one topic's older messages to its usage. Returns whether any topic is left.
+CREATE FUNCTION count_topic() RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  topic_id integer := (SELECT topic FROM uncounted_topics LIMIT 1 FOR UPDATE SKIP LOCKED);
+  older record;
+BEGIN
+  IF topic_id IS NOT NULL THEN
+    SELECT m.count - u.count AS count, m.bytes - u.bytes AS bytes, m.last_seq INTO older
+    FROM (SELECT count(*), coalesce(sum(size), 0) AS bytes, max(seq) AS last_seq FROM messages WHERE topic = topic_id) m, usage(topic_id) u;
+    PERFORM check_sequences(0);
+    INSERT INTO usage_changes (count, bytes, last_seq, topic) VALUES (older.count, older.bytes, older.last_seq, topic_id);
+    DELETE FROM uncounted_topics WHERE topic = topic_id;
+  END IF;
+  RETURN EXISTS (SELECT FROM uncounted_topics);
+END $$;
+
+-- Gives a new group the next 20,000 messages of its backlog.
+CREATE OR REPLACE FUNCTION copy_backlog(group_number integer) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  g groups := (SELECT groups FROM groups WHERE id = group_number FOR UPDATE);
+  is_queue boolean := (SELECT is_queue FROM topics WHERE id = g.topic);
+  last bigint := least(g.backlog_end, (SELECT seq FROM messages WHERE topic = g.topic AND seq > g.copied ORDER BY seq OFFSET 19999 LIMIT 1));
+BEGIN
+  INSERT INTO deliveries (group_id, seq, visible_at, key)
+  SELECT g.id, seq, coalesce(due_at, published_at), CASE WHEN g.is_ordered THEN key END FROM messages
+  WHERE topic = g.topic AND seq > g.copied AND seq <= last AND (only_group IS NULL OR is_queue)
+    AND (g.filter = '>' OR matches(g.filter, subject));
+  UPDATE groups SET copied = last WHERE id = g.id;
+END $$;
+
+-- These two look each number up. For `seq = ANY (...)`, a plan that was made while the table was empty reads the whole topic or group.
+CREATE FUNCTION message_rows(topic_id integer, seqs bigint[]) RETURNS tid[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN ARRAY(SELECT (SELECT ctid FROM messages WHERE topic = topic_id AND seq = number) FROM unnest(seqs) number);
+END $$;
+
+CREATE FUNCTION delivery_rows(group_ids integer[], seqs bigint[]) RETURNS tid[] LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN ARRAY(SELECT (SELECT ctid FROM deliveries WHERE group_id = id AND seq = number) FROM unnest(group_ids) id, unnest(seqs) number);
+END $$;
+
+-- Removes messages for retention, except those that another transaction is working on.
+CREATE OR REPLACE FUNCTION remove_messages(t topics, seqs bigint[], OUT count bigint, OUT bytes bigint) LANGUAGE plpgsql AS $$
+DECLARE
+  group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id);
+BEGIN
+  PERFORM check_sequences(0);
+  WITH lost AS (
+    DELETE FROM deliveries WHERE ctid = ANY (ARRAY(
+      SELECT ctid FROM deliveries WHERE ctid = ANY ((SELECT delivery_rows(group_ids, seqs))::tid[]) FOR UPDATE SKIP LOCKED))
+    RETURNING group_id)
+  INSERT INTO drops SELECT group_id, count(*) FROM lost GROUP BY group_id;
+  WITH removed AS (
+    DELETE FROM messages WHERE ctid = ANY (ARRAY(
+      SELECT m.ctid FROM messages m WHERE m.ctid = ANY ((SELECT message_rows(t.id, seqs))::tid[])
+        AND NOT EXISTS (SELECT FROM deliveries d WHERE d.group_id = ANY (group_ids) AND d.seq = m.seq OFFSET 0)
+      FOR UPDATE SKIP LOCKED))
+    RETURNING size)
+  SELECT count(*), coalesce(sum(size), 0) INTO count, bytes FROM removed;
+END $$;
+
+-- Retention stays behind the copy of a backlog, which therefore needs no lock on the topic.
+CREATE FUNCTION last_removable(topic_id integer) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN (SELECT coalesce(min(copied), 9223372036854775807) FROM groups WHERE topic = topic_id AND copied < backlog_end);
+END $$;
+
+CREATE OR REPLACE FUNCTION expire(t topics) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+  cutoff bigint := now_us() - t.age_max;
+  doomed bigint[] := '{}';
+  first bigint;
+  last bigint;
+  m record;
+BEGIN
+  IF cutoff IS NULL OR NOT pg_try_advisory_xact_lock_shared(topic_locks(), t.id) THEN
+    RETURN 0;
+  END IF;
+  SELECT first_seq, last_removable(t.id) INTO first, last FROM usage(t.id);
+  FOR m IN SELECT seq, published_at FROM messages WHERE topic = t.id AND seq BETWEEN first AND last ORDER BY seq LIMIT 10000 LOOP
+    EXIT WHEN m.published_at > cutoff;
+    doomed := doomed || m.seq;
+  END LOOP;
+  RETURN CASE WHEN doomed = '{}' THEN 0 ELSE (SELECT count FROM remove_messages(t, doomed)) END;
+END $$;
+
+-- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
+-- need not. It passes those that are delayed or were tried, and stops at any other that a group needs. It gives up after 10,000.
+CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
+LANGUAGE plpgsql AS $$
+DECLARE
+  group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id AND NOT t.drops_oldest);
+  last bigint := (SELECT last_removable(t.id));
+  now bigint := now_us();
+  tried integer := 0;
+  doomed bigint[];
+  doomed_bytes bigint;
+  attempts bigint;
+  m record;
+BEGIN
+  SELECT 0, 0, false INTO count, bytes, gave_up;
+  WHILE t.drops_oldest OR NOT t.is_queue LOOP
+    SELECT '{}', 0 INTO doomed, doomed_bytes;
+    FOR m IN SELECT seq, size FROM messages WHERE topic = t.id AND seq BETWEEN next AND last AND (due_at > now AND group_ids <> '{}') IS NOT TRUE ORDER BY seq LOOP
+      EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
+      EXIT WHEN count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes AND tried >= 1000;
+      gave_up := tried >= 10000;
+      EXIT WHEN gave_up;
+      IF group_ids <> '{}' THEN
+        attempts := (SELECT min(attempt) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = m.seq);
+      END IF;
+      EXIT WHEN attempts = 0;
+      next := m.seq + 1;
+      CONTINUE WHEN attempts > 0;
+      doomed := doomed || m.seq;
+      doomed_bytes := doomed_bytes + m.size;
+      tried := tried + 1;
+    END LOOP;
+    EXIT WHEN doomed = '{}';
+    SELECT make_room.count + r.count, make_room.bytes + r.bytes INTO count, bytes FROM remove_messages(t, doomed) r;
+  END LOOP;
+END $$;
+
+-- Returns for each message its sequence number, the negated number of its original, or 0 if the topic is full.
+--
+-- Publishers spend credit from a sequence: one for each message or KiB. When that runs out, the topic's usage sets it again.
+CREATE OR REPLACE FUNCTION publish(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
+  headers bytea[], bodies bytea[], only_group integer, channel text) RETURNS bigint[] LANGUAGE plpgsql AS $$
+DECLARE
+  -- Outside a transaction, the caller's own lock has ended.
+  t topics := (SELECT opened FROM open_topic((SELECT name FROM topics WHERE id = topic_id)) opened);
+  numbers regclass := 'numbers_' || topic_id;
+  credit regclass := 'credit_' || topic_id;
+  cost integer := (SELECT greatest(count(*), sum(size) / 1024 + 1) FROM unnest(sizes) size);
+  has_credit boolean := (SELECT min(nextval(credit)) FROM generate_series(1, cost)) >= 0;
+  now bigint := now_us();
+  seqs bigint[] := '{}';
+  unstored integer := 1;
+  number bigint;
+  used_count bigint;
+  used_bytes bigint;
+  oldest bigint;
+  may_make_room boolean := true;
+  -- Another transaction may be evicting the same messages, so a topic that drops them accepts new ones regardless.
+  may_overshoot boolean := t.drops_oldest;
+BEGIN
+  PERFORM check_sequences(t.id);
+  IF NOT has_credit THEN
+    PERFORM expire(t);
+    SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
+    IF EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) THEN
+      SELECT count(*), coalesce(sum(size), 0) INTO used_count, used_bytes FROM messages WHERE topic = t.id;
+    END IF;
+  END IF;
+  FOR i IN 1..cardinality(sizes) LOOP
+    number := NULL;
+    IF ids[i] IS NOT NULL AND only_group IS NULL THEN
+      SELECT -seq INTO number FROM message_ids WHERE topic = t.id AND id = ids[i] AND expires_at > now;
+    END IF;
+    IF number IS NULL AND may_make_room AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
+      -- It may have to evict the earlier messages of this call.
+      PERFORM store(t, seqs[unstored:], sizes[unstored:], delays[unstored:], subjects[unstored:], ids[unstored:], keys[unstored:],
+        headers[unstored:], bodies[unstored:], only_group) WHERE unstored < i;
+      unstored := i;
+      -- A topic that is far above a lowered limit shrinks with each call.
+      SELECT used_count - r.count, used_bytes - r.bytes, r.next, r.count > 0 AND NOT r.gave_up, may_overshoot OR r.gave_up
+      INTO used_count, used_bytes, oldest, may_make_room, may_overshoot
+      FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max, oldest) r;
+    END IF;
+    IF number IS NULL AND NOT may_overshoot AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
+      number := 0;
+    END IF;
+    number := coalesce(number, nextval(numbers));
+    IF number > 0 AND ids[i] IS NOT NULL AND only_group IS NULL THEN
+      -- This waits for a transaction that has published the same ID.
+      INSERT INTO message_ids AS known VALUES (number, now + t.dedup_window, t.id, ids[i])
+      ON CONFLICT (topic, id) DO UPDATE SET seq = excluded.seq, expires_at = excluded.expires_at WHERE known.expires_at <= now;
+      IF NOT FOUND THEN
+        SELECT -seq INTO number FROM message_ids WHERE topic = t.id AND id = ids[i];
+      END IF;
+    END IF;
+    seqs := seqs || number;
+    IF number > 0 THEN
+      used_count := used_count + 1;
+      used_bytes := used_bytes + sizes[i];
+      oldest := least(oldest, number);
+    END IF;
+  END LOOP;
+  PERFORM store(t, seqs[unstored:], sizes[unstored:], delays[unstored:], subjects[unstored:], ids[unstored:], keys[unstored:],
+    headers[unstored:], bodies[unstored:], only_group);
+  PERFORM setval(credit, greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024), 0)) WHERE NOT has_credit;
+  PERFORM confirm() WHERE 0 > ANY (seqs);
+  PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL;
+  RETURN seqs;
+END $$;

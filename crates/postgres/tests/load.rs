@@ -1,0 +1,258 @@
+//! Many clients and much data. The limits are on the server's own counts, not on time.
+
+use futures_util::future::{join_all, try_join_all};
+use quorate_postgres::Postgres;
+use quorate_postgres::cqrs::{CommandOptions, Repository, StreamId};
+use quorate_postgres::messaging::broker::Settlement;
+use quorate_postgres::messaging::settings::{GroupConfig, Overflow, TopicConfig};
+use quorate_postgres::messaging::{Error, Message, Queue, Topic};
+use sqlx::postgres::PgPoolOptions;
+use sqlx::{PgConnection, PgPool};
+use tokio::time::timeout;
+
+use crate::events::{Diary, Noted};
+use crate::server::Server;
+use crate::{MOMENT, count, execute, soon, start, until};
+
+/// The rows and index entries that `call` reads, in a transaction that commits.
+async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 {
+    let total = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class WHERE relnamespace = 'quorate'::regnamespace";
+    let mut transaction = pool.begin().await.unwrap();
+    let before: i64 = sqlx::query_scalar(total).fetch_one(&mut *transaction).await.unwrap();
+    call(&mut transaction).await;
+    let after: i64 = sqlx::query_scalar(total).fetch_one(&mut *transaction).await.unwrap();
+    transaction.commit().await.map(|()| after - before).unwrap()
+}
+
+/// Keeps dead rows in the indexes, as a backup does.
+async fn backup(pool: &PgPool) -> sqlx::Transaction<'static, sqlx::Postgres> {
+    pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()").await.unwrap()
+}
+
+async fn transactions(pool: &PgPool) -> i64 {
+    count(pool, "SELECT pg_current_xact_id()::text::bigint").await
+}
+
+/// Keeps transactions of 300 ms open at all times, each of which runs `statement`.
+pub(crate) async fn overlap(pool: &PgPool, statement: &'static str) {
+    let client = async |index: u32| {
+        sqlx::query("SELECT pg_sleep($1)").bind(f64::from(index) / 10.0).execute(pool).await.unwrap();
+        loop {
+            let mut transaction = pool.begin().await.unwrap();
+            for statement in [statement, "SELECT pg_sleep(0.3)"] {
+                sqlx::raw_sql(statement).execute(&mut *transaction).await.unwrap();
+            }
+            transaction.commit().await.unwrap();
+        }
+    };
+    join_all((0..3).map(client)).await;
+}
+
+/// How release 0.1.2 publishes to the first topic.
+pub(crate) const PUBLISH: &str = "SELECT quorate.open_topic(name) FROM quorate.topics WHERE id = 1;
+    SELECT quorate.publish(1, '{1}', '{NULL}', '{s}', '{NULL}', '{NULL}', '{NULL}', '{7}', NULL, NULL)";
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_topic_can_be_changed_while_publishing_transactions_overlap() {
+    let (_server, pool, postgres) = start().await;
+    let topic = Topic::<u32>::open(postgres.broker(), "events").await.unwrap();
+    let change = async {
+        until(&pool, "SELECT count(*) FROM quorate.messages").await;
+        topic.attach_group("kept").await.unwrap();
+        topic.attach_group("deleted").await.unwrap().delete().await.unwrap();
+        let mut storage = TopicConfig::default();
+        storage.messages_max = 1000;
+        Topic::<u32>::open_with(postgres.broker(), "events", storage).await.unwrap();
+    };
+    tokio::select! {
+        () = overlap(&pool, PUBLISH) => {}
+        () = change => {}
+    }
+    assert_eq!(count(&pool, MISSED).await, 0);
+}
+
+const MISSED: &str = "SELECT (SELECT count(*) FROM quorate.messages, quorate.groups) - (SELECT count(*) FROM quorate.deliveries)";
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_new_group_misses_nothing_that_is_published_outside_a_transaction() {
+    let (_server, pool, postgres) = start().await;
+    let topic = Topic::<u32>::open(postgres.broker(), "events").await.unwrap();
+    let publish = async |_| {
+        let mut connection = pool.acquire().await.unwrap();
+        loop {
+            postgres.publish(&mut connection, &topic, Message::new(1)).await.unwrap();
+        }
+    };
+    let attach = async {
+        for group in 0..20 {
+            topic.attach_group(&group.to_string()).await.unwrap();
+        }
+    };
+    tokio::select! {
+        _ = join_all((0..3).map(publish)) => {}
+        () = attach => {}
+    }
+    assert_eq!(count(&pool, MISSED).await, 0);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn calls_share_transactions_also_behind_a_lock_that_concerns_all_or_one() {
+    let (_server, pool, postgres) = start().await;
+    let (queue, store) =
+        (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), postgres.event_store());
+    let (streams, event) = (
+        Vec::from_iter((0..256).map(|id| StreamId::new("diary", &id.to_string()).unwrap())),
+        [Noted("note".into())],
+    );
+    let mut holder = pool.begin().await.unwrap();
+    let lock = "SELECT quorate.lock_numbering(), pg_advisory_xact_lock(quorate.topic_locks(), 1)";
+    sqlx::query(lock).execute(&mut *holder).await.unwrap();
+    let before = transactions(&pool).await;
+    let appends = try_join_all(streams.iter().map(|stream| store.append(stream, 0, &event)));
+    let mut calls =
+        Box::pin(async { tokio::join!(appends, try_join_all((0..256).map(|job| queue.send(job)))) });
+    assert!(timeout(2 * MOMENT, &mut calls).await.is_err());
+    holder.commit().await.unwrap();
+    assert!(matches!(calls.await, (Ok(_), Ok(_))));
+
+    // This is what a worker does when it shuts down.
+    let session = postgres.broker().consume("jobs", queue.group().name()).await.unwrap();
+    let leases = session.fetch(256).await.unwrap();
+    try_join_all(leases.iter().map(|lease| session.settle(lease, Settlement::Release))).await.unwrap();
+    assert_eq!(
+        count(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt = 0 AND lease <> 0").await,
+        256
+    );
+
+    let mut holder = pool.begin().await.unwrap();
+    postgres.append(&mut holder, &streams[100], 1, &event).await.unwrap();
+    let mut appends = futures_util::stream::FuturesUnordered::from_iter(
+        streams.iter().map(|stream| store.append(stream, 1, &event)),
+    );
+    for _ in 1..256 {
+        soon(futures_util::StreamExt::next(&mut appends)).await.unwrap().unwrap();
+    }
+    let used = transactions(&pool).await - before;
+    assert!(used < 128, "{used}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_command_reads_little_after_many_commits_beside_a_backup() {
+    let (_server, pool, postgres) = start().await;
+    let (store, _backup, mut late) =
+        (postgres.event_store(), backup(&pool).await, pool.begin().await.unwrap());
+    let (diaries, event) = (Repository::<Diary>::new(&store), [Noted("late".into())]);
+    postgres.append(&mut late, &StreamId::new("diary", "late").unwrap(), 0, &event).await.unwrap();
+    for part in 0..10 {
+        let fill = "SELECT quorate.append('bulk', (number + $1 * 1000)::text::bytea, 0, 1, number, '') FROM generate_series(1, 1000) number";
+        sqlx::query(fill).bind(part).execute(&pool).await.unwrap();
+        store.head().await.unwrap();
+    }
+    let command = async |sql: &mut PgConnection| {
+        postgres.execute(sql, &diaries, "a", "note".into(), CommandOptions::new()).await.unwrap();
+        sqlx::query("SELECT quorate.number_commits()").execute(sql).await.unwrap();
+    };
+    let read = reads(&pool, command).await;
+    assert!(read < 50, "{read}");
+    postgres.commit(late).await.unwrap();
+    assert_eq!(diaries.load("late").await.unwrap().position, 10_002);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_gaps_of_rolled_back_appends_are_closed_but_not_that_of_an_open_one() {
+    let (_server, pool, postgres) = start().await;
+    let (store, event, stream) =
+        (postgres.event_store(), [Noted("note".into())], |id| StreamId::new("diary", id).unwrap());
+    let gaps = "SELECT cardinality(starts)::bigint FROM quorate.latest_gaps()";
+    let mut open = pool.begin().await.unwrap();
+    postgres.append(&mut open, &stream("open"), 0, &event).await.unwrap();
+    for version in 0..3 {
+        store.append(&stream("a"), version, &event).await.unwrap();
+        postgres.append(&mut pool.begin().await.unwrap(), &stream("lost"), 0, &event).await.unwrap();
+        execute(&pool, "SELECT quorate.clean()").await;
+    }
+    assert_eq!(count(&pool, gaps).await, 4);
+    open.commit().await.unwrap();
+    until(
+        &pool,
+        "SELECT (cardinality(starts) = 1)::integer::bigint FROM quorate.clean(), quorate.latest_gaps()",
+    )
+    .await;
+    assert_eq!(store.head().await.unwrap(), 4);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_publish_at_the_limit_reads_little_also_beside_a_backup_and_after_the_limit_is_lowered() {
+    let (_server, pool, postgres) = start().await;
+    let open = async |messages_max, overflow| {
+        let mut storage = TopicConfig::default();
+        (storage.messages_max, storage.overflow) = (messages_max, overflow);
+        Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap()
+    };
+    let topic = open(100_000, Overflow::Reject).await;
+    let fill = "
+        INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
+        SELECT nextval('quorate.numbers_1'), 0, 1, 1, 's', '7' FROM generate_series(1, 100000);
+        SELECT setval('quorate.credit_1', 0)";
+    execute(&pool, fill).await;
+    let (_backup, held) = (backup(&pool).await, "SELECT count(*) FROM quorate.messages");
+    let publish = async || {
+        reads(&pool, async |sql| _ = postgres.publish(sql, &topic, Message::new(1)).await.unwrap()).await
+    };
+    let read = publish().await;
+    assert!(read < 5_000 && count(&pool, held).await == 99_001, "{read}");
+
+    open(50_000, Overflow::Reject).await;
+    while count(&pool, held).await > 50_000 {
+        let read = publish().await;
+        assert!(read < 100_000, "{read}");
+    }
+    until(&pool, "SELECT count(*) FROM quorate.clean(), quorate.usage(1) u WHERE u.first_seq = (SELECT min(seq) FROM quorate.messages)").await;
+    open(count(&pool, held).await as u64, Overflow::DropOldest).await;
+    let read = publish().await;
+    assert!(read < 5_000, "{read}");
+
+    let topic = open(count(&pool, held).await as u64, Overflow::Reject).await;
+    topic.group_with("slow", GroupConfig::default()).await.unwrap();
+    let rejected = async |sql: &mut PgConnection| {
+        assert!(matches!(postgres.publish(sql, &topic, Message::new(1)).await, Err(Error::Full { .. })));
+    };
+    let read = reads(&pool, rejected).await;
+    assert!(read < 5_000, "{read}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
+    let server = Server::with_options("-c fsync=off -c autovacuum=off");
+    let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
+    let postgres = Postgres::open(&pool).await.unwrap();
+    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    for backlog in [2, 20_000] {
+        try_join_all((0..backlog).map(|job| queue.send(job))).await.unwrap();
+        let delivery = queue.consumer().receive().await.unwrap();
+        let job = async |sql: &mut PgConnection| {
+            postgres.publish(sql, queue.topic(), Message::new(1)).await.unwrap();
+            postgres.ack(sql, &delivery).await.unwrap();
+            let fetch = "SELECT FROM quorate.lease(1, 1, NULL, NULL) l, quorate.deliver(1, l.seqs)";
+            assert_eq!(sqlx::query(fetch).fetch_all(sql).await.unwrap().len(), 1);
+        };
+        let read = reads(&pool, job).await;
+        assert!(read < 200, "{read}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_large_inbox_is_pruned_in_parts() {
+    let (_server, pool, postgres) = start().await;
+    let fill = "INSERT INTO quorate.inbox SELECT number % 2 * 9e18, sha256('mail'), int4send(number) FROM generate_series(1, 25000) number";
+    execute(&pool, fill).await;
+    assert_eq!(quorate_postgres::Inbox::new(&postgres, "mail").prune(MOMENT).await.unwrap(), 12_500);
+}
