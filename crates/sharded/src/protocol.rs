@@ -82,6 +82,8 @@ pub(crate) enum Admin {
 /// What a node has of a group.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaState {
+    /// The ID of the replica, if it runs.
+    pub(crate) id: Option<u64>,
     /// The store that waits for a split in place.
     pub(crate) reserved: Option<u128>,
     /// The term and index of its last entry.

@@ -126,6 +126,11 @@ async fn hand_over<S: Shard>(
     from.call(Action::HandOver(epoch, Handover::Freeze(keys.start.clone()))).await?;
     // The state is released only after it was adopted.
     let export = |offset, bytes_max| Action::Export { epoch, offset, bytes_max };
-    let Some(digest) = to.import(from, epoch, export).await? else { return Ok(()) };
+    let imported = to.import(from, epoch, export).await;
+    if imported.is_err() && to.initial_voters.len() < to.nodes.len() {
+        // A dead voter may be in the way.
+        to.reconfigure(&[]).await?;
+    }
+    let Some(digest) = imported? else { return Ok(()) };
     to.call(Action::HandOver(epoch, Handover::Adopt { keys, digest })).await.map(drop)
 }

@@ -90,7 +90,18 @@ impl<S: Shard> Shared<S> {
     pub(super) async fn reconfigure(&self, node: &RangeNode<S>, group: u64) -> Result<Acted, BoxError> {
         let members = node.members().await?;
         let version = members.version;
-        let change = self.metadata.read(move |metadata| required_change(metadata, group, &members)).await?;
+        let read = move |metadata: &Metadata| {
+            (required_change(metadata, group, &members), newcomer(metadata, group, &members))
+        };
+        let (change, newcomer) = self.metadata.read(move |metadata| read(metadata)).await?;
+        if let Some((newcomer, replica)) = newcomer {
+            // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
+            let state = self.peers.call::<ReplicaState>(newcomer, &Request::Replica(group)).await;
+            if !state.map_or_else(|error| error.is_unreadable, |state| state.id == Some(replica)) {
+                sleep(self.config.raft.heartbeat_interval).await;
+                return Ok(Acted::Pending);
+            }
+        }
         match node
             .change_members(change.ok_or("the group was deleted, or is being recovered")?.if_version(version))
             .await
@@ -127,8 +138,29 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
         }
         Some(Step::AddReplica { node, .. }) => add(Change::new(), *node),
         Some(Step::RemoveReplica { node, .. }) => remove(Change::new(), *node),
-        _ => missing(metadata, group, members).fold(Change::new(), add),
+        _ => {
+            let change = missing(metadata, group, members).fold(Change::new(), add);
+            blocking_voters(metadata, id, group).into_iter().fold(change, remove)
+        }
     })
+}
+
+/// The dead nodes of a range that is to receive keys, if the others are a majority. They would keep it from committing the application
+/// version of those keys, and cannot be replaced before the step ends.
+fn blocking_voters(metadata: &Metadata, id: PartitionId, group: &Group) -> Vec<NodeId> {
+    let receives = metadata.steps().any(|step| {
+        matches!(step, Step::Merge { merged: target, .. } | Step::Split { right: target, .. } if target.id() == id)
+    });
+    let (nodes, kept) =
+        (group.replicas.keys().copied(), metadata.initial_voters(group.replicas.keys().copied()));
+    nodes.filter(|node| receives && !kept.contains(node)).map(NodeId::new).collect()
+}
+
+/// The node that a step has yet to add to a group, and the ID of its replica.
+fn newcomer(metadata: &Metadata, group: u64, members: &Members) -> Option<(NodeId, u64)> {
+    let (&id, group) = metadata.groups.iter().find(|(_, other)| other.id == group)?;
+    let Some(&Step::AddReplica { node, .. }) = replica_step(metadata, id) else { return None };
+    members.get(node).is_none().then_some((node, *group.replicas.get(&node.get())?))
 }
 
 fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {

@@ -196,7 +196,7 @@ impl<'a, S: Shard> Keeper<'a, S> {
         }
     }
 
-    /// Returns false if the replica waits for its parent to split.
+    /// Returns false if the replica waits for its parent to split, or for its group to be replaced.
     async fn start(&mut self, metadata: &Metadata, range: PartitionId, id: u64) -> Result<bool, StartError> {
         let (server, group) = (self.server, &metadata.groups[&range]);
         let (mut config, mut machine) = (server.config.of_range(group.id), server.machine(range));
@@ -209,6 +209,9 @@ impl<'a, S: Shard> Keeper<'a, S> {
             if metadata.recoveries.source(range).is_some() {
                 machine.version = machine.version.min(metadata.version);
             }
+        } else if group.bootstrapper.is_some_and(|it| it.node == server.id) {
+            // As the only voter, it would commit its own version.
+            return Ok(false);
         } else if metadata.in_place.contains(&group.id) {
             let parent = server.parent(metadata, range);
             if !self.found(range, id, group.id, parent.as_ref()).await? {
@@ -290,16 +293,21 @@ impl<S: Shard> Shared<S> {
         let own = self.own_state(group)?;
         let spare = lock(&self.spares).get(&group).filter(|spare| spare.last.1 > 0).cloned();
         Some(match spare {
-            Some(spare) if !own.votes && !own.has_panicked => ReplicaState { leader: own.leader, ..spare },
+            Some(spare) if !own.votes && !own.has_panicked => {
+                ReplicaState { id: own.id, leader: own.leader, ..spare }
+            }
             _ => own,
         })
     }
 
     fn own_state(&self, group: u64) -> Option<ReplicaState> {
-        let Some(status) = self.replica_of_group(group).map(|node| node.status()) else {
+        let running =
+            lock(&self.replicas).values().find(|it| it.group == group).map(|it| (it.id, it.node.status()));
+        let Some((id, status)) = running else {
             return lock(&self.idle).get(&group).map(|idle| idle.state.clone());
         };
         Some(ReplicaState {
+            id: Some(id),
             last: (status.last.term, status.last.index),
             applied: status.applied,
             leader: status.leader.map(NodeId::get),
