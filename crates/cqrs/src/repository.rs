@@ -180,12 +180,12 @@ impl<A: Aggregate> Repository<A> {
                 Commit::new(&stream, replay.version, &events, options.id.clone(), options.metadata.clone())?;
             let random = commit.checkpoint().commit_id();
             attempts += 1;
-            // A snapshot names its last commit by position, which a transaction's own commits lack.
-            if self.store.is_transaction() {
-                self.save_snapshot(&stream, &mut replay).await;
-            }
             match self.store.append_commit(commit).await {
                 Ok(commit) => {
+                    // A snapshot names its last commit by position, which this one lacks. The append has ruled out an erasure.
+                    if commit.is_provisional() {
+                        self.save_snapshot(&stream, &mut replay).await;
+                    }
                     replay.advance(&commit, &events);
                     self.save_snapshot(&stream, &mut replay).await;
                     return Ok(replay.into_versioned());

@@ -141,7 +141,8 @@ impl Message {
 
 /// A message body. Serde types are sent as JSON and [`Raw`] as it is. Implement it on a newtype for another format.
 ///
-/// A serde value is refused if it would not decode from its JSON, or if an infinity, NaN or `Some(None)` in it would become `None`.
+/// A serde value is refused if it would not decode from its JSON, or if an infinity, NaN, `Some(None)` or `Some(Value::Null)` in it
+/// would become `None`.
 pub trait Payload: Sized + Send + 'static {
     /// Converts the value to bytes.
     fn encode(&self) -> Result<Bytes, BoxError>;

@@ -57,6 +57,13 @@ async fn a_value_that_json_would_change_is_refused() {
     assert!(matches!(queue.send(f64::INFINITY).await, Err(quorate_messaging::Error::Encode(_))));
     assert!(vec![Some(f32::NAN)].encode().is_err() && Some(None::<u8>).encode().is_err());
     assert!((0..200).fold(Value::Null, |inner, _| json!([inner])).encode().is_err());
+    #[derive(Serialize, Deserialize)]
+    struct Note {
+        #[serde(skip_deserializing)]
+        trace: Option<u8>,
+        text: Option<String>,
+    }
+    assert!(Note { trace: Some(1), text: None }.encode().is_ok());
     assert!((Some(1.5), None::<f64>, "null".to_owned(), json!({ "a": null })).encode().is_ok());
 }
 

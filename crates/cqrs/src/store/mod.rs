@@ -232,10 +232,6 @@ impl EventStore {
         self.backend()?.confirm().await
     }
 
-    pub(crate) fn is_transaction(&self) -> bool {
-        self.backend.is_transaction()
-    }
-
     pub(crate) fn can_erase(&self) -> bool {
         self.backend.can_erase()
     }
@@ -303,12 +299,6 @@ pub trait Backend: Send + Sync + 'static {
     /// ID calls it before it succeeds. By default, it returns at once.
     async fn confirm(&self) -> Result<(), Error> {
         Ok(())
-    }
-
-    /// For `quorate-postgres`: whether this is one open transaction, whose appends get [`PROVISIONAL`] positions.
-    #[doc(hidden)]
-    fn is_transaction(&self) -> bool {
-        false
     }
 
     /// Whether [`erase`](Self::erase) is implemented. Each snapshot then costs one more read. By default, it is not.

@@ -4,13 +4,15 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 use serde_json::{Error, Result};
 
+use super::Expected;
+
 pub(crate) fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String> {
     let json = serde_json::to_string(value)?;
     let decoded: T = serde_json::from_str(&json)
         .map_err(|error| Error::custom(format!("the value does not decode from its own JSON: {error}")))?;
     if json.contains("null") && Census::of(value)? != Census::of(&decoded)? {
         return Err(Error::custom(
-            "JSON has only `null` for NaN, an infinity or a nested `None`, so the value would change",
+            "JSON has only `null` for NaN, an infinity or `Some` of a null, so the value would change",
         ));
     }
     Ok(json)
@@ -19,6 +21,7 @@ pub(crate) fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<
 /// Counts the parts of a value that JSON can confuse with `None`.
 #[derive(PartialEq, Default)]
 struct Census {
+    /// Each `Some` whose content is written as `null`.
     somes: usize,
     nans: usize,
     /// Positive, then negative.
@@ -93,7 +96,7 @@ impl Serializer for &mut Census {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<()> {
-        self.somes += 1;
+        self.somes += usize::from(serde_json::to_writer(Expected(b"null"), value).is_ok());
         value.serialize(self)
     }
 

@@ -31,9 +31,9 @@ pub fn current_receipt() -> Option<Bytes> {
     CURRENT.try_with(|current| current.receipt.clone()).ok()
 }
 
-/// Tells the worker that the handler's success includes the acknowledgement. The end of the lease then no longer cancels it.
-pub fn note_acknowledgement() {
-    let _ = CURRENT.try_with(|current| current.is_acknowledging.set(true));
+/// Tells the worker whether the handler's success includes the acknowledgement. The end of the lease then does not cancel it.
+pub fn note_acknowledgement(is_included: bool) {
+    let _ = CURRENT.try_with(|current| current.is_acknowledging.set(is_included));
 }
 
 pub(super) fn is_acknowledging() -> bool {
