@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_core::Outcome;
@@ -113,12 +114,15 @@ fn run<C: Batched>(
                     && error.outcome() == Outcome::NotDone
                     && options.retry == Retry::UnlessLocked =>
             {
+                // The lock is a long one, so the parts need not wait to find out whether it concerns them.
+                let options = match calls.len() {
+                    1 => Options { deadline: options.deadline, ..database.options(Retry::Politely) },
+                    _ => Options { lock_timeout: PROBE_TIMEOUT, ..options },
+                };
                 let later = (calls.split_off(calls.len() / 2), replies.split_off(replies.len() / 2));
                 for (calls, replies) in
                     [(calls, replies), later].into_iter().filter(|(calls, _)| !calls.is_empty())
                 {
-                    let retry = if calls.len() == 1 { Retry::Politely } else { Retry::UnlessLocked };
-                    let options = Options { retry, takes_turns: true, ..options };
                     tokio::spawn(run(database.clone(), key.clone(), calls, replies, options));
                 }
             }
@@ -148,6 +152,7 @@ fn take<C: Batched>(queues: &Queues<C>, key: &C::Key) -> Option<(Vec<C>, Vec<Rep
     Some(queue.drain(..count).map(|(call, reply, _)| (call, reply)).unzip())
 }
 
+const PROBE_TIMEOUT: Duration = Duration::from_millis(2);
 const WAITING_MAX: usize = 16_384;
 const CALLS_MAX: usize = 512;
 const BYTES_MAX: usize = 4 << 20;

@@ -1,9 +1,11 @@
 //! Takes connections from the user's pool, so that one that has gone silent holds up neither a call nor the pool for long.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sqlx::pool::PoolConnection;
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection, PgPool, Postgres, Transaction};
 use tokio::time::{sleep, timeout};
 
@@ -16,6 +18,7 @@ pub(crate) struct Connections {
 
 pub(crate) struct Connection {
     pooled: PoolConnection<Postgres>,
+    options: Arc<PgConnectOptions>,
     /// sqlx does not roll back a `BEGIN` that was cancelled.
     is_beginning: bool,
 }
@@ -42,7 +45,7 @@ impl Connections {
             pooled = acquire(&self.pool) => pooled?,
             pooled = reserve, if may_use_reserve => pooled,
         };
-        Ok(Connection { pooled, is_beginning: false })
+        Ok(Connection { pooled, options: self.pool.connect_options(), is_beginning: false })
     }
 
     pub(crate) async fn close_reserve(&self) {
@@ -79,11 +82,40 @@ impl Drop for Connection {
         if self.is_beginning {
             self.pooled.close_on_drop();
         } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(timeout(PING_TIMEOUT, self.pooled.return_to_pool()));
+            let (returning, options) = (self.pooled.return_to_pool(), self.options.clone());
+            runtime.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = returning => {}
+                    () = until_abandoned(&options) => {}
+                }
+            });
         }
     }
 }
 
+/// Returns when a connection that does not answer may be closed. A commit that waits for a standby would not notice that, so
+/// replacing its connection again and again would use up the server's.
+async fn until_abandoned(options: &PgConnectOptions) {
+    let waiting =
+        "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = session_user LIMIT 1";
+    let ask =
+        || async { sqlx::raw_sql(waiting).fetch_all(&mut PgConnection::connect_with(options).await?).await };
+    sleep(PING_TIMEOUT).await;
+    let mut failures = 0;
+    loop {
+        match timeout(STANDBY_INTERVAL, Box::pin(ask())).await {
+            Ok(Ok(waiting)) if waiting.is_empty() => return,
+            Ok(Ok(_)) => {}
+            _ if failures == FAILURES_MAX => return,
+            _ => failures += 1,
+        }
+        sleep(STANDBY_INTERVAL).await;
+    }
+}
+
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
+const FAILURES_MAX: u32 = 2;
 const RESERVE_AFTER: Duration = Duration::from_millis(100);
 const RESERVE_IDLE_MAX: Duration = Duration::from_secs(60);

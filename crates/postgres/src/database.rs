@@ -56,8 +56,6 @@ pub(crate) struct Options {
     pub(crate) lock_timeout: Duration,
     /// The server ends the transaction if this process is silent in it for that long, so that its locks do not last.
     pub(crate) idle_timeout: Duration,
-    /// Whether it is likely to wait for a lock.
-    pub(crate) takes_turns: bool,
     pub(crate) may_use_reserve: bool,
 }
 
@@ -129,7 +127,6 @@ impl Database {
             deadline: Instant::now() + limit,
             lock_timeout: if is_brief { BRIEF_LOCK_TIMEOUT } else { limit },
             idle_timeout: limit,
-            takes_turns: retry == Retry::Politely,
             may_use_reserve: false,
         }
     }
@@ -203,7 +200,7 @@ impl Database {
         work: &(impl for<'c> Fn(&'c mut Scope<'c, 'a>) -> BoxFuture<'c, Result<T, Abort<E>>> + Sync),
     ) -> Result<Result<T, E>, Error> {
         let (deadline, not_done) = (options.deadline, |what| Error::timed_out(Outcome::NotDone, what));
-        let _turn = match options.takes_turns {
+        let _turn = match options.retry == Retry::Politely {
             true => Some(
                 timeout_at(deadline, self.waiters.acquire())
                     .await

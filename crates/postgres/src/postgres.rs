@@ -167,9 +167,18 @@ impl Postgres {
                 };
                 let mut transaction = connection.begin("BEGIN".into()).await?;
                 handler(&mut transaction, message).await?;
-                messaging::internal::note_acknowledgement();
-                broker::ack_in(database, &mut transaction, &receipt).await?;
-                Ok(postgres.commit(transaction).await?)
+                let finish = async {
+                    // Once the message is locked, the end of its lease does not free it.
+                    let limit = format!(
+                        "SET LOCAL idle_in_transaction_session_timeout = {}",
+                        database.config.timeout.as_millis()
+                    );
+                    sqlx::raw_sql(sqlx::AssertSqlSafe(limit)).execute(&mut *transaction).await?;
+                    broker::ack_in(database, &mut transaction, &receipt).await?;
+                    Ok(postgres.commit(transaction).await?)
+                };
+                messaging::internal::note_acknowledgement(true);
+                finish.await.inspect_err(|_| messaging::internal::note_acknowledgement(false))
             })
         }
     }

@@ -171,10 +171,6 @@ impl Backend for PgStore {
         self.run(|database| database.query("SELECT @.confirm()"), |_| Ok(())).await.map(drop)
     }
 
-    fn is_transaction(&self) -> bool {
-        self.transaction.is_some()
-    }
-
     fn can_erase(&self) -> bool {
         true
     }

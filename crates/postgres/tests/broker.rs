@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, PgPool};
 use tokio::time::timeout;
 
 use crate::server::Server;
-use crate::{MOMENT, config, count, execute, soon, start};
+use crate::{MOMENT, config, count, execute, soon, start, until};
 
 async fn conforms(postgres: &Postgres) {
     let failures = Suite::prepare_revision(postgres.broker(), 3).await.unwrap().run().await;
@@ -259,6 +259,53 @@ async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished()
     broker.delete_group("jobs", queue.group().name()).await.unwrap();
     queue.send(8).await.unwrap();
     assert_eq!(ordered(&postgres).await.group().stats().await.unwrap().lag, 50_001);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_full_topic_evicts_delayed_messages_that_no_group_needs() {
+    let (_server, _, postgres) = start().await;
+    let mut storage = TopicConfig::default();
+    storage.messages_max = 1;
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap();
+    let group = topic.attach_group("readers").await.unwrap();
+    topic.publish_after(Message::new(1), Duration::from_secs(3600)).await.unwrap();
+    assert!(matches!(topic.publish(Message::new(2)).await, Err(Error::Full { .. })));
+    group.purge().await.unwrap();
+    topic.publish(Message::new(2)).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_key_goes_on_after_two_of_its_messages_are_removed_at_once() {
+    let (_server, pool, postgres) = start().await;
+    let queue = ordered(&postgres).await;
+    for body in 1..=3 {
+        queue.publish(Message::new(body).with_key("k")).await.unwrap();
+    }
+    queue.send(4).await.unwrap();
+    let (held, mut consumer) = (queue.consumer().receive().await.unwrap(), queue.consumer());
+    assert_eq!(take(&mut consumer).await, 4);
+    let mut eviction = pool.begin().await.unwrap();
+    sqlx::query("SELECT quorate.remove_messages(topics, '{2}') FROM quorate.topics")
+        .execute(&mut *eviction)
+        .await
+        .unwrap();
+    held.ack().await.unwrap();
+    eviction.commit().await.unwrap();
+    assert_eq!(take(&mut consumer).await, 3);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_cleaning_finishes_the_deletion_of_a_group() {
+    let (_server, pool, postgres) = start().await;
+    ordered(&postgres).await;
+    fill(&pool, 2_500).await;
+    execute(&pool, "DELETE FROM quorate.groups; INSERT INTO quorate.deletions VALUES ('jobs', false, 1)")
+        .await;
+    until(&pool, "SELECT 1 - count(*) FROM quorate.deletions").await;
+    assert_eq!(count(&pool, ROWS).await, 2_500);
 }
 
 async fn impatient(pool: &PgPool) -> Postgres {

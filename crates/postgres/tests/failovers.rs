@@ -1,12 +1,16 @@
 //! A server that is replaced while its clients run.
 
+use std::sync::Arc;
+
 use futures_util::future::{join_all, try_join_all};
 use quorate_postgres::cqrs::{CommandOptions, Repository, StreamId};
 use quorate_postgres::handle::Outcome;
 use quorate_postgres::messaging::conformance::Suite;
+use quorate_postgres::messaging::settings::{GroupConfig, TopicConfig};
 use quorate_postgres::messaging::{Error, Message, Queue, Topic};
 use quorate_postgres::{Handle, Postgres};
 use sqlx::PgPool;
+use sqlx::postgres::PgPoolOptions;
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
@@ -177,6 +181,47 @@ async fn a_retry_after_a_restart_waits_for_the_synchronous_standby() {
         (executed.unwrap().version, published.unwrap().duplicate, store.head().await.unwrap()),
         (1, true, 2)
     );
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn commits_that_wait_for_a_standby_use_no_more_connections_than_the_pool_has() {
+    let server = Server::start();
+    let pool = PgPoolOptions::new().max_connections(2).connect(&server.url()).await.unwrap();
+    let postgres =
+        Postgres::open_with(&pool, config(|it| (it.timeout, it.notify) = (4 * MOMENT, false))).await.unwrap();
+    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    server.require_standby(true);
+    let mut failures = 0;
+    while failures < 5 {
+        failures += u32::from(queue.send(1).await.is_err());
+    }
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND backend_type = 'client backend'";
+    assert!(count(&PgPool::connect(&server.url()).await.unwrap(), waiting).await <= 2);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_worker_that_vanishes_before_its_commit_does_not_keep_its_job() {
+    let (server, pool, other) = start().await;
+    let mut delivery = GroupConfig::default();
+    delivery.visibility_timeout = 8 * MOMENT;
+    let queue =
+        Queue::<u32>::open_with(other.broker(), "jobs", TopicConfig::default(), delivery).await.unwrap();
+    let address = Arc::new(Address::of(server.port).await);
+    let own = PgPoolOptions::new().max_connections(1).connect(&url(address.port)).await.unwrap();
+    let postgres =
+        Postgres::open_with(&own, config(|it| (it.timeout, it.notify) = (6 * MOMENT, false))).await.unwrap();
+    let vanish = postgres.transactional(move |_, _| {
+        // These packets set the limit, and prepare and run the acknowledgement.
+        address.silence_after(3);
+        Box::pin(std::future::ready(Ok(())))
+    });
+    let _worker =
+        Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap().worker().start(vanish).unwrap();
+    queue.send(1).await.unwrap();
+    until(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await;
+    assert_eq!(soon(queue.consumer().receive()).await.unwrap().attempt, 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,8 @@
 //! Many clients and much data. The limits are on the server's own counts, not on time.
 
+use futures_util::StreamExt;
 use futures_util::future::{join_all, try_join_all};
+use futures_util::stream::FuturesUnordered;
 use quorate_postgres::Postgres;
 use quorate_postgres::cqrs::{CommandOptions, Repository, StreamId};
 use quorate_postgres::messaging::broker::Settlement;
@@ -12,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::events::{Diary, Noted};
 use crate::server::Server;
-use crate::{MOMENT, count, execute, soon, start, until};
+use crate::{MOMENT, count, execute, start, until};
 
 /// The rows and index entries that `call` reads, in a transaction that commits.
 async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 {
@@ -129,14 +131,50 @@ async fn calls_share_transactions_also_behind_a_lock_that_concerns_all_or_one() 
 
     let mut holder = pool.begin().await.unwrap();
     postgres.append(&mut holder, &streams[100], 1, &event).await.unwrap();
-    let mut appends = futures_util::stream::FuturesUnordered::from_iter(
-        streams.iter().map(|stream| store.append(stream, 1, &event)),
-    );
+    let mut appends =
+        FuturesUnordered::from_iter(streams.iter().map(|stream| store.append(stream, 1, &event)));
     for _ in 1..256 {
-        soon(futures_util::StreamExt::next(&mut appends)).await.unwrap().unwrap();
+        appends.next().await.unwrap().unwrap();
     }
     let used = transactions(&pool).await - before;
     assert!(used < 128, "{used}");
+
+    for stream in streams.iter().step_by(2) {
+        postgres.append(&mut holder, stream, 2, &event).await.unwrap();
+    }
+    let mut appends =
+        FuturesUnordered::from_iter(streams.iter().map(|stream| store.append(stream, 2, &event)));
+    // The odd streams are free, and stream 100 has a conflict.
+    let results = appends.by_ref().take(129).collect::<Vec<_>>().await;
+    assert_eq!(results.iter().flatten().count(), 128, "{results:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_open_publish_adds_no_reads_to_another_topic_and_is_counted_when_it_commits() {
+    let (_server, pool, postgres) = start().await;
+    let [busy, idle] = [
+        Topic::<u32>::open(postgres.broker(), "busy").await.unwrap(),
+        Topic::open(postgres.broker(), "idle").await.unwrap(),
+    ];
+    let mut open = pool.begin().await.unwrap();
+    postgres.publish(&mut open, &idle, Message::new(1)).await.unwrap();
+    for _ in 0..300 {
+        busy.publish(Message::new(1)).await.unwrap();
+    }
+    until(&pool, "SELECT 1 - count(id) FROM quorate.clean() LEFT JOIN quorate.usage_changes ON true").await;
+    let read =
+        reads(&pool, async |sql| _ = sqlx::query("SELECT quorate.usage(1)").execute(sql).await.unwrap())
+            .await;
+    assert!(read < 20, "{read}");
+    open.commit().await.unwrap();
+    let total = "SELECT sum(count)::bigint FROM quorate.topics, quorate.usage(id)";
+    for (statement, expected) in
+        [("SELECT", 301), ("SELECT quorate.clean()", 301), ("TRUNCATE quorate.messages", 0)]
+    {
+        execute(&pool, statement).await;
+        assert_eq!(count(&pool, total).await, expected);
+    }
 }
 
 #[tokio::test]
@@ -168,7 +206,7 @@ async fn the_gaps_of_rolled_back_appends_are_closed_but_not_that_of_an_open_one(
     let (_server, pool, postgres) = start().await;
     let (store, event, stream) =
         (postgres.event_store(), [Noted("note".into())], |id| StreamId::new("diary", id).unwrap());
-    let gaps = "SELECT cardinality(starts)::bigint FROM quorate.latest_gaps()";
+    let gaps = "SELECT cardinality(starts)::bigint FROM quorate.latest_gaps('arrivals')";
     let mut open = pool.begin().await.unwrap();
     postgres.append(&mut open, &stream("open"), 0, &event).await.unwrap();
     for version in 0..3 {
@@ -180,7 +218,7 @@ async fn the_gaps_of_rolled_back_appends_are_closed_but_not_that_of_an_open_one(
     open.commit().await.unwrap();
     until(
         &pool,
-        "SELECT (cardinality(starts) = 1)::integer::bigint FROM quorate.clean(), quorate.latest_gaps()",
+        "SELECT (cardinality(starts) = 1)::integer::bigint FROM quorate.clean(), quorate.latest_gaps('arrivals')",
     )
     .await;
     assert_eq!(store.head().await.unwrap(), 4);

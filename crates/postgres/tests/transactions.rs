@@ -1,7 +1,7 @@
 //! Workers and commands in the user's transactions.
 
 use futures_util::future::try_join_all;
-use quorate_postgres::cqrs::{CommandOptions, Repository};
+use quorate_postgres::cqrs::{Aggregate, CommandOptions, Repository, StreamId};
 use quorate_postgres::messaging::handle::WorkerEvent;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, TopicConfig};
 use quorate_postgres::messaging::{Failure, Message, Queue};
@@ -12,7 +12,7 @@ use sqlx::postgres::PgPoolOptions;
 use crate::broker::take;
 use crate::events::Diary;
 use crate::server::Server;
-use crate::{MOMENT, count, execute, soon, start};
+use crate::{MOMENT, count, execute, soon, start, until};
 
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
@@ -113,4 +113,29 @@ async fn commands_in_a_transaction_see_each_other_and_need_no_second_connection(
     assert_eq!(count(&pool, "SELECT count(*) FROM quorate.stored_values").await, 1);
     let diary = diaries.load("a").await.unwrap();
     assert_eq!((diary.position, diary.state.0), (131, Vec::from_iter((0..131).map(|note| note.to_string()))));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_command_that_races_an_erasure_leaves_no_snapshot_of_the_erased_state() {
+    let (_server, pool, postgres) = start().await;
+    let store = postgres.event_store();
+    let (diaries, stream) = (Repository::<Diary>::new(&store), StreamId::new(Diary::NAME, "a").unwrap());
+    diaries.execute("a", "secret".into()).await.unwrap();
+    let mut brake = pool.begin().await.unwrap();
+    sqlx::query("SELECT FROM quorate.commits FOR UPDATE").execute(&mut *brake).await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    let command = async {
+        until(&pool, "SELECT count(*) FROM pg_locks WHERE NOT granted").await;
+        let (diaries, options) =
+            (diaries.with_snapshots(1, 1), CommandOptions::new().with_expected_version(1));
+        postgres.execute(&mut transaction, &diaries, "a", "note".into(), options).await.unwrap_err();
+    };
+    let release = async {
+        until(&pool, "SELECT count(*) - 1 FROM pg_locks WHERE NOT granted").await;
+        brake.rollback().await.unwrap();
+    };
+    tokio::join!(store.erase(&stream), command, release).0.unwrap();
+    postgres.commit(transaction).await.unwrap();
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.stored_values").await, 0);
 }

@@ -1,6 +1,6 @@
 -- Makes this transaction's commit wait for the synchronous standbys, as only one that writes does. After a restart, it can have read
 -- rows that they lack.
-CREATE FUNCTION confirm() RETURNS void LANGUAGE plpgsql AS $$
+CREATE FUNCTION confirm() RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$
 BEGIN
   PERFORM FROM quorate_migrations WHERE version = 1 FOR KEY SHARE;
 END $$;
@@ -21,8 +21,8 @@ BEGIN
     ('topics', 'id', greatest((SELECT max(id) FROM topics), (SELECT max(id) FROM deletions WHERE is_topic))),
     ('groups', 'id', greatest((SELECT max(id) FROM groups), (SELECT max(id) FROM deletions WHERE NOT is_topic))),
     ('drops', 'id', (SELECT max(id) FROM drops)),
-    ('usage_changes', 'id', greatest((SELECT max(id) FROM usage_changes), (SELECT change FROM horizon))),
-    ('commits', 'arrival', greatest((SELECT max(arrival) FROM commits WHERE position IS NULL), (SELECT starts[cardinality(starts)] - 1 FROM latest_gaps()))),
+    ('usage_changes', 'id', greatest((SELECT max(id) FROM usage_changes), open_gap('changes') - 1)),
+    ('commits', 'arrival', greatest((SELECT max(arrival) FROM commits WHERE position IS NULL), open_gap('arrivals') - 1)),
     -- A failover may have lost letters whose IDs an operator still has.
     ('dead_letters', 'letter', greatest(
       (SELECT max((SELECT max(letter) FROM dead_letters WHERE group_id = g.id)) FROM groups g), (SELECT now_us() FROM checked_server)))

@@ -2,7 +2,9 @@ CREATE FUNCTION note_usage() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
   sign integer := CASE tg_op WHEN 'INSERT' THEN 1 ELSE -1 END;
 BEGIN
-  IF EXISTS (SELECT FROM changed) THEN
+  IF tg_op = 'TRUNCATE' THEN
+    INSERT INTO usage_changes (count, bytes, topic) SELECT -count, -bytes, id FROM topics, usage(id);
+  ELSIF EXISTS (SELECT FROM changed) THEN
     PERFORM check_sequences(0);
     INSERT INTO usage_changes (count, bytes, first_seq, last_seq, topic)
     SELECT sign * count(*), sign * sum(size), min(seq) FILTER (WHERE sign > 0), max(seq) FILTER (WHERE sign > 0), topic FROM changed GROUP BY topic;
@@ -12,18 +14,47 @@ END $$;
 
 CREATE TRIGGER note_additions AFTER INSERT ON messages REFERENCING NEW TABLE AS changed EXECUTE FUNCTION note_usage();
 CREATE TRIGGER note_removals AFTER DELETE ON messages REFERENCING OLD TABLE AS changed EXECUTE FUNCTION note_usage();
+CREATE TRIGGER note_truncation AFTER TRUNCATE ON messages EXECUTE FUNCTION note_usage();
 INSERT INTO uncounted_topics SELECT id FROM topics;
 INSERT INTO usage_changes (count, bytes, first_seq, topic) SELECT 0, 0, 0, id FROM topics;
 
--- What a topic holds, with the changes up to `until`. No message is before `first_seq`, and none was ever after `last_seq`.
-CREATE FUNCTION usage(topic_id integer, until bigint DEFAULT 9223372036854775807, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint)
+-- What a topic holds. No message is before `first_seq`, and none was ever after `last_seq`.
+CREATE FUNCTION usage(topic_id integer, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint)
 LANGUAGE plpgsql STABLE AS $$
-DECLARE
-  total usage_totals := (SELECT u FROM usage_totals u WHERE topic = topic_id ORDER BY through DESC LIMIT 1);
 BEGIN
-  SELECT coalesce(total.count, 0) + coalesce(sum(c.count), 0), coalesce(total.bytes, 0) + coalesce(sum(c.bytes), 0),
-    least(total.first_seq, min(c.first_seq)), greatest(total.last_seq, max(c.last_seq))
-  INTO count, bytes, first_seq, last_seq FROM usage_changes c WHERE c.topic = topic_id AND c.id > coalesce(total.through, 0) AND c.id <= until;
+  SELECT coalesce(sum(u.count), 0), coalesce(sum(u.bytes), 0), min(u.first_seq), max(u.last_seq) INTO count, bytes, first_seq, last_seq
+  FROM (
+    (SELECT t.count, t.bytes, t.first_seq, t.last_seq FROM usage_totals t WHERE t.topic = topic_id ORDER BY t.round DESC LIMIT 1)
+    UNION ALL
+    SELECT c.count, c.bytes, c.first_seq, c.last_seq FROM latest_gaps('changes') g, unnest(g.starts, g.ends) AS gap (first, after),
+      LATERAL (SELECT * FROM usage_changes WHERE topic = topic_id AND id >= gap.first AND id < gap.after OFFSET 0) c
+  ) u;
+END $$;
+
+-- Moves up to 10,000 changes into the totals, and returns their number. The caller holds the lock of `clean`.
+CREATE FUNCTION sum_changes() RETURNS integer LANGUAGE plpgsql AS $$
+DECLARE
+  g gaps := (SELECT latest_gaps('changes'));
+  ids bigint[] := ARRAY(
+    SELECT c.id FROM unnest(g.starts, g.ends) AS gap (first, after),
+      LATERAL (SELECT id FROM usage_changes WHERE id >= gap.first AND id < gap.after ORDER BY id LIMIT 10000) c
+    LIMIT 10000);
+  total usage_totals;
+  c record;
+BEGIN
+  FOR c IN
+    WITH summed AS (DELETE FROM usage_changes WHERE id = ANY (ids) RETURNING *)
+    SELECT topic, sum(count) AS count, sum(bytes) AS bytes, min(first_seq) AS first_seq, max(last_seq) AS last_seq FROM summed GROUP BY topic
+  LOOP
+    DELETE FROM usage_totals WHERE topic = c.topic AND round = (SELECT round FROM usage_totals WHERE topic = c.topic ORDER BY round DESC LIMIT 1)
+    RETURNING * INTO total;
+    INSERT INTO usage_totals
+    SELECT g.round, coalesce(total.count, 0) + c.count, coalesce(total.bytes, 0) + c.bytes,
+      (SELECT min(seq) FROM messages WHERE topic = c.topic AND seq >= least(total.first_seq, c.first_seq)), greatest(total.last_seq, c.last_seq), id
+    FROM topics WHERE id = c.topic;
+  END LOOP;
+  PERFORM narrow_gaps('changes', ids, 0);
+  RETURN cardinality(ids);
 END $$;
 
 -- Adds one topic's older messages to its usage. Returns whether any topic is left.
@@ -113,7 +144,8 @@ BEGIN
 END $$;
 
 -- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
--- need not. It passes those that are delayed or were tried, and stops at any other that a group needs. It gives up after 10,000.
+-- need not. It passes the delayed ones that a group needs and up to 10,000 that it has tried, and stops at any other that it needs. It
+-- gives up after 10,000 removals.
 CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -121,6 +153,7 @@ DECLARE
   last bigint := (SELECT last_removable(t.id));
   now bigint := now_us();
   tried integer := 0;
+  passed integer := 0;
   doomed bigint[];
   doomed_bytes bigint;
   attempts bigint;
@@ -129,7 +162,11 @@ BEGIN
   SELECT 0, 0, false INTO count, bytes, gave_up;
   WHILE t.drops_oldest OR NOT t.is_queue LOOP
     SELECT '{}', 0 INTO doomed, doomed_bytes;
-    FOR m IN SELECT seq, size FROM messages WHERE topic = t.id AND seq BETWEEN next AND last AND (due_at > now AND group_ids <> '{}') IS NOT TRUE ORDER BY seq LOOP
+    FOR m IN
+      SELECT seq, size FROM messages o WHERE topic = t.id AND seq BETWEEN next AND last
+        AND CASE WHEN due_at > now THEN NOT EXISTS (SELECT FROM deliveries d WHERE d.group_id = ANY (group_ids) AND d.seq = o.seq OFFSET 0) ELSE true END
+      ORDER BY seq
+    LOOP
       EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
       EXIT WHEN count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes AND tried >= 1000;
       gave_up := tried >= 10000;
@@ -137,8 +174,9 @@ BEGIN
       IF group_ids <> '{}' THEN
         attempts := (SELECT min(attempt) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = m.seq);
       END IF;
-      EXIT WHEN attempts = 0;
+      EXIT WHEN attempts = 0 OR passed >= 10000;
       next := m.seq + 1;
+      passed := passed + (attempts IS NOT NULL)::integer;
       CONTINUE WHEN attempts > 0;
       doomed := doomed || m.seq;
       doomed_bytes := doomed_bytes + m.size;
@@ -176,7 +214,8 @@ BEGIN
   IF NOT has_credit THEN
     PERFORM expire(t);
     SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
-    IF EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) THEN
+    -- The transaction's snapshot may be older than the usage.
+    IF EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) OR open_gap('changes') IS NULL THEN
       SELECT count(*), coalesce(sum(size), 0) INTO used_count, used_bytes FROM messages WHERE topic = t.id;
     END IF;
   END IF;

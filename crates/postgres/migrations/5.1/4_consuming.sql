@@ -6,20 +6,29 @@ BEGIN
   RETURN greatest(d.visible_at, (SELECT ends_at FROM extensions WHERE group_id = d.group_id AND seq = d.seq AND lease = d.lease));
 END $$;
 
-CREATE FUNCTION release_key(group_number integer, freed bytea) RETURNS void LANGUAGE plpgsql AS $$
+-- Lets the next delivery with a key go, after the removal of `number`. It leaves that to `sweep` if another transaction may be removing
+-- that delivery too, or if this one has a single snapshot and so may not see it.
+CREATE FUNCTION release_key(group_number integer, number bigint, freed bytea) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  first record;
 BEGIN
-  UPDATE deliveries SET visible_at = now_us() WHERE group_id = group_number AND visible_at IS NULL AND seq = (
-    SELECT seq FROM deliveries WHERE group_id = group_number AND key = freed ORDER BY attempt = 0, seq LIMIT 1);
+  IF NOT has_one_snapshot() THEN
+    SELECT seq, attempt INTO first FROM deliveries WHERE group_id = group_number AND key = freed ORDER BY attempt = 0, seq LIMIT 1;
+    IF NOT FOUND OR first.attempt > 0 THEN
+      RETURN;
+    END IF;
+    PERFORM FROM deliveries WHERE group_id = group_number AND seq = first.seq FOR UPDATE SKIP LOCKED;
+    IF FOUND THEN
+      UPDATE deliveries SET visible_at = now_us() WHERE group_id = group_number AND seq = first.seq AND visible_at IS NULL;
+      RETURN;
+    END IF;
+  END IF;
+  INSERT INTO freed_keys VALUES (number, group_number, freed);
 END $$;
 
--- A transaction with one snapshot may not see the next delivery with the key, so it leaves that to `sweep`.
 CREATE OR REPLACE FUNCTION unblock_key() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-  IF has_one_snapshot() THEN
-    INSERT INTO freed_keys VALUES (old.seq, old.group_id, old.key);
-  ELSE
-    PERFORM release_key(old.group_id, old.key);
-  END IF;
+  PERFORM release_key(old.group_id, old.seq, old.key);
   RETURN NULL;
 END $$;
 
@@ -41,10 +50,10 @@ DECLARE
   freed bytea;
 BEGIN
   PERFORM expire(topics) FROM topics WHERE id = g.topic AND age_max IS NOT NULL;
-  FOR freed IN
-    DELETE FROM freed_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM freed_keys WHERE group_id = g.id LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING key
+  FOR number, freed IN
+    DELETE FROM freed_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM freed_keys WHERE group_id = g.id LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING seq, key
   LOOP
-    PERFORM release_key(g.id, freed);
+    PERFORM release_key(g.id, number, freed);
   END LOOP;
   FOR number IN
     SELECT seq FROM deliveries d WHERE group_id = g.id AND attempt > 0 AND attempt >= g.deliveries_max AND visible_at <= now AND lease_end(d) <= now
@@ -141,8 +150,8 @@ RETURNS TABLE (lease bigint, attempt bigint, seq bigint, published_at bigint, du
 DECLARE
   g groups := (SELECT groups FROM groups WHERE groups.id = group_number);
   ends_at bigint := now_us() + g.timeout;
-  -- A counter would repeat after a failover or a restore.
-  token bigint := uuid_hash_extended(gen_random_uuid(), 0) & 4611686018427387903;
+  -- A counter would repeat after a failover or a restore. Release 0.1.2 takes the higher of two leases for the later one.
+  token bigint := (now_us() << 10) | (uuid_hash(gen_random_uuid()) & 1023);
 BEGIN
   RETURN QUERY WITH leased AS (
     UPDATE deliveries d SET lease = token, attempt = d.attempt + 1, visible_at = ends_at, reason = NULL

@@ -20,25 +20,11 @@ BEGIN
   RETURN CASE WHEN NOT FOUND THEN actual END;
 END $$;
 
-CREATE FUNCTION latest_gaps() RETURNS arrival_gaps LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN (SELECT g FROM arrival_gaps g ORDER BY id DESC LIMIT 1);
-END $$;
-
--- Replaces the gaps, without the empty ones and those that end by `closed`. The caller has called `lock_numbering`.
-CREATE FUNCTION replace_gaps(old_id bigint, new_starts bigint[], new_ends bigint[], closed bigint) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  INSERT INTO arrival_gaps SELECT old_id + 1, array_agg(first ORDER BY first), array_agg(after ORDER BY first)
-  FROM unnest(ARRAY(SELECT unnest(new_starts) ORDER BY 1), ARRAY(SELECT unnest(new_ends) ORDER BY 1)) AS gap (first, after)
-  WHERE first < after AND after > closed;
-  DELETE FROM arrival_gaps WHERE id = old_id;
-END $$;
-
--- The first arrival numbers of the commits without a position. Looking only in the gaps avoids the index entries of numbered ones.
+-- The first arrival numbers of the commits without a position.
 CREATE FUNCTION unnumbered(most integer) RETURNS bigint[] LANGUAGE plpgsql STABLE AS $$
 BEGIN
   RETURN ARRAY(
-    SELECT c.arrival FROM latest_gaps() g, unnest(g.starts, g.ends) AS gap (first, after),
+    SELECT c.arrival FROM latest_gaps('arrivals') g, unnest(g.starts, g.ends) AS gap (first, after),
       LATERAL (SELECT arrival FROM commits WHERE position IS NULL AND arrival >= gap.first AND arrival < gap.after ORDER BY arrival LIMIT most) c
     LIMIT most);
 END $$;
@@ -63,7 +49,7 @@ BEGIN
   FOR i IN 1..cardinality(arrivals) LOOP
     UPDATE commits SET position = head + i WHERE position IS NULL AND arrival = arrivals[i];
   END LOOP;
-  PERFORM replace_gaps(id, starts || ARRAY(SELECT unnest(arrivals) + 1), ends || arrivals, 0) FROM latest_gaps() WHERE arrivals <> '{}';
+  PERFORM narrow_gaps('arrivals', arrivals, 0);
   RETURN cardinality(arrivals);
 END $$;
 

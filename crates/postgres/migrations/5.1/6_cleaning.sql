@@ -1,43 +1,54 @@
--- The other transactions that may have taken an arrival number or a change's ID. A prepared one can change its name, so all have one.
+-- The other transactions that may have taken an arrival number or a change's ID.
 CREATE FUNCTION writers() RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
   RETURN ARRAY(
-    SELECT CASE WHEN pid IS NULL THEN 'prepared' ELSE virtualtransaction END FROM pg_locks
+    SELECT virtualtransaction FROM pg_locks
     WHERE relation IN ('commits'::regclass, 'usage_changes'::regclass) AND mode = 'RowExclusiveLock' AND pid IS DISTINCT FROM pg_backend_pid()
       AND database = (SELECT oid FROM pg_database WHERE datname = current_database()));
 END $$;
 
--- Sums the changes and closes the gaps that no open transaction can add to, and notes the next ones.
-CREATE FUNCTION advance_horizon() RETURNS void LANGUAGE plpgsql AS $$
+-- Closes the gaps that no open transaction can fill, such as those of rollbacks, and notes the next ones.
+CREATE FUNCTION close_gaps() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   h horizon := (SELECT horizon FROM horizon WHERE is_only);
-  next_change bigint := coalesce((SELECT max(id) FROM usage_changes WHERE id > h.change), h.change);
-  next_arrival bigint := (SELECT starts[cardinality(starts)] FROM latest_gaps());
-  topic_id integer;
+  next_arrival bigint := (SELECT open_gap('arrivals'));
+  next_change bigint := (SELECT open_gap('changes'));
   others text[];
 BEGIN
-  IF next_change = h.summed AND (SELECT cardinality(starts) FROM latest_gaps()) = 1 THEN
+  IF (SELECT cardinality(a.starts) + cardinality(c.starts) FROM latest_gaps('arrivals') a, latest_gaps('changes') c) = 2 THEN
     RETURN;
   END IF;
   others := writers();
-  IF others && h.writers OR 'prepared' = ANY (others) THEN
+  -- A prepared transaction gets another name at a restart.
+  IF others && h.writers OR EXISTS (SELECT FROM unnest(others) name WHERE name LIKE '-1/%') THEN
     RETURN;
   END IF;
-  FOR topic_id IN SELECT DISTINCT topic FROM usage_changes WHERE id > h.summed AND id <= h.change LOOP
-    WITH u AS (SELECT * FROM usage(topic_id, h.change)),
-    replaced AS (DELETE FROM usage_totals WHERE topic = topic_id AND through = (SELECT max(through) FROM usage_totals WHERE topic = topic_id))
-    INSERT INTO usage_totals
-    SELECT h.change, count, bytes, (SELECT min(seq) FROM messages WHERE topic = topic_id AND seq >= u.first_seq), last_seq, topic_id
-    FROM u WHERE EXISTS (SELECT FROM topics WHERE id = topic_id);
-  END LOOP;
-  DELETE FROM usage_changes WHERE id > h.summed AND id <= h.change;
-  UPDATE horizon SET writers = others, arrival = next_arrival, change = next_change, summed = h.change WHERE is_only;
-  IF (SELECT ends[1] FROM latest_gaps()) <= h.arrival THEN
+  UPDATE horizon SET writers = others, arrival = next_arrival, change = next_change WHERE is_only;
+  IF sum_changes() < 10000 THEN
+    PERFORM narrow_gaps('changes', '{}', h.change);
+  END IF;
+  IF (SELECT ends[1] FROM latest_gaps('arrivals')) <= h.arrival THEN
     PERFORM lock_numbering();
     IF number_some_commits() < 10000 THEN
-      PERFORM replace_gaps(id, starts, ends, h.arrival) FROM latest_gaps();
+      PERFORM narrow_gaps('arrivals', '{}', h.arrival);
     END IF;
   END IF;
+END $$;
+
+-- Goes on with a group's deletion, since the next group of a queue waits for that. Returns whether it has removed anything.
+CREATE FUNCTION continue_deletion() RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  d deletions := (SELECT deletions FROM deletions WHERE NOT is_topic AND topic_name IN (SELECT name FROM topics) LIMIT 1);
+BEGIN
+  DELETE FROM deliveries WHERE ctid = ANY (ARRAY(SELECT ctid FROM deliveries WHERE group_id = d.id ORDER BY seq DESC LIMIT 1000 FOR UPDATE SKIP LOCKED));
+  IF NOT FOUND THEN
+    DELETE FROM dead_letters WHERE ctid = ANY (ARRAY(SELECT ctid FROM dead_letters WHERE group_id = d.id LIMIT 1000 FOR UPDATE SKIP LOCKED));
+  END IF;
+  IF NOT FOUND THEN
+    DELETE FROM deletions WHERE (topic_name, is_topic, id) = (d.topic_name, false, d.id)
+      AND NOT EXISTS (SELECT FROM deliveries WHERE group_id = d.id) AND NOT EXISTS (SELECT FROM dead_letters WHERE group_id = d.id);
+  END IF;
+  RETURN FOUND;
 END $$;
 
 -- Does a part of the periodic cleaning, and returns whether more is left.
@@ -46,7 +57,8 @@ DECLARE
   now bigint := now_us();
   forgotten bigint;
   expired bigint;
-  is_copying boolean;
+  summed integer;
+  has_progressed boolean;
 BEGIN
   IF NOT pg_try_advisory_xact_lock(topic_locks(), -1) THEN
     RETURN false;
@@ -65,11 +77,12 @@ BEGIN
   PERFORM copy_backlog(id) FROM (
     SELECT id FROM groups g WHERE copied < backlog_end AND NOT EXISTS (SELECT FROM deletions d JOIN topics t ON t.name = d.topic_name WHERE t.id = g.topic)
     LIMIT 1 FOR UPDATE SKIP LOCKED) unfinished;
-  is_copying := FOUND;
+  has_progressed := FOUND OR continue_deletion();
   expired := (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL);
+  summed := sum_changes();
   -- Appends wait for the lock that these two may take.
-  PERFORM advance_horizon();
-  RETURN greatest(forgotten, expired, number_some_commits()) >= 10000 OR is_copying;
+  PERFORM close_gaps();
+  RETURN greatest(forgotten, expired, summed, number_some_commits()) >= 10000 OR has_progressed;
 END $$;
 
 -- The functions get the settings of version 5 again. The new objects get the grants of older ones, for the roles of running processes.
@@ -85,7 +98,7 @@ BEGIN
     UNION ALL
     SELECT format('GRANT %s ON %s TO %s', privilege_type, object, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
     FROM (
-      SELECT 'deletions, quorate_revisions, usage_changes, usage_totals, uncounted_topics, extensions, freed_keys, arrival_gaps, horizon, checked_server', relacl
+      SELECT 'deletions, quorate_revisions, usage_changes, usage_totals, uncounted_topics, extensions, freed_keys, gaps, horizon, checked_server', relacl
       FROM pg_class WHERE oid IN ('messages'::regclass, 'commits'::regclass)
       UNION ALL
       SELECT format('ALL FUNCTIONS IN SCHEMA %I', current_schema()), proacl FROM pg_proc WHERE oid = 'clean()'::regprocedure

@@ -15,7 +15,7 @@ use crate::database::{Database, Options};
 pub(super) struct Receipt {
     pub(super) group: i32,
     pub(super) seq: i64,
-    /// It is random, so it matches no other delivery after a failover or a restore.
+    /// It has the time and random bits, so it matches no other delivery after a failover or a restore.
     pub(super) lease: i64,
 }
 
