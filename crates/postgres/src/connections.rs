@@ -98,7 +98,9 @@ impl Drop for Connection {
 /// replacing its connection again and again would use up the server's.
 async fn until_abandoned(options: &PgConnectOptions) {
     let waiting =
-        "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = session_user LIMIT 1";
+        "
+        SELECT FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep' AND usename = session_user AND query_start < now() - interval '1 s' LIMIT 1";
     let ask =
         || async { sqlx::raw_sql(waiting).fetch_all(&mut PgConnection::connect_with(options).await?).await };
     sleep(PING_TIMEOUT).await;

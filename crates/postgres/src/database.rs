@@ -339,4 +339,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const READ_COMMITTED: &str = "ISOLATION LEVEL READ COMMITTED";
 pub(crate) const BRIEF_LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+/// For a transaction that all of a kind of calls may wait for.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);

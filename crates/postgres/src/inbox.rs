@@ -92,8 +92,6 @@ impl Inbox {
 
 /// Looks at the 10,000 IDs after `$3`. It returns how many it has deleted, and the last one unless it has reached the end.
 const PRUNE_PART: &str = "
-    WITH part AS (SELECT id, received_at FROM @.inbox WHERE name = sha256($1) AND id > $3 ORDER BY id LIMIT 10000),
-    removed AS (
-      DELETE FROM @.inbox WHERE name = sha256($1)
-        AND id = ANY (ARRAY(SELECT id FROM part WHERE received_at <= (SELECT @.now_us()) - $2)) RETURNING 1)
+    WITH part AS (SELECT ctid, id, received_at FROM @.inbox WHERE name = sha256($1) AND id > $3 ORDER BY id LIMIT 10000),
+    removed AS (DELETE FROM @.inbox WHERE ctid = ANY (ARRAY(SELECT ctid FROM part WHERE received_at <= (SELECT @.now_us()) - $2)) RETURNING 1)
     SELECT (SELECT count(*) FROM removed), (SELECT id FROM part ORDER BY id OFFSET 9999)";

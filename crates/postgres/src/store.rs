@@ -95,9 +95,12 @@ impl PgStore {
 
     /// Includes the commits without a position.
     async fn read_page(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
+        // Only the index by stream has the subquery's order. With equalities, a large stream would be sought among all commits.
         let statement = "
-            SELECT position, expected_version, body FROM @.commits WHERE aggregate = $1 AND id = $2 AND expected_version >= coalesce(
-              (SELECT version FROM @.commits WHERE aggregate = $1 AND id = $2 AND position < $3 ORDER BY position DESC LIMIT 1), $4)
+            SELECT position, expected_version, body FROM @.commits WHERE aggregate = $1 AND id = $2 AND expected_version >= coalesce((
+              SELECT CASE WHEN (aggregate, id) = ($1, $2) THEN version END FROM @.commits
+              WHERE (aggregate, id, position) < ($1, $2, $3) AND position IS NOT NULL
+              ORDER BY aggregate DESC, id DESC, position DESC LIMIT 1), $4)
             ORDER BY expected_version LIMIT $5";
         let is_provisional = self.transaction.is_some() && from >= PROVISIONAL;
         let (stream, bounds) =

@@ -82,13 +82,13 @@ async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn an_older_schema_is_migrated_while_another_role_publishes_and_a_newer_revision_is_opened() {
-    for version in [4, 5] {
+    for (version, is_owner) in [(4, false), (5, false), (5, true)] {
         let server = Server::start();
         let owner = PgPool::connect(&server.url()).await.unwrap();
+        let role = if is_owner { "app" } else { "postgres" };
         let mut script =
-            "CREATE ROLE app LOGIN; CREATE SCHEMA quorate; SET LOCAL search_path = quorate, pg_temp;
-            CREATE TABLE quorate_migrations (version integer PRIMARY KEY);"
-                .to_owned();
+            format!("CREATE ROLE app LOGIN; CREATE SCHEMA quorate AUTHORIZATION {role}; SET LOCAL ROLE {role};
+            SET LOCAL search_path = quorate, pg_temp; CREATE TABLE quorate_migrations (version integer PRIMARY KEY);");
         for (number, name) in (1..=version).zip(["tables", "publishing", "consuming", "events", "deletions"])
         {
             script += &std::fs::read_to_string(format!("migrations/{number}_{name}.sql")).unwrap();
@@ -99,7 +99,7 @@ async fn an_older_schema_is_migrated_while_another_role_publishes_and_a_newer_re
             "INSERT INTO topics (name, settings) VALUES ('events', '{settings}'); CREATE SEQUENCE numbers_1;
             CREATE SEQUENCE credit_1 INCREMENT -1 MAXVALUE 9223372036854775807 START 0;"
         );
-        script.extend(grants());
+        script.extend(grants().filter(|_| !is_owner));
         sqlx::raw_sql(sqlx::AssertSqlSafe(script)).execute(&owner).await.unwrap();
         let pool = PgPool::connect(&server.url().replace("postgres@", "app@")).await.unwrap();
         let upgrade = async {

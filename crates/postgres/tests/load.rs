@@ -288,6 +288,47 @@ async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn retention_reads_the_messages_of_one_key_a_few_times_and_releases_the_next() {
+    let (_server, pool, postgres) = start().await;
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    try_join_all((0..2_001).map(|job| queue.publish(Message::new(job).with_key("k")))).await.unwrap();
+    execute(&pool, "UPDATE quorate.deliveries SET visible_at = NULL WHERE seq > 1").await;
+    let remove = "SELECT quorate.remove_messages(topics, ARRAY(SELECT generate_series(1, 2000)::bigint)) FROM quorate.topics";
+    let read = reads(&pool, async |sql| _ = sqlx::query(remove).execute(sql).await.unwrap()).await;
+    assert!(read < 30_000, "{read}");
+    assert_eq!(count(&pool, "SELECT seq FROM quorate.deliveries WHERE visible_at IS NOT NULL").await, 2_001);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_large_stream_is_read_without_the_commits_of_others() {
+    let (_server, pool, postgres) = start().await;
+    let diaries = Repository::<Diary>::new(&postgres.event_store()).with_snapshots(1, 1);
+    let fill = "
+        INSERT INTO quorate.commits (position, commit_id, expected_version, version, aggregate, id, body)
+        SELECT n, n, n - 1, n, 'diary', CASE WHEN n <= 36000 THEN 'a' ELSE int4send(n) END, '' FROM generate_series(1, 46000) n;
+        ANALYZE";
+    execute(&pool, fill).await;
+    let (store, stream) = (postgres.event_store(), StreamId::new("diary", "a").unwrap());
+    let commit = store.append(&stream, 36_000, &[Noted("note".into())]).await.unwrap();
+    let snapshot = format!(
+        r#"{{"schema_version":1,"last":{{"position":46001,"commit_id":{}}},"command_ids":[],"state":[]}}"#,
+        commit.checkpoint().commit_id()
+    );
+    sqlx::query("INSERT INTO quorate.stored_values VALUES ('snapshot1/5/diary/a', $1)")
+        .bind(snapshot.as_bytes())
+        .execute(&pool)
+        .await
+        .unwrap();
+    let read = reads(&pool, async |sql| {
+        assert_eq!(postgres.load(sql, &diaries, "a").await.unwrap().version, 36_001)
+    })
+    .await;
+    assert!(read < 50, "{read}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_large_inbox_is_pruned_in_parts() {
     let (_server, pool, postgres) = start().await;
     let fill = "INSERT INTO quorate.inbox SELECT number % 2 * 9e18, sha256('mail'), int4send(number) FROM generate_series(1, 25000) number";

@@ -70,7 +70,7 @@ BEGIN
   PERFORM check_sequences(0);
   FOREACH topic_id IN ARRAY ids LOOP
     -- The topic may be newer than the copy of the schema.
-    IF to_regclass('numbers_' || topic_id) IS NULL AND EXISTS (SELECT FROM topics WHERE id = topic_id) THEN
+    IF to_regclass('numbers_' || topic_id) IS NULL AND has_schema_privilege(current_schema(), 'CREATE') AND EXISTS (SELECT FROM topics WHERE id = topic_id) THEN
       EXECUTE format('CREATE SEQUENCE numbers_%s; CREATE SEQUENCE credit_%1$s INCREMENT -1 MAXVALUE 9223372036854775807 START 0', topic_id);
     END IF;
     -- Another role will do it.

@@ -16,7 +16,9 @@ CREATE TRIGGER note_additions AFTER INSERT ON messages REFERENCING NEW TABLE AS 
 CREATE TRIGGER note_removals AFTER DELETE ON messages REFERENCING OLD TABLE AS changed EXECUTE FUNCTION note_usage();
 CREATE TRIGGER note_truncation AFTER TRUNCATE ON messages EXECUTE FUNCTION note_usage();
 INSERT INTO uncounted_topics SELECT id FROM topics;
-INSERT INTO usage_changes (count, bytes, first_seq, topic) SELECT 0, 0, 0, id FROM topics;
+INSERT INTO usage_changes (count, bytes, first_seq, last_seq, topic)
+SELECT 0, 0, 0, CASE WHEN has_sequence_privilege(numbers, 'SELECT, USAGE') THEN pg_sequence_last_value(numbers) END, id
+FROM topics, to_regclass('numbers_' || id) numbers;
 
 -- What a topic holds. No message is before `first_seq`, and none was ever after `last_seq`.
 CREATE FUNCTION usage(topic_id integer, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint)
@@ -102,13 +104,22 @@ END $$;
 CREATE OR REPLACE FUNCTION remove_messages(t topics, seqs bigint[], OUT count bigint, OUT bytes bigint) LANGUAGE plpgsql AS $$
 DECLARE
   group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id);
+  freed record;
 BEGIN
   PERFORM check_sequences(0);
-  WITH lost AS (
-    DELETE FROM deliveries WHERE ctid = ANY (ARRAY(
-      SELECT ctid FROM deliveries WHERE ctid = ANY ((SELECT delivery_rows(group_ids, seqs))::tid[]) FOR UPDATE SKIP LOCKED))
-    RETURNING group_id)
-  INSERT INTO drops SELECT group_id, count(*) FROM lost GROUP BY group_id;
+  -- The trigger would pass all removed deliveries of a key for each of them.
+  PERFORM set_config('quorate.releases_keys', 'later', true);
+  FOR freed IN
+    WITH lost AS (
+      DELETE FROM deliveries WHERE ctid = ANY (ARRAY(
+        SELECT ctid FROM deliveries WHERE ctid = ANY ((SELECT delivery_rows(group_ids, seqs))::tid[]) FOR UPDATE SKIP LOCKED))
+      RETURNING group_id, seq, key),
+    counted AS (INSERT INTO drops SELECT group_id, count(*) FROM lost GROUP BY group_id)
+    SELECT group_id, min(seq) AS seq, key FROM lost WHERE key IS NOT NULL GROUP BY group_id, key
+  LOOP
+    PERFORM release_key(freed.group_id, freed.seq, freed.key);
+  END LOOP;
+  PERFORM set_config('quorate.releases_keys', '', true);
   WITH removed AS (
     DELETE FROM messages WHERE ctid = ANY (ARRAY(
       SELECT m.ctid FROM messages m WHERE m.ctid = ANY ((SELECT message_rows(t.id, seqs))::tid[])

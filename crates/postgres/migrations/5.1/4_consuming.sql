@@ -28,8 +28,20 @@ END $$;
 
 CREATE OR REPLACE FUNCTION unblock_key() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM release_key(old.group_id, old.seq, old.key);
+  PERFORM release_key(old.group_id, old.seq, old.key) WHERE current_setting('quorate.releases_keys', true) IS DISTINCT FROM 'later';
   RETURN NULL;
+END $$;
+
+CREATE FUNCTION release_freed_keys(group_number integer) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  freed record;
+BEGIN
+  FOR freed IN
+    DELETE FROM freed_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM freed_keys WHERE group_id = group_number LIMIT 1000 FOR UPDATE SKIP LOCKED))
+    RETURNING seq, key
+  LOOP
+    PERFORM release_key(group_number, freed.seq, freed.key);
+  END LOOP;
 END $$;
 
 CREATE OR REPLACE FUNCTION move_to_dead_letters(g groups, number bigint) RETURNS void LANGUAGE plpgsql AS $$
@@ -47,14 +59,9 @@ DECLARE
   now bigint := now_us();
   room bigint;
   number bigint;
-  freed bytea;
 BEGIN
   PERFORM expire(topics) FROM topics WHERE id = g.topic AND age_max IS NOT NULL;
-  FOR number, freed IN
-    DELETE FROM freed_keys WHERE ctid = ANY (ARRAY(SELECT ctid FROM freed_keys WHERE group_id = g.id LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING seq, key
-  LOOP
-    PERFORM release_key(g.id, number, freed);
-  END LOOP;
+  PERFORM release_freed_keys(g.id);
   FOR number IN
     SELECT seq FROM deliveries d WHERE group_id = g.id AND attempt > 0 AND attempt >= g.deliveries_max AND visible_at <= now AND lease_end(d) <= now
     ORDER BY visible_at LIMIT 1000 FOR UPDATE SKIP LOCKED

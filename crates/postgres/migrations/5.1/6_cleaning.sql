@@ -38,17 +38,21 @@ END $$;
 -- Goes on with a group's deletion, since the next group of a queue waits for that. Returns whether it has removed anything.
 CREATE FUNCTION continue_deletion() RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
-  d deletions := (SELECT deletions FROM deletions WHERE NOT is_topic AND topic_name IN (SELECT name FROM topics) LIMIT 1);
+  d deletions;
 BEGIN
-  DELETE FROM deliveries WHERE ctid = ANY (ARRAY(SELECT ctid FROM deliveries WHERE group_id = d.id ORDER BY seq DESC LIMIT 1000 FOR UPDATE SKIP LOCKED));
-  IF NOT FOUND THEN
+  FOR d IN SELECT * FROM deletions WHERE NOT is_topic AND topic_name IN (SELECT name FROM topics) LOOP
+    DELETE FROM deliveries WHERE ctid = ANY (ARRAY(SELECT ctid FROM deliveries WHERE group_id = d.id ORDER BY seq DESC LIMIT 1000 FOR UPDATE SKIP LOCKED));
+    IF FOUND THEN
+      RETURN true;
+    END IF;
     DELETE FROM dead_letters WHERE ctid = ANY (ARRAY(SELECT ctid FROM dead_letters WHERE group_id = d.id LIMIT 1000 FOR UPDATE SKIP LOCKED));
-  END IF;
-  IF NOT FOUND THEN
+    IF FOUND THEN
+      RETURN true;
+    END IF;
     DELETE FROM deletions WHERE (topic_name, is_topic, id) = (d.topic_name, false, d.id)
       AND NOT EXISTS (SELECT FROM deliveries WHERE group_id = d.id) AND NOT EXISTS (SELECT FROM dead_letters WHERE group_id = d.id);
-  END IF;
-  RETURN FOUND;
+  END LOOP;
+  RETURN false;
 END $$;
 
 -- Does a part of the periodic cleaning, and returns whether more is left.
@@ -72,10 +76,10 @@ BEGIN
     DELETE FROM drops WHERE group_id IN (SELECT group_id FROM drops GROUP BY group_id HAVING count(*) > 1) RETURNING *)
   INSERT INTO drops SELECT group_id, sum(count) FROM parts GROUP BY group_id;
   DELETE FROM extensions WHERE ctid = ANY (ARRAY(SELECT ctid FROM extensions WHERE ends_at <= now FOR UPDATE SKIP LOCKED));
-  DELETE FROM freed_keys WHERE group_id NOT IN (SELECT id FROM groups);
+  PERFORM release_freed_keys(group_id) FROM (SELECT DISTINCT group_id FROM freed_keys) waiting;
   -- An interrupted copy would hold retention up. A queue's must wait for the last acknowledgements in its deleted group.
   PERFORM copy_backlog(id) FROM (
-    SELECT id FROM groups g WHERE copied < backlog_end AND NOT EXISTS (SELECT FROM deletions d JOIN topics t ON t.name = d.topic_name WHERE t.id = g.topic)
+    SELECT id FROM groups g WHERE copied < backlog_end AND NOT EXISTS (SELECT FROM deletions d JOIN topics t ON t.name = d.topic_name WHERE t.id = g.topic AND NOT d.is_topic)
     LIMIT 1 FOR UPDATE SKIP LOCKED) unfinished;
   has_progressed := FOUND OR continue_deletion();
   expired := (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL);
@@ -85,10 +89,13 @@ BEGIN
   RETURN greatest(forgotten, expired, summed, number_some_commits()) >= 10000 OR has_progressed;
 END $$;
 
--- The functions get the settings of version 5 again. The new objects get the grants of older ones, for the roles of running processes.
+-- The functions get the settings of version 5 again. The new objects get the owner and the grants of older ones, for the roles of
+-- running processes.
 DO $$
 DECLARE
   own oid := quote_ident(current_schema())::regnamespace;
+  owner text := (SELECT relowner::regrole::text FROM pg_class WHERE oid = 'messages'::regclass);
+  tables text[] := '{deletions,quorate_revisions,usage_changes,usage_totals,uncounted_topics,extensions,freed_keys,gaps,horizon,checked_server}';
   statement text;
 BEGIN
   FOR statement IN
@@ -96,10 +103,14 @@ BEGIN
       'SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan', p.oid::regprocedure)
     FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.pronamespace = own AND l.lanname = 'plpgsql'
     UNION ALL
+    SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM pg_proc WHERE pronamespace = own AND proowner::regrole::text <> owner
+    UNION ALL
+    SELECT format('ALTER TABLE %I OWNER TO %s', relname, owner) FROM pg_class
+    WHERE relnamespace = own AND relname = ANY (tables) AND relowner::regrole::text <> owner
+    UNION ALL
     SELECT format('GRANT %s ON %s TO %s', privilege_type, object, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
     FROM (
-      SELECT 'deletions, quorate_revisions, usage_changes, usage_totals, uncounted_topics, extensions, freed_keys, gaps, horizon, checked_server', relacl
-      FROM pg_class WHERE oid IN ('messages'::regclass, 'commits'::regclass)
+      SELECT array_to_string(tables, ', '), relacl FROM pg_class WHERE oid IN ('messages'::regclass, 'commits'::regclass)
       UNION ALL
       SELECT format('ALL FUNCTIONS IN SCHEMA %I', current_schema()), proacl FROM pg_proc WHERE oid = 'clean()'::regprocedure
     ) AS granted (object, acl), aclexplode(acl)

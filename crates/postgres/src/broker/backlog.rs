@@ -65,8 +65,9 @@ pub(super) async fn list(
     max: usize,
 ) -> Result<Vec<Message>> {
     let statement = "
-        SELECT m.*, d.attempt FROM (SELECT * FROM @.deliveries WHERE group_id = $1 AND seq > $2 ORDER BY seq LIMIT $3) d
-        JOIN @.messages m ON m.topic = (SELECT topic FROM @.groups WHERE id = $1) AND m.seq = d.seq ORDER BY d.seq";
+        SELECT m.*, d.attempt FROM (SELECT * FROM @.deliveries WHERE group_id = $1 AND seq > $2 ORDER BY seq LIMIT $3) d,
+          LATERAL (SELECT * FROM @.messages WHERE topic = (SELECT topic FROM @.groups WHERE id = $1) AND seq = d.seq OFFSET 0) m
+        ORDER BY d.seq";
     select(
         database,
         (topic, group),

@@ -18,7 +18,7 @@ use super::catalog::{self, missing_group};
 use super::settlement::{ACKNOWLEDGE, Receipt, Settle, Settled};
 use super::{Result, Work, duration, message, passing};
 use crate::Postgres;
-use crate::database::{Options, Retry, signed};
+use crate::database::{IDLE_TIMEOUT, Options, Retry, signed};
 
 #[derive(Clone)]
 pub(super) struct PgSession(Arc<Shared>);
@@ -221,7 +221,6 @@ impl Drop for Fetched {
 const LEASE: &str = "
     SELECT * FROM @.lease($1, $2, $3, $4)
     WHERE EXISTS (SELECT FROM @.groups g JOIN @.topics t ON t.id = g.topic WHERE g.id = $1 AND t.name = $5 AND g.name = $6)";
-const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_MAX: usize = 1024;
 const RESCAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const DELAY_MAX: Duration = Duration::from_secs(3650 * 86_400);

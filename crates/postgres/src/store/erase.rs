@@ -6,16 +6,21 @@ use sqlx::PgConnection;
 
 use super::append::{Append, append_one, keyed};
 use super::{PgStore, Work, commit, of_stream};
-use crate::database::{Database, Query, Retry, signed};
+use crate::database::{Database, IDLE_TIMEOUT, Options, Query, Retry, signed};
 
 /// Returns the position of the marker.
 pub(super) async fn erase(store: PgStore, erasure: Erasure) -> Result<Option<u64>, Error> {
     // Otherwise the numbering, and so all appends, could wait for the rows that the transaction changes.
     store.number().await?;
     let (database, request) = (&**store.postgres.database(), &erasure);
+    // It still waits for a commit that comes in between, so a process that vanishes must not keep its locks.
+    let options = Options {
+        idle_timeout: database.config.timeout.min(IDLE_TIMEOUT),
+        ..database.options(Retry::Always)
+    };
     let erased =
-        database.transact(Retry::Always, |scope| Box::pin(replace_commits(database, scope.sql(), request)));
-    let Some(marker) = erased.await? else { return Ok(None) };
+        database.try_transact(options, |scope| Box::pin(replace_commits(database, scope.sql(), request)));
+    let Some(marker) = erased.await?? else { return Ok(None) };
     let finish = async {
         // The marker is stored, so this only finds its position.
         let position = store.append(&marker).await?;
