@@ -77,7 +77,10 @@ async fn a_worker_goes_on_after_a_restore_refused_logins_and_missing_objects() {
         (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), mpsc::unbounded_channel());
     let worker = queue
         .worker()
-        .start(move |job| std::future::ready(Ok(done.send((job.body, job.attempt)).unwrap())))
+        .start(move |job| {
+            done.send((job.body, job.attempt)).unwrap();
+            std::future::ready(Ok(()))
+        })
         .unwrap();
     let mut run = async |job: u32| {
         // A failover can leave the outcome unknown.
