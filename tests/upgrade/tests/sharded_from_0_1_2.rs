@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use quorate_wal::SimulatedDisk;
 use sharded::{Client, Handle, Log, Seed};
 use tokio::time::{sleep, timeout};
