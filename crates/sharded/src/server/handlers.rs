@@ -102,6 +102,10 @@ impl<S: Shard> Local for Shared<S> {
                 Request::Admin(_) => encode(&Acted::Refused(FORBIDDEN.to_owned())),
                 Request::IsReserving => encode(&self.reserving.try_lock().is_err()),
                 Request::Act(group, action) if is_node => encode(&self.act(group, action).await?),
+                // A client gets no data from this read, but learns whether the leader has a majority.
+                Request::Act(group, read @ Action::Salvage { bytes_max: 0, .. }) => {
+                    encode(&self.act(group, read).await.map(|_| Acted::Done)?)
+                }
                 Request::Act(..) => return Err("only the cluster's nodes may change a range".into()),
             }?)
         })
