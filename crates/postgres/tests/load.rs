@@ -267,6 +267,44 @@ async fn a_publish_at_the_limit_reads_little_also_beside_a_backup_and_after_the_
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_publish_finds_room_behind_many_delayed_messages_without_reading_them_all() {
+    let (_server, pool, postgres) = start().await;
+    let mut storage = TopicConfig::default();
+    storage.messages_max = 60_000;
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap();
+    topic.attach_group("readers").await.unwrap();
+    let fill = "
+        INSERT INTO quorate.messages (seq, published_at, due_at, topic, size, subject, body)
+        SELECT nextval('quorate.numbers_1'), 0, 9e18, 1, 1, 's', '7' FROM generate_series(1, 60000);
+        INSERT INTO quorate.deliveries (group_id, seq, visible_at) SELECT 1, seq, due_at FROM quorate.messages;
+        SELECT setval('quorate.credit_1', 0)";
+    execute(&pool, fill).await;
+    let publish = async |is_accepted| {
+        let call = async |sql: &mut PgConnection| {
+            assert_eq!(postgres.publish(sql, &topic, Message::new(1)).await.is_ok(), is_accepted);
+        };
+        let read = reads(&pool, call).await;
+        assert!(read < 50_000, "{read}");
+    };
+    publish(false).await;
+    for (acknowledge, found) in [
+        (
+            "DELETE FROM quorate.deliveries WHERE seq = 55000",
+            "SELECT count(*) FROM quorate.room_searches WHERE next = 55000",
+        ),
+        (
+            "DELETE FROM quorate.deliveries WHERE seq = 35000",
+            "SELECT count(*) FROM quorate.room_searches WHERE next = 35000",
+        ),
+    ] {
+        execute(&pool, acknowledge).await;
+        until(&pool, found).await;
+        publish(true).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
     let server = Server::with_options("-c fsync=off -c autovacuum=off");
     let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
@@ -279,7 +317,8 @@ async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
             postgres.publish(sql, queue.topic(), Message::new(1)).await.unwrap();
             postgres.ack(sql, &delivery).await.unwrap();
             let fetch = "SELECT FROM quorate.lease(1, 1, NULL, NULL) l, quorate.deliver(1, l.seqs)";
-            assert_eq!(sqlx::query(fetch).fetch_all(sql).await.unwrap().len(), 1);
+            assert_eq!(sqlx::query(fetch).fetch_all(&mut *sql).await.unwrap().len(), 1);
+            sqlx::query("SELECT quorate.backlog_size(1)").execute(sql).await.unwrap();
         };
         let read = reads(&pool, job).await;
         assert!(read < 200, "{read}");

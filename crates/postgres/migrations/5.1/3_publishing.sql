@@ -154,9 +154,45 @@ BEGIN
   RETURN CASE WHEN doomed = '{}' THEN 0 ELSE (SELECT count FROM remove_messages(t, doomed)) END;
 END $$;
 
+-- Whether a message that these groups need stays without holding up the removal of later ones, because it is delayed or has been
+-- tried. NULL if none needs it.
+CREATE FUNCTION may_pass(group_ids integer[], number bigint, is_delayed boolean) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN (SELECT bool_and(is_delayed OR attempt > 0) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = number);
+END $$;
+
+-- Moves a full topic's search for room past up to 10,000 messages that stay. Returns whether it has to go on. The search starts again
+-- if it finds no room, because the messages that it has passed can be acknowledged meanwhile.
+CREATE FUNCTION search_room(t topics) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id);
+  u record := usage(t.id);
+  start bigint := (SELECT next FROM room_searches WHERE topic = t.id);
+  now bigint := now_us();
+  passed integer := 0;
+  m record;
+BEGIN
+  IF u.count <= 10000 OR u.count < t.messages_max / 2 AND u.bytes < t.bytes_max / 2 THEN
+    DELETE FROM room_searches WHERE topic = t.id;
+    RETURN false;
+  END IF;
+  FOR m IN
+    SELECT seq, may_pass(group_ids, seq, due_at > now IS TRUE) AS stays FROM messages
+    WHERE topic = t.id AND seq >= greatest(start, u.first_seq) ORDER BY seq
+  LOOP
+    EXIT WHEN m.stays IS NOT TRUE OR passed = 10000;
+    passed := passed + 1;
+  END LOOP;
+  IF passed > 0 OR start IS NOT NULL THEN
+    DELETE FROM room_searches WHERE topic = t.id;
+    INSERT INTO room_searches SELECT m.seq, t.id WHERE passed = 10000 OR m.seq IS NOT NULL AND m.stays IS NULL;
+  END IF;
+  RETURN passed = 10000;
+END $$;
+
 -- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
--- need not. It passes the delayed ones that a group needs and up to 10,000 that it has tried, and stops at any other that it needs. It
--- gives up after 10,000 removals.
+-- need not. It stops at a message that it may not pass. After passing 10,000 it skips to where `search_room` has got, and stops after
+-- 10,000 more. It gives up after 10,000 removals.
 CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -167,33 +203,38 @@ DECLARE
   passed integer := 0;
   doomed bigint[];
   doomed_bytes bigint;
-  attempts bigint;
+  stays boolean;
+  is_skipping boolean;
   m record;
 BEGIN
   SELECT 0, 0, false INTO count, bytes, gave_up;
   WHILE t.drops_oldest OR NOT t.is_queue LOOP
-    SELECT '{}', 0 INTO doomed, doomed_bytes;
-    FOR m IN
-      SELECT seq, size FROM messages o WHERE topic = t.id AND seq BETWEEN next AND last
-        AND CASE WHEN due_at > now THEN NOT EXISTS (SELECT FROM deliveries d WHERE d.group_id = ANY (group_ids) AND d.seq = o.seq OFFSET 0) ELSE true END
-      ORDER BY seq
-    LOOP
+    SELECT '{}', 0, false INTO doomed, doomed_bytes, is_skipping;
+    FOR m IN SELECT seq, size, due_at FROM messages WHERE topic = t.id AND seq BETWEEN next AND last ORDER BY seq LOOP
       EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
       EXIT WHEN count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes AND tried >= 1000;
       gave_up := tried >= 10000;
       EXIT WHEN gave_up;
       IF group_ids <> '{}' THEN
-        attempts := (SELECT min(attempt) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = m.seq);
+        stays := may_pass(group_ids, m.seq, m.due_at > now IS TRUE);
       END IF;
-      EXIT WHEN attempts = 0 OR passed >= 10000;
+      EXIT WHEN NOT stays OR passed >= 20000;
       next := m.seq + 1;
-      passed := passed + (attempts IS NOT NULL)::integer;
-      CONTINUE WHEN attempts > 0;
+      IF stays THEN
+        passed := passed + 1;
+        is_skipping := passed = 10000;
+        EXIT WHEN is_skipping;
+        CONTINUE;
+      END IF;
       doomed := doomed || m.seq;
       doomed_bytes := doomed_bytes + m.size;
       tried := tried + 1;
     END LOOP;
-    EXIT WHEN doomed = '{}';
+    IF is_skipping THEN
+      next := greatest(next, (SELECT s.next FROM room_searches s WHERE topic = t.id));
+    END IF;
+    EXIT WHEN doomed = '{}' AND NOT is_skipping;
+    CONTINUE WHEN doomed = '{}';
     SELECT make_room.count + r.count, make_room.bytes + r.bytes INTO count, bytes FROM remove_messages(t, doomed) r;
   END LOOP;
 END $$;

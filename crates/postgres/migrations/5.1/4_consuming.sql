@@ -6,6 +6,15 @@ BEGIN
   RETURN greatest(d.visible_at, (SELECT ends_at FROM extensions WHERE group_id = d.group_id AND seq = d.seq AND lease = d.lease));
 END $$;
 
+-- A queue holds only what its group has yet to acknowledge, so its usage spares the count.
+CREATE FUNCTION backlog_size(group_number integer) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN coalesce(
+    (SELECT u.count FROM groups g JOIN topics t ON t.id = g.topic, usage(t.id) u
+      WHERE g.id = group_number AND t.is_queue AND NOT EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id)),
+    (SELECT count(*) FROM deliveries WHERE group_id = group_number));
+END $$;
+
 -- Lets the next delivery with a key go, after the removal of `number`. It leaves that to `sweep` if another transaction may be removing
 -- that delivery too, or if this one has a single snapshot and so may not see it.
 CREATE FUNCTION release_key(group_number integer, number bigint, freed bytea) RETURNS void LANGUAGE plpgsql AS $$

@@ -45,9 +45,8 @@ fn count(row: &PgRow, column: usize) -> Work<u64> {
 
 pub(super) async fn stats(database: &Database, topic: &str, group: &str) -> Result<Stats> {
     let statement = "
-        SELECT count(*), count(*) FILTER (WHERE attempt > 0), (SELECT count(*) FROM @.dead_letters WHERE group_id = $1),
-          (SELECT coalesce(sum(count), 0)::bigint FROM @.drops WHERE group_id = $1)
-        FROM @.deliveries WHERE group_id = $1";
+        SELECT @.backlog_size($1), (SELECT count(*) FROM @.deliveries WHERE group_id = $1 AND attempt > 0),
+          (SELECT count(*) FROM @.dead_letters WHERE group_id = $1), (SELECT coalesce(sum(count), 0)::bigint FROM @.drops WHERE group_id = $1)";
     let read = |row: &PgRow| {
         let mut stats = Stats::default();
         [stats.lag, stats.in_flight, stats.dead_letters, stats.dropped] =
