@@ -144,10 +144,10 @@ async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
 
 /// Returns when the connection has ended or gone silent.
 async fn exchange_notifications(database: &Database, mut listener: PgListener) -> Result<(), BoxError> {
-    let mut sent = Instant::now();
+    let (mut sent, mut pause) = (Instant::now(), NOTIFY_PAUSE_MIN);
     loop {
         let unsent = async {
-            tokio::time::sleep_until(sent + NOTIFY_INTERVAL).await;
+            tokio::time::sleep_until(sent + pause).await;
             tokio::time::timeout_at(sent + PING_INTERVAL, database.signals.take_unsent())
                 .await
                 .unwrap_or_default()
@@ -155,10 +155,12 @@ async fn exchange_notifications(database: &Database, mut listener: PgListener) -
         tokio::select! {
             biased;
             signals = unsent => {
-                let schema = &database.config.schema;
+                let (schema, start) = (&database.config.schema, Instant::now());
                 let script = String::from_iter(signals.iter().map(|signal| format!("NOTIFY \"{schema}\", '{signal}';")));
                 timeout(PING_INTERVAL, sqlx::raw_sql(AssertSqlSafe(script + "SELECT")).execute(&mut listener)).await??;
                 sent = Instant::now();
+                // Each notification wakes a connection of each process, so a busy server gets fewer.
+                pause = (20 * (sent - start)).clamp(NOTIFY_PAUSE_MIN, NOTIFY_PAUSE_MAX);
             }
             notification = listener.try_recv() => match notification? {
                 Some(notification) => database.signals.wake(notification.payload().parse().ok()),
@@ -168,7 +170,8 @@ async fn exchange_notifications(database: &Database, mut listener: PgListener) -
     }
 }
 
-const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
+const NOTIFY_PAUSE_MIN: Duration = Duration::from_millis(10);
+const NOTIFY_PAUSE_MAX: Duration = Duration::from_millis(200);
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 const COUNT_TIMEOUT: Duration = Duration::from_secs(3600);
 const CLEAN_INTERVAL: Duration = Duration::from_secs(2);

@@ -210,7 +210,12 @@ BEGIN
   SELECT 0, 0, false INTO count, bytes, gave_up;
   WHILE t.drops_oldest OR NOT t.is_queue LOOP
     SELECT '{}', 0, false INTO doomed, doomed_bytes, is_skipping;
-    FOR m IN SELECT seq, size, due_at FROM messages WHERE topic = t.id AND seq BETWEEN next AND last ORDER BY seq LOOP
+    FOR m IN
+      SELECT seq, size, due_at FROM messages o WHERE topic = t.id AND seq BETWEEN next AND last
+        -- This leaves out those that another transaction is removing, and locks no other but after a rollback.
+        AND (xmax = 0 OR EXISTS (SELECT FROM messages WHERE ctid = o.ctid FOR UPDATE SKIP LOCKED))
+      ORDER BY seq
+    LOOP
       EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
       EXIT WHEN count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes AND tried >= 1000;
       gave_up := tried >= 10000;
@@ -237,6 +242,20 @@ BEGIN
     CONTINUE WHEN doomed = '{}';
     SELECT make_room.count + r.count, make_room.bytes + r.bytes INTO count, bytes FROM remove_messages(t, doomed) r;
   END LOOP;
+END $$;
+
+-- Waits up to 200 ms for another transaction that is making room, and returns whether there was one. Otherwise all publishers would
+-- look at the same 1,000 messages at once.
+CREATE FUNCTION await_room(topic_id integer) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+  IF pg_try_advisory_xact_lock(topic_locks(), -2 - topic_id) THEN
+    RETURN false;
+  END IF;
+  FOR round IN 1..40 LOOP
+    EXIT WHEN pg_try_advisory_xact_lock_shared(topic_locks(), -2 - topic_id);
+    PERFORM pg_sleep(0.005);
+  END LOOP;
+  RETURN true;
 END $$;
 
 -- Returns for each message its sequence number, the negated number of its original, or 0 if the topic is full.
@@ -266,6 +285,11 @@ BEGIN
   IF NOT has_credit THEN
     PERFORM expire(t);
     SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
+    IF used_count >= 64000 AND (t.drops_oldest OR NOT t.is_queue) AND (used_count + cost > t.messages_max OR used_bytes + cost * 1024::bigint > t.bytes_max) THEN
+      IF await_room(t.id) THEN
+        SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
+      END IF;
+    END IF;
     -- The transaction's snapshot may be older than the usage.
     IF EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) OR open_gap('changes') IS NULL THEN
       SELECT count(*), coalesce(sum(size), 0) INTO used_count, used_bytes FROM messages WHERE topic = t.id;

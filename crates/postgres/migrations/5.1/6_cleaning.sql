@@ -90,8 +90,8 @@ BEGIN
   RETURN greatest(forgotten, expired, summed, number_some_commits()) >= 10000 OR has_progressed;
 END $$;
 
--- The functions get the settings of version 5 again. The new objects get the owner and the grants of older ones, for the roles of
--- running processes.
+-- The functions get the settings of version 5 again. A generic plan takes any range of a large table for long enough to start parallel
+-- workers. The new objects get the owner and the grants of older ones, for the roles of running processes.
 DO $$
 DECLARE
   own oid := quote_ident(current_schema())::regnamespace;
@@ -101,7 +101,7 @@ DECLARE
 BEGIN
   FOR statement IN
     SELECT format('ALTER FUNCTION %s SET search_path FROM CURRENT SET enable_seqscan = off SET enable_bitmapscan = off '
-      'SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan', p.oid::regprocedure)
+      'SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan SET max_parallel_workers_per_gather = 0', p.oid::regprocedure)
     FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang WHERE p.pronamespace = own AND l.lanname = 'plpgsql'
     UNION ALL
     SELECT format('ALTER FUNCTION %s OWNER TO %s', oid::regprocedure, owner) FROM pg_proc WHERE pronamespace = own AND proowner::regrole::text <> owner

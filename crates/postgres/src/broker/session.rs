@@ -12,7 +12,7 @@ use quorate_messaging::settings::Order;
 use quorate_messaging::{Error, internal};
 use sqlx::Row;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::catalog::{self, missing_group};
 use super::settlement::{ACKNOWLEDGE, Receipt, Settle, Settled};
@@ -49,6 +49,8 @@ struct Fetched {
     leases: Vec<Lease>,
     /// How long to wait for a signal before the next attempt.
     pause: Duration,
+    /// How much of that to wait in any case. Each publish wakes all consumers, and most of them then find nothing.
+    rest: Duration,
 }
 
 impl PgSession {
@@ -123,11 +125,13 @@ impl PgSession {
             None => pause = pause.min(cursor.rescan_at.saturating_duration_since(Instant::now())),
         }
         room.fetch_sub(signed(leases.len()), Ordering::Relaxed);
+        let pause = if has_more { Duration::ZERO } else { pause };
         Ok(Fetched {
             session: self,
             cursor: Some(cursor),
             leases,
-            pause: if has_more { Duration::ZERO } else { pause },
+            pause,
+            rest: pause.min(REST_FACTOR * took),
         })
     }
 }
@@ -157,7 +161,8 @@ impl Session for PgSession {
             if !fetched.leases.is_empty() {
                 return Ok(std::mem::take(&mut fetched.leases));
             }
-            let _ = timeout(fetched.pause, signal.changed()).await;
+            sleep(fetched.rest).await;
+            let _ = timeout(fetched.pause - fetched.rest, signal.changed()).await;
         }
     }
 
@@ -221,6 +226,7 @@ impl Drop for Fetched {
 const LEASE: &str = "
     SELECT * FROM @.lease($1, $2, $3, $4)
     WHERE EXISTS (SELECT FROM @.groups g JOIN @.topics t ON t.id = g.topic WHERE g.id = $1 AND t.name = $5 AND g.name = $6)";
+const REST_FACTOR: u32 = 16;
 const FETCH_MAX: usize = 1024;
 const RESCAN_INTERVAL_MAX: Duration = Duration::from_secs(5);
 const DELAY_MAX: Duration = Duration::from_secs(3650 * 86_400);
