@@ -3,6 +3,8 @@
 //! The commits hold every ID, and the index only spares reading them. It has one value for each ID, with the position
 //! of its commit, and a marker: the commit up to which all of those values are stored. Both are checked against the
 //! commits. A marker is written after its values, so writers may race, crash or fail.
+//!
+//! A store that can erase has the IDs' digests in its index. An erasure does not change those, so it cannot race with a writer.
 
 use futures_util::future::try_join_all;
 use sha2::{Digest, Sha256};
@@ -19,13 +21,13 @@ pub(crate) struct CommandIndex<'a> {
 }
 
 impl CommandIndex<'_> {
-    /// Whether a commit up to the stream's `version` has one of these keys. The caller has searched the last [`RECENT_IDS`].
+    /// Whether a commit up to the stream's `version` has one of `keys`: an ID and, if the store can erase, its digest. The caller has
+    /// searched the last [`RECENT_IDS`].
     pub(crate) async fn contains(&self, keys: &[String], version: u64) -> Result<bool, Error> {
         let is_match = |commit: &Commit| has_key(commit, keys) && commit.version() <= version;
         let (mut position, mut indexed) =
             self.marker().await?.map_or((0, 0), |last| (last.position(), last.version()));
-        for key in keys {
-            let Some(at) = self.store.get(&self.id_key(key)).await? else { continue };
+        if let Some(at) = self.store.get(&self.id_key(&keys[0])).await? {
             if self.store.read_stream(self.stream, at, 1).await?.iter().any(is_match) {
                 return Ok(true);
             }
@@ -57,7 +59,7 @@ impl CommandIndex<'_> {
 
     /// The last indexed commit. A marker that is unreadable or from another history counts as none.
     async fn marker(&self) -> Result<Option<Commit>, Error> {
-        match self.store.get(&marker_key(self.stream)).await {
+        match self.store.get(&self.marker_key()).await {
             Ok(Some(StoredCheckpoint(marker))) => self.store.find(self.stream, marker).await,
             Ok(None) | Err(Error::Corrupt { .. }) => Ok(None),
             Err(error) => Err(error),
@@ -69,11 +71,16 @@ impl CommandIndex<'_> {
             commits.iter().filter_map(|commit| Some((self.id_key(commit.command_key()?), commit.position())));
         let entries = Vec::from_iter(entries);
         try_join_all(entries.iter().map(|(key, position)| self.store.put(key, position))).await?;
-        self.store.put(&marker_key(self.stream), &StoredCheckpoint(last.checkpoint())).await
+        self.store.put(&self.marker_key(), &StoredCheckpoint(last.checkpoint())).await
+    }
+
+    fn marker_key(&self) -> String {
+        versioned_marker_key(if self.store.can_erase() { 2 } else { 1 }, self.stream)
     }
 
     fn id_key(&self, id: &str) -> String {
-        format!("{}/{id}", marker_key(self.stream))
+        let id = if self.store.can_erase() { &digest(self.stream, id) } else { id };
+        format!("{}/{id}", self.marker_key())
     }
 }
 
@@ -89,10 +96,15 @@ pub(crate) fn digest(stream: &StreamId, id: &str) -> String {
     format!("{DIGEST_PREFIX}{:x}", Sha256::digest(format!("{}/{id}", marker_key(stream))))
 }
 
-/// The lengths make the key unambiguous. The `1` is the format version.
+/// The marker's key in the index of plain IDs, which release 0.1.2 writes to any store.
 pub(crate) fn marker_key(stream: &StreamId) -> String {
+    versioned_marker_key(1, stream)
+}
+
+/// The lengths make the key unambiguous.
+fn versioned_marker_key(format: u8, stream: &StreamId) -> String {
     let (aggregate, id) = (stream.aggregate(), stream.id());
-    format!("commands1/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
+    format!("commands{format}/{}/{aggregate}/{}/{id}", aggregate.len(), id.len())
 }
 
 const DIGEST_PREFIX: &str = "erased-sha256/";
