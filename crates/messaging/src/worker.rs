@@ -12,7 +12,7 @@ use quorate_core::{Checkable, InvalidConfig};
 use quorate_driver::handle::{Publisher, Task};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::broker::{Availability, Session, Settlement};
 use crate::consumer::Held;
@@ -343,10 +343,12 @@ where
 
     async fn report_stats(&self) {
         loop {
+            let start = Instant::now();
             // A failure also shows in the fetches, which report it.
             let _ = self.worker.group.stats().await;
             let _ = self.worker.group.oldest_age().await;
-            sleep(STATS_PERIOD).await;
+            // Some brokers count a backlog by reading it.
+            sleep(STATS_PERIOD.max(start.elapsed().saturating_mul(STATS_PAUSE_FACTOR))).await;
         }
     }
 }
@@ -378,3 +380,4 @@ fn describe_panic(what: &str, panic: &(dyn Any + Send)) -> String {
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const STATS_PERIOD: Duration = Duration::from_secs(5);
+const STATS_PAUSE_FACTOR: u32 = 100;
