@@ -66,15 +66,15 @@ impl RecentFailures {
 /// Whether `path` fits the pattern of the `failed` paths. Failures of `/users/N/export` say nothing about `/users/1/profile`.
 fn resembles(path: &str, failed: &BTreeSet<&str>) -> bool {
     let depth = |path: &str| path.matches('/').count();
-    let peers = Vec::from_iter(failed.iter().filter(|other| depth(other) == depth(path)));
+    let top_directories = BTreeSet::from_iter(failed.iter().filter_map(|other| other.split('/').nth(1)));
+    let siblings = failed.iter().filter(|other| other.split('/').nth(1) == path.split('/').nth(1));
+    let peers = Vec::from_iter(siblings.clone().filter(|other| depth(other) == depth(path)));
     let fits = |(at, segment)| {
         let values = BTreeSet::from_iter(peers.iter().filter_map(|other| other.split('/').nth(at)));
         values.len() >= VARIED || values.contains(segment)
     };
-    let top_directories = BTreeSet::from_iter(failed.iter().filter_map(|other| other.split('/').nth(1)));
-    let siblings = failed.iter().filter(|other| other.split('/').nth(1) == path.split('/').nth(1));
-    let depths = BTreeSet::from_iter(siblings.map(|other| depth(other)));
-    top_directories.len().max(depths.len()) >= VARIED
+    top_directories.len() >= KEPT
+        || BTreeSet::from_iter(siblings.map(|other| depth(other))).len() >= VARIED
         || peers.len() >= VARIED && path.split('/').enumerate().all(fits)
 }
 

@@ -110,6 +110,29 @@ async fn a_handler_that_crashes_does_not_cut_off_its_siblings() {
 }
 
 #[tokio::test]
+async fn a_few_unavailable_directories_do_not_cut_off_the_others() {
+    for (faulty, healthy) in [("/D", "/healthy"), ("/D/N", "/healthy/1"), ("/D/D", "/0/healthy")] {
+        let app = move |request: Request<_>| {
+            ready(
+                Response::builder()
+                    .status(if request.uri() == healthy { 200 } else { 503 })
+                    .body(full(""))
+                    .unwrap(),
+            )
+        };
+        let backend = backend(app).await;
+        let gateway = Running::before(&[backend.address()], "", "").await;
+        for index in 0..30 {
+            gateway
+                .get(&faulty.replace('D', &(index % 5).to_string()).replace('N', &index.to_string()))
+                .await;
+        }
+        assert_eq!(metric(gateway.admin.address(), "gateway_breaker_open").await, 1.0);
+        assert_eq!(gateway.get(healthy).await.status(), 200, "{faulty}");
+    }
+}
+
+#[tokio::test]
 async fn a_route_that_is_unavailable_for_many_ids_is_cut_off() {
     for route in ["/users/N/export", "/users/N/orders/N"] {
         let backend = answering(503, "").await;
