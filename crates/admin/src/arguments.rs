@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_net::{ClusterId, NodeId};
+use quorate_raft::storage::EntryId;
 
 /// Administers a Raft cluster whose members allow it with `ServerConfig::with_admin`, and the files of a stopped node.
 #[derive(Parser)]
@@ -105,6 +106,12 @@ pub(crate) enum OfflineCommand {
     Rejoin {
         #[command(flatten)]
         source: Source,
+        /// The entry that `recover` has printed, as TERM/INDEX. A later copy is not deleted
+        #[arg(long, value_name = "ENTRY", required_unless_present = "force")]
+        recovered: Option<EntryId>,
+        /// Delete any copy, for a node that returns after the recovered cluster has served
+        #[arg(long, conflicts_with = "recovered")]
+        force: bool,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,

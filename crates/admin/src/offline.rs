@@ -31,7 +31,9 @@ pub(crate) fn run(command: &OfflineCommand, group: u64, as_json: bool) -> ExitCo
         OfflineCommand::Recover { source, node, yes } => {
             (change::recover(source, group, *node, None, *yes), true)
         }
-        OfflineCommand::Rejoin { source, yes } => (change::rejoin(source, *yes), true),
+        OfflineCommand::Rejoin { source, recovered, yes, .. } => {
+            (change::rejoin(source, *recovered, *yes), true)
+        }
         OfflineCommand::Skip { source, index, force, yes } => (
             change::recover(source, group, None, Some(Skip { index: *index, is_forced: *force }), *yes),
             true,

@@ -97,7 +97,7 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
             Ok(Client::connect_with(transport, seed, &config)?)
         };
         Ok(match command {
-            Command::Status => status(&client()?.status().await?),
+            Command::Status => status(&client()?.last_known_status().await?),
             Command::Health => health(&client()?).await?,
             Command::SafeToStop { node, reserve } => match client()?.reserve_stop(*node, *reserve).await {
                 Err(Error::Rejected(reason)) => crate::commands::stop_verdict(*node, Some(reason)),
@@ -175,12 +175,13 @@ fn status(status: &Status) -> Report {
     let nodes = table(["ID", "ADDRESS", "ZONE", "STATE", "REPLICAS"], status.nodes.iter().map(node_row));
     let ranges =
         table(["RANGE", "START", "NODES", "LEADER", "BYTES", "NOTES"], status.ranges.iter().map(range_row));
+    let stale = if status.is_stale { STALE } else { "" };
     let json = json!({
-        "fault_tolerance": status.fault_tolerance, "nodes": Value::from_iter(status.nodes.iter().map(node_object)),
+        "stale": status.is_stale, "fault_tolerance": status.fault_tolerance, "nodes": Value::from_iter(status.nodes.iter().map(node_object)),
         "ranges": Value::from_iter(status.ranges.iter().map(range_object)),
     });
     Report {
-        text: format!("{nodes}\n{ranges}\nfault tolerance {}\n", status.fault_tolerance),
+        text: format!("{nodes}\n{ranges}\nfault tolerance {}\n{stale}", status.fault_tolerance),
         json,
         status: 0,
     }
@@ -188,7 +189,7 @@ fn status(status: &Status) -> Report {
 
 /// A range without a majority fails it too, although that range's last node is healthy.
 async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
-    let Status { mut nodes, ranges, .. } = client.status().await?;
+    let Status { mut nodes, ranges, is_stale, .. } = client.last_known_status().await?;
     nodes.retain(|node| node.state != NodeState::Removed);
     let ask = async |node: &NodeStatus| match client.node_health(node.id).await {
         Err(Error::Rejected(problem) | Error::Unavailable(problem)) => Some(problem),
@@ -197,7 +198,7 @@ async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
     let problems = join_all(nodes.iter().map(ask)).await;
     let lost =
         Vec::from_iter(ranges.iter().filter(|it| !it.has_majority).map(|it| it.partition.id().to_string()));
-    let is_healthy = lost.is_empty() && problems.iter().all(Option::is_none);
+    let is_healthy = !is_stale && lost.is_empty() && problems.iter().all(Option::is_none);
     let rows = nodes.iter().zip(&problems).map(|(node, problem)| {
         [node.id.to_string(), node.address.clone(), problem.as_deref().unwrap_or("ok").to_owned()]
     });
@@ -206,11 +207,13 @@ async fn health(client: &Client<Opaque>) -> Result<Report, Error> {
     });
     let notes = String::from_iter(lost.iter().map(|range| format!("range {range} has no majority\n")));
     Ok(Report {
-        text: table(["ID", "ADDRESS", "HEALTH"], rows) + &notes,
-        json: json!({ "healthy": is_healthy, "nodes": Value::from_iter(objects), "unavailable_ranges": lost }),
+        text: table(["ID", "ADDRESS", "HEALTH"], rows) + &notes + if is_stale { STALE } else { "" },
+        json: json!({ "healthy": is_healthy, "stale": is_stale, "nodes": Value::from_iter(objects), "unavailable_ranges": lost }),
         status: (!is_healthy).into(),
     })
 }
+
+const STALE: &str = "the metadata group has no majority; this is what one node has last seen\n";
 
 fn range(text: &str) -> Result<PartitionId, String> {
     let number = text.strip_prefix('p').unwrap_or(text).parse();

@@ -28,6 +28,7 @@ use tokio::time::{sleep, timeout};
 
 use self::nodes::Nodes;
 pub(crate) use self::recovery::Remedy;
+use crate::metadata::Metadata;
 use crate::protocol::{Peers, Reports, Request, Served, Target, Whole, decode, encode};
 use crate::range::Ticket;
 use crate::{Error, Shard, Status};
@@ -209,8 +210,25 @@ impl<S: Shard> Client<S> {
     ///
     /// [`Error::Unavailable`] or [`Error::Refused`].
     pub async fn status(&self) -> Result<Status, Error> {
-        let metadata = self.0.metadata().await?;
-        let (mut status, peers) = (Status::of(&metadata), &self.0.nodes.peers);
+        Ok(self.describe(&self.0.metadata().await?).await)
+    }
+
+    /// Like [`status`](Self::status), but it also works without a majority of the metadata group. After half of the timeout, it returns
+    /// what some node has last seen, with [`is_stale`](Status::is_stale) set.
+    ///
+    /// # Errors
+    ///
+    /// As for `status`.
+    pub async fn last_known_status(&self) -> Result<Status, Error> {
+        if let Ok(current) = timeout(self.0.timeout / 2, self.0.metadata()).await {
+            return Ok(self.describe(&current?).await);
+        }
+        let view: Metadata = self.0.ask(&Request::View).await?;
+        Ok(Status { is_stale: true, ..Status::of(&view) })
+    }
+
+    async fn describe(&self, metadata: &Metadata) -> Status {
+        let (mut status, peers) = (Status::of(metadata), &self.0.nodes.peers);
         let report = async |node: NodeId| {
             (node, peers.call::<Reports>(node, &Request::Report).await.unwrap_or_default().led)
         };
@@ -226,7 +244,7 @@ impl<S: Shard> Client<S> {
             (range.leader, range.bytes) =
                 reports.get(&(range.partition.id(), range.partition.epoch())).copied().unzip();
         }
-        Ok(status)
+        status
     }
 }
 

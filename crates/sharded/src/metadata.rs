@@ -11,7 +11,7 @@ use quorate_partition::{Catalog, Operation, Partition, PartitionId, PartitionMap
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
-use self::recovery::Recoveries;
+use self::recovery::{Recoveries, Source};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Metadata {
@@ -432,7 +432,9 @@ impl Metadata {
                 self.in_place.insert(group.id);
             }
             group.replicas.retain(|node, _| nodes.contains(node));
-            for &node in nodes.difference(&closed) {
+            // A recovery that starts a group anew has just taken its nodes' replicas, so a draining one looks drained.
+            let is_anew = matches!(self.recoveries.source(partition), Some(Source::Salvage | Source::Empty));
+            for &node in nodes.iter().filter(|node| is_anew || !closed.contains(node)) {
                 group.replicas.entry(node).or_insert_with(|| self.next_id());
             }
             self.groups.insert(partition, group);

@@ -53,6 +53,8 @@ pub(crate) enum Request {
     Backup { target: Target, key: Bytes },
     /// [`Acted`].
     Admin(Admin),
+    /// `Metadata`, as the node has last seen it.
+    View,
 }
 
 /// An operator's call, which any node takes unless it is noted.
@@ -106,9 +108,10 @@ impl Request {
     pub(crate) fn access(&self) -> Access {
         match self {
             Self::Call { ticket: None, .. } | Self::Map | Self::Delta(_) => Access::Read,
-            Self::Metadata | Self::Report | Self::Replica(_) => Access::Read,
+            Self::Metadata | Self::View | Self::Report | Self::Replica(_) => Access::Read,
             Self::Call { .. } | Self::VersionedCall { .. } => Access::Write,
             Self::Drain(_) | Self::Backup { .. } | Self::Admin(_) => Access::Administer,
+            Self::Act(_, Action::Salvage { bytes_max: 0, .. }) => Access::Administer,
             Self::Act(..) | Self::IsReserving => Access::Member,
         }
     }
@@ -380,4 +383,6 @@ pub(crate) fn cause(error: CodecError) -> String {
     }
 }
 
+/// The failure of an import that must wait for an upgrade.
+pub(crate) const LOWER_VERSION: &str = "the range has yet to commit the application version of the keys";
 const ENVELOPE_BYTES: usize = 1024;

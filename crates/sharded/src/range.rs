@@ -182,6 +182,9 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
     }
 
     fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        // Release 0.1.2 has recorded no version for a state on its way.
+        self.frozen_version = self.frozen_version.or(self.frozen.as_ref().map(|_| versions.start() - 1));
+        self.imported.iter_mut().for_each(|page| _ = page.version.get_or_insert(versions.start() - 1));
         self.application_version = *versions.end();
         if let Some(keys) = &self.keys {
             let context =
@@ -212,7 +215,13 @@ impl<S: Shard> Range<S> {
     /// A page of what handover `epoch` froze, or `None` if it has released that.
     pub(crate) fn export(&self, epoch: u64, offset: usize, bytes_max: usize) -> Option<Page> {
         let (digest, all) = self.frozen.as_ref().filter(|_| epoch == self.epoch)?;
-        Some(Page::of(all, *digest, self.frozen_version, offset, bytes_max))
+        Some(Page::of(
+            all,
+            *digest,
+            self.frozen_version.or(Some(self.application_version)),
+            offset,
+            bytes_max,
+        ))
     }
 
     /// How many bytes it has imported of the state with this digest.

@@ -9,14 +9,37 @@ use quorate_raft::Log;
 #[doc(no_inline)]
 pub use quorate_raft::recovery::RecoveryError;
 use quorate_raft::recovery::offline::Replica;
+#[doc(no_inline)]
+pub use quorate_raft::storage::EntryId;
+use quorate_raft::storage::Storage;
 use quorate_wal::Disk;
 
 use crate::backup_file::{Reader, file_error};
 use crate::{Config, Error, Shard};
 
-/// Makes a stopped node the only voter of the metadata group, after the permanent loss of that group's majority.
+/// Why [`rejoin`] has deleted nothing, or must be repeated.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RejoinError {
+    /// The recovered copy lacks changes of this one, and ranges could lose writes through that.
+    #[error(
+        "not deleted: this copy of the metadata ends at entry {last}, after the recovered one; put the recovered node's directory back, \
+         and recover this node instead"
+    )]
+    #[non_exhaustive]
+    LaterCopy {
+        /// This copy's last entry.
+        last: EntryId,
+    },
+    /// This is the recovered node, or the log is corrupt, is in use, belongs to another node, or fails.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+}
+
+/// Makes a stopped node the only voter of the metadata group, after the permanent loss of that group's majority. Returns the last entry of
+/// its copy.
 ///
-/// First call [`rejoin`] on each other node that has its disk, and start those. Then start this one. It waits for them for twice the sum
+/// Next call [`rejoin`] on each other node that has its disk, and start those. Then start this one. It waits for them for twice the sum
 /// of [`down_after`](Config::down_after) and [`call_timeout`](Config::call_timeout), and then recovers each range without a majority from
 /// its most recent copy. **Writes that have not reached that copy are lost.** Run it as a one-off command, not at each start.
 ///
@@ -24,25 +47,43 @@ use crate::{Config, Error, Shard};
 ///
 /// [`RecoveryError`] if the log has no metadata, is in use, belongs to another node, or fails.
 #[doc(alias("quorum loss", "unsafe recovery"))]
-pub fn force_recover<D: Disk>(config: &Config, log: &Log<D>) -> Result<(), RecoveryError> {
-    quorate_raft::recovery::force_recover(log.group(config.first_group), config.raft.node).map(drop)
+pub fn force_recover<D: Disk>(config: &Config, log: &Log<D>) -> Result<EntryId, RecoveryError> {
+    quorate_raft::recovery::force_recover(log.group(config.first_group), config.raft.node)
 }
 
-/// Deletes a stopped node's copy of the metadata, and keeps its ranges. The node can then join the cluster that another node has
-/// [recovered](force_recover), so call that first. Repeating it is safe.
+/// Deletes a stopped node's copy of the metadata, and keeps its ranges, so that it can join the recovered cluster. `recovered` is what
+/// [`force_recover`] has returned on the other node. Repeating it before the node starts is safe.
 ///
 /// # Errors
 ///
-/// [`RecoveryError`] if this is the recovered node, or if the log is in use, belongs to another node, or fails.
-pub fn rejoin<D: Disk>(config: &Config, log: &Log<D>) -> Result<(), RecoveryError> {
-    // A copy that is damaged, or half deleted, names no owner.
-    if let Ok(copy) = Replica::read(log.group(config.first_group), false) {
-        copy.check_owner(config.raft.node)?;
-        if copy.is_voter && copy.members.len() == 1 {
-            return Err(RecoveryError::OnlyCopy);
+/// [`RejoinError`]. A node with a corrupt log must start empty instead.
+pub fn rejoin<D: Disk>(config: &Config, log: &Log<D>, recovered: EntryId) -> Result<(), RejoinError> {
+    match own_copy(config, log)? {
+        Some(last) if (last.term, last.index) > (recovered.term, recovered.index) => {
+            Err(RejoinError::LaterCopy { last })
         }
+        _ => Ok(force_rejoin(config, log)?),
     }
+}
+
+/// Like [`rejoin`], for a node that returns after the recovered cluster has served. **What only this node has of a recovered range is
+/// lost.**
+///
+/// # Errors
+///
+/// As in [`RejoinError::Recovery`].
+pub fn force_rejoin<D: Disk>(config: &Config, log: &Log<D>) -> Result<(), RecoveryError> {
+    own_copy(config, log)?;
     Ok(log.remove_group(config.first_group)?)
+}
+
+/// The last entry of a copy that may be deleted. `None` if it is damaged or half deleted.
+fn own_copy<D: Disk>(config: &Config, log: &Log<D>) -> Result<Option<EntryId>, RecoveryError> {
+    // This fails for a corrupt log, which could not start a new copy.
+    log.group(config.first_group).sync()?;
+    let Ok(copy) = Replica::read(log.group(config.first_group), false) else { return Ok(None) };
+    copy.check_owner(config.raft.node)?;
+    if copy.is_voter && copy.members.len() == 1 { Err(RecoveryError::OnlyCopy) } else { Ok(Some(copy.last)) }
 }
 
 /// Verifies a backup's checksums, and returns its number of ranges.

@@ -387,4 +387,4 @@ impl<S: Shard> fmt::Debug for Server<S> {
 
 const READY_INTERVAL: Duration = Duration::from_millis(50);
 const STARTING: &str = "this node is still starting";
-const FENCED: &str = "another node has recovered the metadata group; call `recovery::rejoin` on this node, which keeps its ranges";
+const FENCED: &str = "another node has recovered the metadata group; call `recovery::force_rejoin` on this node, which keeps its ranges";

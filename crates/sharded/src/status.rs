@@ -26,7 +26,8 @@ pub struct Status {
     /// [down](NodeState::Down).
     pub fault_tolerance: usize,
     /// Whether the server knows no leader of the metadata group. The other fields are then as it last saw them, so a node
-    /// that is `Up` may be dead. It is never set by [`Client::status`](crate::Client::status), which fails instead.
+    /// that is `Up` may be dead. [`Client::status`](crate::Client::status) fails instead, and
+    /// [`Client::last_known_status`](crate::Client::last_known_status) sets it.
     pub is_stale: bool,
 }
 

@@ -191,3 +191,19 @@ async fn a_slow_download_outlasts_short_interruptions() {
     let ((_directory, path), ()) = tokio::join!(back_up(&cluster), interrupt);
     assert_eq!(verify_backup(path), Ok(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_onto_three_nodes_does_not_wait_for_one_that_is_down() {
+    let old = Cluster::new(3, administered).await;
+    old.split(4).await;
+    let (_directory, path) = back_up(&old).await;
+    let mut new = Cluster::stopped(3, |config| {
+        restoring(config);
+        config.dead_after = ms(600_000);
+    });
+    new.start_all().await;
+    sleep(ms(5000)).await;
+    new.kill(3).await;
+    new.client.restore_from(&path).await.unwrap();
+    assert_eq!(scan(&new.client).await, scan(&old.client).await);
+}

@@ -117,6 +117,7 @@ async fn each_call_needs_its_access() {
     assert_eq!(reader.query("k", ()).await.unwrap().0["k"].history, [2]);
     assert_eq!(reader.status().await.unwrap().ranges.len(), 1);
     assert!(operator.drain(77).await.unwrap_err().to_string().contains("77"));
+    operator.recover_range(reader.status().await.unwrap().ranges[0].partition.id()).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

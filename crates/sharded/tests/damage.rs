@@ -1,12 +1,12 @@
 //! Corrupt logs and replicas that diverge.
 
 use quorate_sharded::raft::status::Event as RaftEvent;
-use quorate_sharded::{Event, Handle, Log};
+use quorate_sharded::{Event, Handle, Log, recovery};
 use quorate_wal::{Disk, SimulatedDisk};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, scan, until_event};
-use crate::store::{Command, DISSENTERS, ms};
+use crate::store::{Command, DISSENTERS, config, ms};
 
 fn healing(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
     Log::with_disk_healing(disk.clone(), quorate_wal::Config::with_segment_bytes(1 << 20)).unwrap()
@@ -59,6 +59,23 @@ async fn a_corrupt_log_heals_while_it_runs_and_after_its_replicas_have_moved() {
         cluster.kill(3).await;
         assert_eq!(scan(&cluster.servers[&2].client()).await, expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrupt_log_cannot_rejoin_and_can_still_heal() {
+    let (mut cluster, disk) = (Cluster::stopped(3, |_| {}), SimulatedDisk::new(1));
+    cluster.logs.insert(2, healing(&disk));
+    cluster.start_all().await;
+    cluster.split(2).await;
+    cluster.kill(2).await;
+    cluster.logs.remove(&2);
+    let disk = disk.fork(2);
+    corrupt(&disk);
+    cluster.logs.insert(2, healing(&disk));
+    let refused = recovery::force_rejoin(&config(2, 3), &cluster.log(2));
+    assert!(matches!(refused, Err(recovery::RecoveryError::Storage(_))), "{refused:?}");
+    cluster.start(2).await;
+    cluster.ready().await;
 }
 
 #[tokio::test(start_paused = true)]

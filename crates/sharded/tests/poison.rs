@@ -2,7 +2,7 @@
 
 use quorate_sharded::handle::Events;
 use quorate_sharded::partition::PartitionId;
-use quorate_sharded::{Error, Event, Handle, Server};
+use quorate_sharded::{Config, Error, Event, Handle, Server};
 use tokio::time::sleep;
 
 use crate::cluster::{Cluster, scan, until_event};
@@ -114,4 +114,27 @@ async fn the_other_copies_stay_until_a_recovered_range_has_replaced_them() {
     assert_eq!(history(&cluster).await, [1]);
     until_repaired(&cluster).await;
     assert!((1..=3).all(|node| cluster.log(node).groups().len() == 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_replica_that_panics_gets_no_vote() {
+    let (mut cluster, mut canaries) = (Cluster::new(3, holding).await, Vec::new());
+    cluster.start(4).await;
+    for node in 1..=3 {
+        sleep(ms(3000)).await;
+        cluster.kill(node).await;
+        canaries.push(cluster.start_as::<Newer>(node, holding).await.0);
+    }
+    sleep(ms(3000)).await;
+    cluster.client.propose("key", Command::Append(OLD_POISON)).await.unwrap();
+    cluster.set_faults(|faults| faults.delay = ms(5));
+    let mut events = cluster.servers[&4].events();
+    cluster.network.crash(3.into());
+    until_event(&mut events, |it| matches!(it, Event::ReplicaFailed { .. })).await;
+    sleep(ms(10_000)).await;
+    assert_eq!(history(&cluster).await, [0]);
+}
+
+fn holding(config: &mut Config) {
+    (config.raft.manual_version_commit, config.raft.snapshot_after_entries) = (true, Some(1000));
 }

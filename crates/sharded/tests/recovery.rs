@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use quorate_sharded::partition::Step;
-use quorate_sharded::recovery::RecoveryError;
+use quorate_sharded::recovery::{RecoveryError, RejoinError};
 use quorate_sharded::{Config, Error, Handle, NodeId, Server, Status, raft, recovery};
 use tokio::time::{sleep, timeout};
 
@@ -209,12 +209,15 @@ async fn the_other_survivors_keep_their_ranges_when_the_metadata_is_recovered() 
     let covers =
         |pair: &[u64; 2]| (0..5).all(|range| pair.iter().any(|node| nodes(&status, range).contains(node)));
     let [chosen, other] = (1..=5).flat_map(|one| (1..one).map(move |two| [one, two])).find(covers).unwrap();
+    (1..=5).for_each(|node| cluster.network.crash(node.into()));
     for node in 1..=5 {
         cluster.kill(node).await;
     }
-    recovery::force_recover(&config(chosen, 5), &cluster.log(chosen)).unwrap();
-    assert!(recovery::rejoin(&config(chosen, 5), &cluster.log(other)).is_err());
-    recovery::rejoin(&config(other, 5), &cluster.log(other)).unwrap();
+    let last = recovery::force_recover(&config(chosen, 5), &cluster.log(chosen)).unwrap();
+    assert!(recovery::rejoin(&config(chosen, 5), &cluster.log(other), last).is_err());
+    for _ in 0..2 {
+        recovery::rejoin(&config(other, 5), &cluster.log(other), last).unwrap();
+    }
     cluster.start(other).await;
     cluster.start(chosen).await;
     cluster.ready().await;
@@ -232,7 +235,7 @@ async fn recover_metadata(cluster: &mut Cluster, survivors: &[u64]) {
     }
     recovery::force_recover(&config(survivors[0], 3), &cluster.log(survivors[0])).unwrap();
     for &node in &survivors[1..] {
-        recovery::rejoin(&config(node, 3), &cluster.log(node)).unwrap();
+        recovery::force_rejoin(&config(node, 3), &cluster.log(node)).unwrap();
         cluster.start(node).await;
     }
     cluster.start(survivors[0]).await;
@@ -252,7 +255,7 @@ async fn a_second_recovery_prefers_the_recovered_group_to_a_spare_of_a_higher_te
         scan(&cluster.client).await;
     }
     recover_metadata(&mut cluster, &[3]).await;
-    recovery::rejoin(&config(1, 3), &cluster.log(1)).unwrap();
+    recovery::force_rejoin(&config(1, 3), &cluster.log(1)).unwrap();
     cluster.start(1).await;
     sleep(ms(5000)).await;
     cluster.servers[&1].client().propose("key", Command::Append(2)).await.unwrap();
@@ -316,8 +319,8 @@ async fn survivors_outside_the_seed_find_each_other() {
     }
     cluster.network.mend_all();
     recovery::force_recover(&config(5, 3), &cluster.log(5)).unwrap();
-    assert!(matches!(recovery::rejoin(&config(5, 3), &cluster.log(5)), Err(RecoveryError::OnlyCopy)));
-    recovery::rejoin(&config(4, 3), &cluster.log(4)).unwrap();
+    assert!(matches!(recovery::force_rejoin(&config(5, 3), &cluster.log(5)), Err(RecoveryError::OnlyCopy)));
+    recovery::force_rejoin(&config(4, 3), &cluster.log(4)).unwrap();
     cluster.start(4).await;
     cluster.start(5).await;
     cluster.ready().await;
@@ -334,8 +337,10 @@ async fn a_node_keeps_the_ranges_that_the_recovered_metadata_lacks() {
     for node in 1..=3 {
         cluster.kill(node).await;
     }
-    recovery::force_recover(&config(4, 3), &cluster.log(4)).unwrap();
-    recovery::rejoin(&config(1, 3), &cluster.log(1)).unwrap();
+    let last = recovery::force_recover(&config(4, 3), &cluster.log(4)).unwrap();
+    let refused = recovery::rejoin(&config(1, 3), &cluster.log(1), last);
+    assert!(matches!(refused, Err(RejoinError::LaterCopy { .. })), "{refused:?}");
+    recovery::force_rejoin(&config(1, 3), &cluster.log(1)).unwrap();
     let groups = cluster.log(1).groups();
     cluster.start(1).await;
     cluster.start(4).await;
@@ -349,7 +354,7 @@ async fn a_node_keeps_its_ranges_in_another_cluster_with_its_name_and_ids() {
     let mut own = Cluster::new(3, |_| {}).await;
     own.split(2).await;
     own.kill(3).await;
-    recovery::rejoin(&config(3, 3), &own.log(3)).unwrap();
+    recovery::force_rejoin(&config(3, 3), &own.log(3)).unwrap();
     let mut other = Cluster::stopped(3, |_| {});
     // As with real processes, the incarnations differ.
     drop(other.network.join(1.into()));
@@ -439,4 +444,35 @@ async fn two_operators_recover_a_range_on_a_node_that_has_reserved_a_stop() {
     cluster.set_faults(|faults| faults.delay = ms(5));
     let results = cluster.servers.values().map(async |server| server.client().recover_range(range).await);
     assert_eq!(join_all(results).await, [Ok(()), Ok(()), Ok(())]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_abandoned_after_a_blocked_drain_of_its_nodes() {
+    let mut cluster = Cluster::new(7, patient).await;
+    sleep(ms(4000)).await;
+    let status = cluster.until(|_| true).await;
+    let (lost, range) = (nodes(&status, 0), status.ranges[0].partition.id());
+    for node in lost {
+        cluster.kill(node).await;
+        sleep(ms(5000)).await;
+    }
+    let client = cluster.servers.values().next().unwrap().client();
+    for node in lost {
+        assert!(matches!(client.drain(node).await, Err(Error::DrainBlocked { .. })));
+    }
+    cluster.wipe(lost[0]).await;
+    sleep(ms(5000)).await;
+    client.abandon_range(range).await.unwrap();
+    assert_eq!(client.propose("key", Command::Append(1)).await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_remote_client_gets_a_stale_status_without_a_majority_of_the_metadata() {
+    let mut cluster = Cluster::new(3, patient).await;
+    sleep(ms(3000)).await;
+    assert!(!cluster.client.last_known_status().await.unwrap().is_stale);
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    let status = cluster.client.last_known_status().await.unwrap();
+    assert!(status.is_stale && status.ranges.len() == 1, "{status:?}");
 }

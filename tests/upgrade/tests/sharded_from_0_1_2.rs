@@ -1,13 +1,14 @@
 //! A sharded service of release 0.1.2 beside the current one. Both run on the current Raft.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_transport::MemoryNetwork;
 use quorate_transport::faulty::{Faults, Faulty};
 use quorate_wal::SimulatedDisk;
-use sharded::{Client, Handle, Log, Seed};
+use sharded::{Client, Context, Handle, Log, Seed, Shard, raft};
 use tokio::time::{sleep, timeout};
 
 /// Each key's size, and how often it was set.
@@ -43,9 +44,10 @@ macro_rules! release {
             }
         }
 
-        async fn $start(cluster: &Cluster, id: u64) -> $release::Server<Sizes> {
+        async fn $start<S: $release::Shard>(cluster: &Cluster, id: u64) -> $release::Server<S> {
             let mut config = $release::Config::new(id, Seed::new("memory:1,memory:2,memory:3", 3));
             (config.simulation_seed, config.remote_admin) = (Some(cluster.starts), true);
+            (cluster.adjust)(&mut config.raft);
             let limits = &mut config.hot_spots;
             (limits.split_bytes, limits.merge_bytes) = (600, 150);
             (limits.sustain, limits.cooldown) = (Duration::from_secs(1), Duration::from_secs(1));
@@ -62,7 +64,43 @@ macro_rules! release {
 release!(sharded, start_current);
 release!(sharded_0_1_2, start_released);
 
+/// The next version of the program. Its migration adds 100 to each count.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Migrated(Sizes);
+
+impl Shard for Migrated {
+    type Command = u64;
+    type Response = u64;
+    type Query = ();
+    type Answer = ();
+
+    const APPLICATION_VERSION: u32 = 1;
+
+    fn migrate(&mut self, _: RangeInclusive<u32>, _: &Context<'_>) {
+        self.0.0.values_mut().for_each(|(_, count)| *count += 100);
+    }
+
+    fn apply(&mut self, key: &[u8], bytes: u64, context: &Context<'_>) -> u64 {
+        Shard::apply(&mut self.0, key, bytes, context)
+    }
+
+    fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+
+    fn split(&mut self, at: &[u8]) -> Self {
+        Self(Shard::split(&mut self.0, at))
+    }
+
+    fn merge(&mut self, right: Self) {
+        Shard::merge(&mut self.0, right.0);
+    }
+
+    fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+        Shard::sizes(&self.0)
+    }
+}
+
 struct Cluster {
+    adjust: fn(&mut raft::Config),
     network: MemoryNetwork,
     logs: BTreeMap<u64, Log<SimulatedDisk>>,
     current: BTreeMap<u64, sharded::Server<Sizes>>,
@@ -72,13 +110,14 @@ struct Cluster {
 
 impl Cluster {
     /// Starts this many nodes of release 0.1.2.
-    async fn released(size: u64) -> Self {
+    async fn released(size: u64, adjust: fn(&mut raft::Config)) -> Self {
         let config = quorate_wal::Config::with_segment_bytes(1 << 20);
         let logs = (1..=size)
             .map(|id| (id, Log::with_disk(SimulatedDisk::new(id), config.clone()).unwrap()))
             .collect();
         let (current, released) = Default::default();
-        let mut cluster = Self { network: MemoryNetwork::new(1.into()), logs, current, released, starts: 0 };
+        let mut cluster =
+            Self { adjust, network: MemoryNetwork::new(1.into()), logs, current, released, starts: 0 };
         for id in 1..=size {
             cluster.restart(id, false).await;
         }
@@ -108,7 +147,7 @@ impl Cluster {
 
 #[tokio::test(start_paused = true)]
 async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
-    let mut cluster = Cluster::released(4).await;
+    let mut cluster = Cluster::released(4, |_| {}).await;
     let client = Client::<Sizes>::connect(Arc::new(cluster.network.join(100.into())), "memory:1").unwrap();
     let old_client =
         sharded_0_1_2::Client::<Sizes>::connect(Arc::new(cluster.network.join(101.into())), "memory:1")
@@ -152,10 +191,15 @@ async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
 
 /// All nodes stop at once, at each stage of the split in turn.
 #[tokio::test(start_paused = true)]
-async fn a_split_that_the_release_began_is_finished() {
+async fn a_split_that_the_release_began_is_finished_and_migrated() {
+    interrupt_splits(|_| {}).await;
+    interrupt_splits(|config| config.snapshot_after_entries = Some(1)).await;
+}
+
+async fn interrupt_splits(adjust: fn(&mut raft::Config)) {
     let mut interrupted = 0;
     for wait in (0..).step_by(25) {
-        let mut cluster = Cluster::released(3).await;
+        let mut cluster = Cluster::released(3, adjust).await;
         let client =
             Client::<Sizes>::connect(Arc::new(cluster.network.join(100.into())), "memory:1").unwrap();
         for key in 0..2 {
@@ -171,17 +215,43 @@ async fn a_split_that_the_release_began_is_finished() {
         for server in std::mem::take(&mut cluster.released).into_values() {
             server.shutdown().await;
         }
+        let mut servers = Vec::new();
         for id in 1..=3 {
-            cluster.restart(id, true).await;
+            cluster.starts += 1;
+            servers.push(start_current::<Migrated>(&cluster, id).await);
         }
-        let mut statuses = cluster.current[&1].watch();
+        let mut statuses = servers[0].watch();
         timeout(Duration::from_secs(60), async { while statuses.next().await.unwrap().ranges.len() < 2 {} })
             .await
             .unwrap();
+        sleep(Duration::from_secs(10)).await;
         for key in 0..2 {
-            assert_eq!(client.propose([key], 400).await.unwrap(), 2);
+            assert_eq!(client.propose([key], 400).await.unwrap(), 102, "after {wait} ms");
         }
         interrupted += 1;
     }
     assert!(interrupted >= 4, "{interrupted}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_recovered_after_an_upgrade_whose_version_was_not_committed() {
+    let mut cluster = Cluster::released(5, |_| {}).await;
+    sleep(Duration::from_secs(30)).await;
+    cluster.adjust = |config| config.manual_version_commit = true;
+    for id in 1..=5 {
+        cluster.restart(id, true).await;
+        sleep(Duration::from_secs(20)).await;
+    }
+    let range = cluster.current[&1].status().ranges.remove(0).partition;
+    let client = cluster.current[&range.replicas()[2].get()].client();
+    client.propose([0], 1).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    for node in &range.replicas()[..2] {
+        cluster.network.crash(*node);
+    }
+    sleep(Duration::from_secs(400)).await;
+    assert!(client.recover_range(range.id()).await.unwrap_err().to_string().contains("`commit_version`"));
+    client.commit_version(0).await.unwrap();
+    client.recover_range(range.id()).await.unwrap();
+    assert_eq!(client.propose([0], 1).await, Ok(2));
 }

@@ -210,7 +210,7 @@ pub(super) fn clone(
 }
 
 /// Deletes a sharded node's copy of the metadata, and keeps its ranges.
-pub(super) fn rejoin(source: &Source, yes: bool) -> Result<Report, Problem> {
+pub(super) fn rejoin(source: &Source, recovered: Option<EntryId>, yes: bool) -> Result<Report, Problem> {
     let findings = Findings::of_log(&source.path, false)?;
     findings.fault().map_or(Ok(()), Err)?;
     let owner = findings.groups.values().find_map(|replica| replica.node);
@@ -225,8 +225,13 @@ pub(super) fn rejoin(source: &Source, yes: bool) -> Result<Report, Problem> {
             .remedy("run `rejoin` on the nodes that were not recovered"));
     }
     let last = findings.groups.get(&group).map(|replica| replica.last).unwrap_or_default();
+    if recovered.is_some_and(|other| (last.term, last.index) > (other.term, other.index)) {
+        return Err(Kind::Refused
+            .because(format_args!("this copy of the metadata ends at entry {last}, after the recovered one"))
+            .remedy("put the recovered node's directory back, and `recover` this node instead"));
+    }
     let effects = vec![format!(
-        "Run `recover` on another node first. This copy ends at entry {last}; if that node's ends earlier, recover this one instead."
+        "This copy ends at entry {last}. Writes that only this node has of a recovered range are lost."
     )];
     let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings: Vec::new() };
     let wording = (
@@ -349,6 +354,6 @@ fn failed(error: RecoveryError) -> Problem {
 
 const MOVE_AWAY: &str = "move the old log and database away, or restore into a new directory";
 const STOP_OTHERS: &str = "Stop all other members first.";
-const SHARDED_RECOVERY: &str = "This is the metadata of quorate-sharded. Run `rejoin` on each other node that has its disk, and start \
-    those first. Each range without a majority is then recovered from its last copy.";
+const SHARDED_RECOVERY: &str = "This is the metadata of quorate-sharded. Run `rejoin` with this last entry on each other node that has its \
+    disk, and start those first. Each range without a majority is then recovered from its last copy.";
 const SHARDED_GROUPS: u64 = 1 << 32;

@@ -70,10 +70,11 @@ fn a_recovery_warns_of_a_doubtful_replica_and_takes_only_the_metadata_of_a_shard
     );
     let groups = || Log::open(data.path("sharded/node-2")).unwrap().groups();
     let before = groups();
-    data.expect("rejoin raft-1 --yes", REFUSED);
-    data.expect("rejoin sharded/node-2", REFUSED);
-    for _ in 0..2 {
-        data.expect("rejoin sharded/node-2 --yes", DONE);
+    data.expect("rejoin raft-1 --force --yes", REFUSED);
+    data.expect("rejoin sharded/node-2 --force", REFUSED);
+    data.expect("rejoin sharded/node-2 --recovered 1/1 --yes", REFUSED);
+    for check in ["--recovered 99/1", "--force"] {
+        data.expect(&format!("rejoin sharded/node-2 {check} --yes"), DONE);
         assert_eq!(groups(), before[1..]);
     }
 }

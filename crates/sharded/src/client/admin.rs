@@ -68,6 +68,7 @@ impl<S: Shard> Client<S> {
         let mut metadata = self.0.metadata().await?;
         let is_unready = |node: &&u64| {
             metadata.replicas_on(**node) > 0
+                && (metadata.stays(**node) || metadata.answers(**node))
                 && (!metadata.answers(**node) || metadata.nodes[node].version < version)
         };
         if let Some(node) = metadata.nodes.keys().find(is_unready) {

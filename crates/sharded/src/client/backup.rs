@@ -164,8 +164,7 @@ impl Shared {
                 latest = (catalog.revision(), Instant::now());
             } else if latest.1.elapsed() >= self.timeout {
                 let silent = partition.replicas().iter().find(|node| !metadata.answers(**node));
-                let advice =
-                    silent.map_or("check its nodes".into(), |it| format!("restart or drain node {it}"));
+                let advice = silent.map_or("check its nodes".into(), |it| format!("restart node {it}"));
                 return Err(Error::Unavailable(format!("range {partition} does not split; {advice}")));
             }
             sleep(self.pause()).await;

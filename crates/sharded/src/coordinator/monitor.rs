@@ -71,6 +71,10 @@ impl Monitor {
             let health = match silence.saturating_sub(config.interval) {
                 _ if reports.is_ok() => Health::Up,
                 silence if silence >= config.dead_after => Health::Dead,
+                // A restore's splits would wait for it, and the backup has all that it holds.
+                silence if silence >= config.down_after && server.view().running_restore().is_some() => {
+                    Health::Dead
+                }
                 silence if silence >= config.down_after => recorded.max(Health::Down),
                 _ => recorded,
             };

@@ -13,7 +13,7 @@ use super::group::Group;
 use crate::Shard;
 use crate::client::lock;
 use crate::metadata::Command;
-use crate::protocol::{Action, ReplicaState, Request};
+use crate::protocol::{Action, LOWER_VERSION, ReplicaState, Request};
 use crate::range::{Handover, Offspring, Span};
 use crate::server::Shared;
 
@@ -127,7 +127,8 @@ async fn hand_over<S: Shard>(
     // The state is released only after it was adopted.
     let export = |offset, bytes_max| Action::Export { epoch, offset, bytes_max };
     let imported = to.import(from, epoch, export).await;
-    if imported.is_err() && to.initial_voters.len() < to.nodes.len() {
+    let needs_version = imported.as_ref().is_err_and(|error| error.to_string().contains(LOWER_VERSION));
+    if needs_version && to.initial_voters.len() < to.nodes.len() {
         // A dead voter may be in the way.
         to.reconfigure(&[]).await?;
     }

@@ -21,7 +21,8 @@ use crate::machine::Entry;
 use crate::metadata::recovery::Source;
 use crate::metadata::{self, Metadata, Rejection};
 use crate::protocol::{
-    Acted, Action, Directory, Local, Request, Served, Target, cause, decode, encode, frame, unframe,
+    Acted, Action, Directory, LOWER_VERSION, Local, Request, Served, Target, cause, decode, encode, frame,
+    unframe,
 };
 use crate::range::{Applied, Command, Handover, Ticket};
 use crate::shard::catch_panic;
@@ -85,6 +86,7 @@ impl<S: Shard> Local for Shared<S> {
                     encode(&Directory { map: map()?.delta_since(since), nodes: view.directory() })
                 }
                 Request::Metadata => encode(&self.metadata.read(|metadata| Metadata::clone(metadata)).await?),
+                Request::View => encode(map().map(|_| &*view)?),
                 Request::Drain(node) if may_administer => {
                     encode(&self.propose(metadata::Command::Drain { node, is_closing: true }).await?)
                 }
@@ -239,7 +241,7 @@ impl<S: Shard> Shared<S> {
             Action::HandOver(_, Handover::Import(page))
                 if page.version > Some(node.status().application_version) =>
             {
-                Err("the range has yet to commit the application version of the keys".into())
+                Err(LOWER_VERSION.into())
             }
             Action::HandOver(epoch, handover) => {
                 let digest = if let Handover::Import(page) = &handover { Some(page.digest) } else { None };

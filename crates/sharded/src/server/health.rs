@@ -17,6 +17,13 @@ impl<S: Shard> Shared<S> {
         if view.is_drained(self.id) {
             return Err(Unhealthy::new("this node is drained and can be stopped"));
         }
+        if self.metadata.status().has_damaged_log
+            && let Some((range, _)) = self.without_vote(&view).find(|(it, _)| !view.has_majority(it))
+        {
+            return Err(Unhealthy::new(format!(
+                "the corrupt log cannot heal until {range} has a majority or is recovered"
+            )));
+        }
         self.metadata.health()?;
         let problem = self.cluster_problem(&view).or_else(|| self.replica_problem(&view));
         problem.or_else(|| lock(&self.obstacle).clone()).map_or(Ok(()), |why| Err(Unhealthy::new(why)))

@@ -94,13 +94,11 @@ impl<S: Shard> Shared<S> {
             (required_change(metadata, group, &members), newcomer(metadata, group, &members))
         };
         let (change, newcomer) = self.metadata.read(move |metadata| read(metadata)).await?;
-        if let Some((newcomer, replica)) = newcomer {
-            // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
-            let state = self.peers.call::<ReplicaState>(newcomer, &Request::Replica(group)).await;
-            if !state.map_or_else(|error| error.is_unreadable, |state| state.id == Some(replica)) {
-                sleep(self.config.raft.heartbeat_interval).await;
-                return Ok(Acted::Pending);
-            }
+        if let Some(newcomer) = newcomer
+            && !self.may_vote(node, group, version, newcomer).await?
+        {
+            sleep(self.config.raft.heartbeat_interval).await;
+            return Ok(Acted::Pending);
         }
         match node
             .change_members(change.ok_or("the group was deleted, or is being recovered")?.if_version(version))
@@ -111,6 +109,37 @@ impl<S: Shard> Shared<S> {
             Err(error) => Err(error.into()),
         }
     }
+
+    /// Adds a new replica as a learner, and returns whether that has applied the log up to the members' `version`. A voter whose program
+    /// panics at an entry would cost the range its majority.
+    async fn may_vote(
+        &self,
+        node: &RangeNode<S>,
+        group: u64,
+        version: u64,
+        newcomer: Newcomer,
+    ) -> Result<bool, BoxError> {
+        match self.peers.call::<ReplicaState>(newcomer.node, &Request::Replica(group)).await {
+            Err(error) => Ok(error.is_unreadable),
+            Ok(state) if state.has_panicked && state.id.is_none() => {
+                Err(format!("the new replica on node {} has panicked", newcomer.node).into())
+            }
+            // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
+            Ok(state) if state.id != Some(newcomer.replica) => Ok(false),
+            Ok(state) if newcomer.is_learner => Ok(state.applied >= version || state.is_spare),
+            Ok(_) => {
+                let change = Change::new().add_learner(newcomer.node, "").if_version(version);
+                Ok(node.change_members(change).await.map(|_| false)?)
+            }
+        }
+    }
+}
+
+/// A node that a step has yet to make a voter.
+struct Newcomer {
+    node: NodeId,
+    replica: u64,
+    is_learner: bool,
 }
 
 /// The change that the metadata asks of a group. It may be empty, and still has to be committed.
@@ -156,11 +185,12 @@ fn blocking_voters(metadata: &Metadata, id: PartitionId, group: &Group) -> Vec<N
     nodes.filter(|node| receives && !kept.contains(node)).map(NodeId::new).collect()
 }
 
-/// The node that a step has yet to add to a group, and the ID of its replica.
-fn newcomer(metadata: &Metadata, group: u64, members: &Members) -> Option<(NodeId, u64)> {
+fn newcomer(metadata: &Metadata, group: u64, members: &Members) -> Option<Newcomer> {
     let (&id, group) = metadata.groups.iter().find(|(_, other)| other.id == group)?;
     let Some(&Step::AddReplica { node, .. }) = replica_step(metadata, id) else { return None };
-    members.get(node).is_none().then_some((node, *group.replicas.get(&node.get())?))
+    let (member, replica) = (members.get(node), *group.replicas.get(&node.get())?);
+    let is_new = member.is_none_or(|it| it.role != MemberRole::Voter && !it.changing);
+    is_new.then_some(Newcomer { node, replica, is_learner: member.is_some() })
 }
 
 fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
