@@ -70,7 +70,12 @@ impl CommandIndex<'_> {
         let entries =
             commits.iter().filter_map(|commit| Some((self.id_key(commit.command_key()?), commit.position())));
         let entries = Vec::from_iter(entries);
-        try_join_all(entries.iter().map(|(key, position)| self.store.put(key, position))).await?;
+        // An open transaction may have written the same values. Then one call waits for it, instead of one on each connection.
+        let mut puts = entries.iter().map(|(key, position)| self.store.put(key, position));
+        if let Some(first) = puts.next() {
+            first.await?;
+        }
+        try_join_all(puts).await?;
         self.store.put(&self.marker_key(), &StoredCheckpoint(last.checkpoint())).await
     }
 

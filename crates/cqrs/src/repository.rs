@@ -227,13 +227,20 @@ impl<A: Aggregate> Repository<A> {
         let Ok(Some(snapshot)) = self.store.get(&snapshot_key(stream)).await.inspect_err(ignore) else {
             return Ok(None);
         };
-        let Snapshot { schema_version, last: StoredCheckpoint(last), command_ids, state } = snapshot;
+        let Snapshot { schema_version, last: StoredCheckpoint(last), command_ids, has_erased_ids, state } =
+            snapshot;
         // Even a snapshot of another schema version shows that its commit existed.
         let commit = self.store.find(stream, last).await?;
         let Some(commit) = commit.filter(|it| schema_version == snapshots.schema_version && !it.is_erased())
         else {
             return Ok(None);
         };
+        if self.store.can_erase()
+            && !has_erased_ids
+            && self.store.read_stream(stream, 1, 1).await?.iter().any(Commit::is_erased)
+        {
+            return Ok(None);
+        }
         let state = (snapshots.decode)(state.get()).map_err(Error::encode).inspect_err(ignore).ok();
         let version = commit.version();
         Ok(state.map(|state| Replay { state, version, snapshot_version: version, last, command_ids }))
@@ -256,6 +263,7 @@ impl<A: Aggregate> Repository<A> {
             schema_version: snapshots.schema_version,
             last: StoredCheckpoint(replay.last),
             command_ids: replay.command_ids.clone(),
+            has_erased_ids: self.store.can_erase(),
             state: (snapshots.encode)(&replay.state).map_err(Error::encode)?,
         };
         self.store.put(&snapshot_key(stream), &snapshot).await?;
@@ -295,6 +303,9 @@ struct Snapshot {
     schema_version: u32,
     last: StoredCheckpoint,
     command_ids: VecDeque<String>,
+    /// Release 0.1.2 leaves out the IDs from before an erasure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_erased_ids: bool,
     state: Box<RawValue>,
 }
 

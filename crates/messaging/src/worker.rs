@@ -342,13 +342,16 @@ where
     }
 
     async fn report_stats(&self) {
+        let mut previous = Duration::ZERO;
         loop {
             let start = Instant::now();
             // A failure also shows in the fetches, which report it.
             let _ = self.worker.group.stats().await;
             let _ = self.worker.group.oldest_age().await;
-            // Some brokers count a backlog by reading it.
-            sleep(STATS_PERIOD.max(start.elapsed().saturating_mul(STATS_PAUSE_FACTOR))).await;
+            // Some brokers count a backlog by reading it. One slow round may be an outage instead, and so may two.
+            let took = start.elapsed();
+            let pause = took.min(std::mem::replace(&mut previous, took)).saturating_mul(STATS_PAUSE_FACTOR);
+            sleep(pause.clamp(STATS_PERIOD, STATS_PAUSE_MAX)).await;
         }
     }
 }
@@ -381,3 +384,4 @@ const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const STATS_PERIOD: Duration = Duration::from_secs(5);
 const STATS_PAUSE_FACTOR: u32 = 100;
+const STATS_PAUSE_MAX: Duration = Duration::from_secs(120);

@@ -229,3 +229,22 @@ async fn unpolled_calls_return_their_connection() {
     suspend(pool, "oldest_age", broker.oldest_age("jobs", group)).await;
     suspend(pool, "dead_letters", broker.dead_letters("jobs", group, 0, 1)).await;
 }
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_erased_command_stays_skipped_after_a_snapshot_of_release_0_1_2() {
+    let (_server, pool, postgres) = start().await;
+    let diaries = Repository::<Diary>::new(&postgres.event_store()).with_snapshots(1, 1);
+    let secret = async || {
+        let options = CommandOptions::new().with_id("secret");
+        diaries.execute_with("a", "secret".into(), options).await.unwrap().version
+    };
+    secret().await;
+    postgres.event_store().erase(&StreamId::new("diary", "a").unwrap()).await.unwrap();
+    let version = diaries.execute("a", "note".into()).await.unwrap().version;
+    let as_released = r#"
+        UPDATE quorate.stored_values
+        SET value = convert_to((convert_from(value, 'UTF8')::jsonb - 'has_erased_ids' || '{"command_ids":[]}')::text, 'UTF8')"#;
+    assert_eq!(sqlx::query(as_released).execute(&pool).await.unwrap().rows_affected(), 1);
+    assert_eq!(secret().await, version);
+}

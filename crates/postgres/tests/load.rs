@@ -267,6 +267,33 @@ async fn a_publish_at_the_limit_reads_little_also_beside_a_backup_and_after_the_
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn concurrent_publishers_drop_the_excess_of_a_lowered_limit_once() {
+    let (_server, pool, postgres) = start().await;
+    let open = async |messages_max| {
+        let mut storage = TopicConfig::default();
+        (storage.messages_max, storage.overflow) = (messages_max, Overflow::DropOldest);
+        Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap()
+    };
+    let topic = open(3_000).await;
+    topic.attach_group("readers").await.unwrap();
+    try_join_all((0..3_000).map(|body| topic.publish(Message::new(body)))).await.unwrap();
+    open(2_000).await;
+    let mut transactions = try_join_all((0..3).map(|_| pool.begin())).await.unwrap();
+    for transaction in &mut transactions {
+        postgres.publish(transaction, &topic, Message::new(1)).await.unwrap();
+    }
+    try_join_all(transactions.into_iter().map(|transaction| transaction.commit())).await.unwrap();
+    let held = count(&pool, "SELECT count(*) FROM quorate.messages").await;
+    assert!((1_950..=2_000).contains(&held), "{held}");
+
+    // This caller has read the usage before those commits.
+    let late = "SELECT FROM quorate.topics t, quorate.make_room(t, 1001, -1000000000, '{3000,0}', 0)";
+    execute(&pool, late).await;
+    assert!(count(&pool, "SELECT count(*) FROM quorate.messages").await >= 1_950);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_publish_finds_room_behind_many_delayed_messages_without_reading_them_all() {
     let (_server, pool, postgres) = start().await;
     let mut storage = TopicConfig::default();
@@ -351,7 +378,7 @@ async fn a_large_stream_is_read_without_the_commits_of_others() {
     let (store, stream) = (postgres.event_store(), StreamId::new("diary", "a").unwrap());
     let commit = store.append(&stream, 36_000, &[Noted("note".into())]).await.unwrap();
     let snapshot = format!(
-        r#"{{"schema_version":1,"last":{{"position":46001,"commit_id":{}}},"command_ids":[],"state":[]}}"#,
+        r#"{{"schema_version":1,"last":{{"position":46001,"commit_id":{}}},"command_ids":[],"has_erased_ids":true,"state":[]}}"#,
         commit.checkpoint().commit_id()
     );
     sqlx::query("INSERT INTO quorate.stored_values VALUES ('snapshot1/5/diary/a', $1)")

@@ -47,6 +47,7 @@ macro_rules! release {
         async fn $start<S: $release::Shard>(cluster: &Cluster, id: u64) -> $release::Server<S> {
             let mut config = $release::Config::new(id, Seed::new("memory:1,memory:2,memory:3", 3));
             (config.simulation_seed, config.remote_admin) = (Some(cluster.starts), true);
+            config.dead_after = Duration::from_secs(30);
             (cluster.adjust)(&mut config.raft);
             let limits = &mut config.hot_spots;
             (limits.split_bytes, limits.merge_bytes) = (600, 150);
@@ -224,7 +225,7 @@ async fn interrupt_splits(adjust: fn(&mut raft::Config)) {
         timeout(Duration::from_secs(60), async { while statuses.next().await.unwrap().ranges.len() < 2 {} })
             .await
             .unwrap();
-        sleep(Duration::from_secs(10)).await;
+        sleep(Duration::from_secs(4)).await;
         for key in 0..2 {
             assert_eq!(client.propose([key], 400).await.unwrap(), 102, "after {wait} ms");
         }
@@ -236,11 +237,11 @@ async fn interrupt_splits(adjust: fn(&mut raft::Config)) {
 #[tokio::test(start_paused = true)]
 async fn a_range_is_recovered_after_an_upgrade_whose_version_was_not_committed() {
     let mut cluster = Cluster::released(5, |_| {}).await;
-    sleep(Duration::from_secs(30)).await;
+    sleep(Duration::from_secs(20)).await;
     cluster.adjust = |config| config.manual_version_commit = true;
     for id in 1..=5 {
         cluster.restart(id, true).await;
-        sleep(Duration::from_secs(20)).await;
+        sleep(Duration::from_secs(5)).await;
     }
     let range = cluster.current[&1].status().ranges.remove(0).partition;
     let client = cluster.current[&range.replicas()[2].get()].client();
@@ -249,9 +250,9 @@ async fn a_range_is_recovered_after_an_upgrade_whose_version_was_not_committed()
     for node in &range.replicas()[..2] {
         cluster.network.crash(*node);
     }
-    sleep(Duration::from_secs(400)).await;
+    sleep(Duration::from_secs(40)).await;
     assert!(client.recover_range(range.id()).await.unwrap_err().to_string().contains("`commit_version`"));
-    client.commit_version(0).await.unwrap();
+    assert!(client.commit_version(0).await.unwrap_err().to_string().contains("no majority"));
     client.recover_range(range.id()).await.unwrap();
     assert_eq!(client.propose([0], 1).await, Ok(2));
 }

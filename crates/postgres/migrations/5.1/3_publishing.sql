@@ -161,13 +161,13 @@ BEGIN
   RETURN (SELECT bool_and(is_delayed OR attempt > 0) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = number);
 END $$;
 
--- Moves a full topic's search for room past up to 10,000 messages that stay. Returns whether it has to go on. The search starts again
--- if it finds no room, because the messages that it has passed can be acknowledged meanwhile.
+-- Moves a full topic's search for room past up to 10,000 messages that stay. Returns whether it has to go on. If it finds no room in a
+-- topic that is almost full, it starts again after a rest, because the messages that it has passed can be acknowledged meanwhile.
 CREATE FUNCTION search_room(t topics) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
   group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id);
   u record := usage(t.id);
-  start bigint := (SELECT next FROM room_searches WHERE topic = t.id);
+  s room_searches := (SELECT r FROM room_searches r WHERE topic = t.id);
   now bigint := now_us();
   passed integer := 0;
   m record;
@@ -176,30 +176,38 @@ BEGIN
     DELETE FROM room_searches WHERE topic = t.id;
     RETURN false;
   END IF;
+  IF s.rests_until IS NOT NULL AND (s.rests_until > now OR u.count < t.messages_max / 8 * 7 AND u.bytes < t.bytes_max / 8 * 7) THEN
+    RETURN false;
+  END IF;
   FOR m IN
     SELECT seq, may_pass(group_ids, seq, due_at > now IS TRUE) AS stays FROM messages
-    WHERE topic = t.id AND seq >= greatest(start, u.first_seq) ORDER BY seq
+    WHERE topic = t.id AND seq >= greatest(s.next, u.first_seq) ORDER BY seq
   LOOP
     EXIT WHEN m.stays IS NOT TRUE OR passed = 10000;
     passed := passed + 1;
   END LOOP;
-  IF passed > 0 OR start IS NOT NULL THEN
+  IF passed > 0 OR s.next IS NOT NULL THEN
     DELETE FROM room_searches WHERE topic = t.id;
-    INSERT INTO room_searches SELECT m.seq, t.id WHERE passed = 10000 OR m.seq IS NOT NULL AND m.stays IS NULL;
+    IF passed = 10000 OR m.seq IS NOT NULL AND m.stays IS NULL THEN
+      INSERT INTO room_searches VALUES (m.seq, NULL, t.id);
+    ELSE
+      INSERT INTO room_searches VALUES (0, now_us() + 2000000, t.id);
+    END IF;
   END IF;
   RETURN passed = 10000;
 END $$;
 
 -- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
 -- need not. It stops at a message that it may not pass. After passing 10,000 it skips to where `search_room` has got, and stops after
--- 10,000 more. It gives up after 10,000 removals.
-CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
+-- 10,000 more. It gives up after 10,000 removals. `known` is the caller's count and bytes, unless those are not from the usage.
+CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, known bigint[], INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
   group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id AND NOT t.drops_oldest);
   last bigint := (SELECT last_removable(t.id));
   now bigint := now_us();
   tried integer := 0;
+  spare integer := 0;
   passed integer := 0;
   doomed bigint[];
   doomed_bytes bigint;
@@ -211,13 +219,15 @@ BEGIN
   WHILE t.drops_oldest OR NOT t.is_queue LOOP
     SELECT '{}', 0, false INTO doomed, doomed_bytes, is_skipping;
     FOR m IN
-      SELECT seq, size, due_at FROM messages o WHERE topic = t.id AND seq BETWEEN next AND last
-        -- This leaves out those that another transaction is removing, and locks no other but after a rollback.
-        AND (xmax = 0 OR EXISTS (SELECT FROM messages WHERE ctid = o.ctid FOR UPDATE SKIP LOCKED))
-      ORDER BY seq
+      SELECT seq, size, due_at, (SELECT ARRAY[u.count, u.bytes] FROM usage(t.id) u) AS used
+      FROM messages WHERE topic = t.id AND seq BETWEEN next AND last ORDER BY seq
     LOOP
+      -- Another publisher may have made room since the caller looked.
+      IF known IS NOT NULL THEN
+        SELECT greatest(known[1] - m.used[1], 0), greatest(known[2] - m.used[2], 0), NULL INTO count, bytes, known;
+      END IF;
       EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
-      EXIT WHEN count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes AND tried >= 1000;
+      EXIT WHEN spare >= 1000;
       gave_up := tried >= 10000;
       EXIT WHEN gave_up;
       IF group_ids <> '{}' THEN
@@ -234,13 +244,17 @@ BEGIN
       doomed := doomed || m.seq;
       doomed_bytes := doomed_bytes + m.size;
       tried := tried + 1;
+      spare := spare + (count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes)::integer;
     END LOOP;
     IF is_skipping THEN
       next := greatest(next, (SELECT s.next FROM room_searches s WHERE topic = t.id));
     END IF;
     EXIT WHEN doomed = '{}' AND NOT is_skipping;
     CONTINUE WHEN doomed = '{}';
-    SELECT make_room.count + r.count, make_room.bytes + r.bytes INTO count, bytes FROM remove_messages(t, doomed) r;
+    -- Those that another transaction is removing count too. Otherwise each publisher would remove the whole excess again.
+    PERFORM remove_messages(t, doomed);
+    count := count + cardinality(doomed);
+    bytes := bytes + doomed_bytes;
   END LOOP;
 END $$;
 
@@ -249,6 +263,13 @@ END $$;
 CREATE FUNCTION await_room(topic_id integer) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
   IF pg_try_advisory_xact_lock(topic_locks(), -2 - topic_id) THEN
+    RETURN false;
+  END IF;
+  -- A long transaction would cost each publish the whole wait.
+  PERFORM FROM pg_locks l, pg_stat_get_activity(l.pid) a
+  WHERE (l.locktype, l.classid, l.objid, l.mode) = ('advisory', topic_locks()::oid, (-2 - topic_id)::oid, 'ExclusiveLock')
+    AND a.xact_start < clock_timestamp() - interval '500 ms';
+  IF FOUND THEN
     RETURN false;
   END IF;
   FOR round IN 1..40 LOOP
@@ -277,6 +298,7 @@ DECLARE
   used_count bigint;
   used_bytes bigint;
   oldest bigint;
+  is_counted boolean;
   may_make_room boolean := true;
   -- Another transaction may be evicting the same messages, so a topic that drops them accepts new ones regardless.
   may_overshoot boolean := t.drops_oldest;
@@ -285,14 +307,17 @@ BEGIN
   IF NOT has_credit THEN
     PERFORM expire(t);
     SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
-    IF used_count >= 64000 AND (t.drops_oldest OR NOT t.is_queue) AND (used_count + cost > t.messages_max OR used_bytes + cost * 1024::bigint > t.bytes_max) THEN
+    -- With one snapshot, the other's commit would fail this transaction.
+    IF used_count >= 64000 AND (t.drops_oldest OR NOT t.is_queue) AND NOT has_one_snapshot()
+      AND (used_count + cardinality(sizes) > t.messages_max OR used_bytes + (SELECT sum(size) FROM unnest(sizes) size) > t.bytes_max) THEN
       IF await_room(t.id) THEN
         SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
       END IF;
     END IF;
     -- The transaction's snapshot may be older than the usage.
-    IF EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) OR open_gap('changes') IS NULL THEN
-      SELECT count(*), coalesce(sum(size), 0) INTO used_count, used_bytes FROM messages WHERE topic = t.id;
+    is_counted := NOT EXISTS (SELECT FROM uncounted_topics WHERE topic = t.id) AND open_gap('changes') IS NOT NULL;
+    IF NOT is_counted THEN
+      SELECT count(*), coalesce(sum(size), 0), min(seq) INTO used_count, used_bytes, oldest FROM messages WHERE topic = t.id;
     END IF;
   END IF;
   FOR i IN 1..cardinality(sizes) LOOP
@@ -308,7 +333,8 @@ BEGIN
       -- A topic that is far above a lowered limit shrinks with each call.
       SELECT used_count - r.count, used_bytes - r.bytes, r.next, r.count > 0 AND NOT r.gave_up, may_overshoot OR r.gave_up
       INTO used_count, used_bytes, oldest, may_make_room, may_overshoot
-      FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max, oldest) r;
+      FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max,
+        CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, oldest) r;
     END IF;
     IF number IS NULL AND NOT may_overshoot AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
       number := 0;

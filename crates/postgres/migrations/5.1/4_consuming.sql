@@ -140,7 +140,8 @@ BEGIN
       - (SELECT count(*) FROM extensions e WHERE e.group_id = g.id AND e.ends_at > start
           AND (SELECT d.lease = e.lease AND d.visible_at <= start FROM deliveries d WHERE d.group_id = g.id AND d.seq = e.seq)));
     seqs := ARRAY(
-      SELECT seq FROM deliveries d WHERE group_id = g.id AND attempt > 0 AND attempt < g.deliveries_max AND visible_at <= start AND lease_end(d) <= start
+      SELECT seq FROM deliveries d WHERE group_id = g.id AND attempt > 0 AND attempt < g.deliveries_max AND visible_at <= start
+        AND (SELECT ends_at > start FROM extensions e WHERE e.group_id = d.group_id AND e.seq = d.seq AND e.lease = d.lease) IS NOT TRUE
       ORDER BY visible_at LIMIT wanted FOR UPDATE SKIP LOCKED);
     -- An extension may have committed before the lock was taken.
     seqs := ARRAY(SELECT number FROM unnest(seqs) number WHERE (SELECT lease_end(d) FROM deliveries d WHERE group_id = g.id AND seq = number) <= start);

@@ -12,7 +12,7 @@ use quorate_messaging::settings::Order;
 use quorate_messaging::{Error, internal};
 use sqlx::Row;
 use tokio::sync::{Mutex, OwnedMutexGuard};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::catalog::{self, missing_group};
 use super::settlement::{ACKNOWLEDGE, Receipt, Settle, Settled};
@@ -49,7 +49,7 @@ struct Fetched {
     leases: Vec<Lease>,
     /// How long to wait for a signal before the next attempt.
     pause: Duration,
-    /// How much of that to wait in any case. Each publish wakes all consumers, and most of them then find nothing.
+    /// How much of that to wait in any case, if a signal was in vain. Each publish wakes all consumers, and most of them find nothing.
     rest: Duration,
 }
 
@@ -148,6 +148,7 @@ pub(super) async fn in_task<T: Send + 'static>(
 impl Session for PgSession {
     async fn fetch(&self, max: usize) -> Result<Vec<Lease>> {
         let mut signal = self.0.postgres.database().signals.subscribe(self.0.ids.0);
+        let mut was_woken = false;
         loop {
             signal.mark_unchanged();
             let (session, max) = (self.clone(), signed(max.clamp(1, FETCH_MAX)));
@@ -161,8 +162,11 @@ impl Session for PgSession {
             if !fetched.leases.is_empty() {
                 return Ok(std::mem::take(&mut fetched.leases));
             }
-            sleep(fetched.rest).await;
-            let _ = timeout(fetched.pause - fetched.rest, signal.changed()).await;
+            let end = Instant::now() + fetched.pause;
+            if was_woken {
+                sleep(fetched.rest).await;
+            }
+            was_woken = timeout_at(end, signal.changed()).await.is_ok();
         }
     }
 
