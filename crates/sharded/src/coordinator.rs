@@ -10,6 +10,7 @@ mod plans;
 mod recovery;
 mod steps;
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -111,7 +112,21 @@ async fn rebalance<S: Shard>(
     if view.steps().any(|step| matches!(step, Step::AddReplica { node, .. } if is_unfit(*node))) {
         return Ok(executor.cancel().await?);
     }
-    let plan = plans::next(&view, catalog, &monitor.reports(), &monitor.loads(), &server.config)?;
+    let avoided = monitor.avoided();
+    if let Some(node) = plans::failed_target(&view, &avoided) {
+        monitor.avoid(node, server.config.dead_after);
+        return Ok(executor.cancel().await?);
+    }
+    let (reports, loads) = (monitor.reports(), monitor.loads());
+    let next = |avoided| plans::next(&view, catalog, &reports, &loads, avoided, &server.config);
+    let (mut plan, none) = (next(&avoided)?, BTreeSet::new());
+    // A repair may have no other target.
+    if plan.is_empty()
+        && !avoided.is_empty()
+        && view.nodes.keys().any(|it| !view.stays(*it) && view.replicas_on(*it) > 0)
+    {
+        plan = next(&none)?;
+    }
     if !plan.is_empty() {
         tracing::info!("{plan}");
         executor.submit(&plan).await?;

@@ -48,7 +48,17 @@ pub enum RejoinError {
 /// [`RecoveryError`] if the log has no metadata, is in use, belongs to another node, or fails.
 #[doc(alias("quorum loss", "unsafe recovery"))]
 pub fn force_recover<D: Disk>(config: &Config, log: &Log<D>) -> Result<EntryId, RecoveryError> {
-    quorate_raft::recovery::force_recover(log.group(config.first_group), config.raft.node)
+    let copy = || log.group(config.first_group);
+    let is_repeat = Replica::read(copy(), false).is_ok_and(|it| it.members.len() == 1);
+    let stored = copy().recover()?;
+    let mut last = quorate_raft::recovery::force_recover(copy(), config.raft.node)?;
+    // Each earlier call has added a configuration in a term of its own, which would make this copy look later than all others.
+    let mut runs = stored.terms.iter().rev().peekable();
+    let is_configuration = |index| is_repeat && stored.memberships.iter().any(|(other, _)| *other == index);
+    while runs.next().is_some_and(|run| run.first == last.index && is_configuration(last.index)) {
+        last = EntryId::new(runs.peek().map_or(stored.before_first.term, |run| run.term), last.index - 1);
+    }
+    Ok(last)
 }
 
 /// Deletes a stopped node's copy of the metadata, and keeps its ranges, so that it can join the recovered cluster. `recovered` is what

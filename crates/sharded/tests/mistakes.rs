@@ -21,7 +21,7 @@ thread_local! {
     static MISTAKE: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-const MISTAKES: [&str; 7] = [
+const MISTAKES: [&str; 9] = [
     "kept the key",
     "lost the key",
     "lost the key",
@@ -29,10 +29,12 @@ const MISTAKES: [&str; 7] = [
     "`merge` panicked",
     "`sizes` panicked",
     "`bytes` panicked",
+    "lost the key",
+    "lost the key",
 ];
 
 /// No mistake: a split drops dead entries, and `sizes` lists an overhead.
-const PURGES: usize = 7;
+const PURGES: usize = 9;
 
 impl Shard for Faulty {
     type Command = ();
@@ -55,6 +57,7 @@ impl Shard for Faulty {
         match MISTAKE.get() {
             0 => self.0.extend(right.remove_entry(at)),
             1 => drop(right.remove(at)),
+            7 => self.0.clear(),
             PURGES => right.retain(|key, ()| key[0] % 2 == 0),
             _ => {}
         }
@@ -63,6 +66,7 @@ impl Shard for Faulty {
 
     fn merge(&mut self, right: Self) {
         assert_ne!(MISTAKE.get(), 4);
+        self.0.retain(|_, ()| MISTAKE.get() != 8);
         self.0.extend(right.0.into_iter().skip(usize::from(MISTAKE.get() == 2)));
     }
 

@@ -117,7 +117,7 @@ async fn the_other_copies_stay_until_a_recovered_range_has_replaced_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_replica_that_panics_gets_no_vote() {
+async fn a_new_replica_that_panics_gets_no_vote_and_another_node_takes_its_place() {
     let (mut cluster, mut canaries) = (Cluster::new(3, holding).await, Vec::new());
     cluster.start(4).await;
     for node in 1..=3 {
@@ -133,6 +133,9 @@ async fn a_new_replica_that_panics_gets_no_vote() {
     until_event(&mut events, |it| matches!(it, Event::ReplicaFailed { .. })).await;
     sleep(ms(10_000)).await;
     assert_eq!(history(&cluster).await, [0]);
+    assert!(cluster.servers[&4].health().unwrap_err().to_string().contains("as requested"));
+    let _fit = cluster.start_as::<Newer>(5, holding).await.0;
+    cluster.until(|status| status.ranges[0].partition.replicas().contains(&5.into())).await;
 }
 
 fn holding(config: &mut Config) {

@@ -338,6 +338,9 @@ async fn a_node_keeps_the_ranges_that_the_recovered_metadata_lacks() {
         cluster.kill(node).await;
     }
     let last = recovery::force_recover(&config(4, 3), &cluster.log(4)).unwrap();
+    for _ in 0..2 {
+        assert_eq!(recovery::force_recover(&config(4, 3), &cluster.log(4)).unwrap(), last);
+    }
     let refused = recovery::rejoin(&config(1, 3), &cluster.log(1), last);
     assert!(matches!(refused, Err(RejoinError::LaterCopy { .. })), "{refused:?}");
     recovery::force_rejoin(&config(1, 3), &cluster.log(1)).unwrap();

@@ -1,5 +1,6 @@
 //! Hosts that are replaced, and what the operator sees meanwhile.
 
+use quorate_sharded::partition::Step;
 use quorate_sharded::{Handle, NodeState};
 use tokio::time::{sleep, timeout};
 
@@ -146,4 +147,25 @@ async fn both_halves_of_a_split_serve_after_a_restart_without_a_metadata_majorit
         sleep(ms(5000)).await;
         assert_eq!(scan(&cluster.servers[&kept[0].get()].client()).await.len(), 2);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_link_to_a_new_replica_blocks_no_repair() {
+    let mut cluster = Cluster::new(5, |_| {}).await;
+    cluster.split(6).await;
+    cluster.until(|status| status.nodes.iter().all(|node| node.replicas >= 3)).await;
+    cluster.set_faults(|faults| faults.delay = ms(5));
+    cluster.start(6).await;
+    let mut statuses = cluster.servers[&1].watch();
+    let range = loop {
+        if let Some(Step::AddReplica { partition, .. }) = statuses.next().await.unwrap().steps.first() {
+            break partition.clone();
+        }
+    };
+    cluster.network.cut(range.replicas()[0], 6.into());
+    cluster.network.cut(6.into(), range.replicas()[0]);
+    let dead = (1..=5).rev().find(|node| !range.replicas().contains(&(*node).into())).unwrap();
+    cluster.kill(dead).await;
+    let repaired = async { while statuses.next().await.unwrap().node(dead).unwrap().replicas > 0 {} };
+    timeout(ms(120_000), repaired).await.unwrap();
 }

@@ -130,6 +130,12 @@ pub(super) fn recover(
             .because(problem)
             .remedy("recover the metadata, or use `sharded recover` while that has a majority"));
     }
+    // Its last entry would then be the recovery's own, and let `rejoin` delete later copies.
+    if metadata == Some(group) && replica.is_voter && replica.members.len() == 1 && !replica.is_fenced {
+        return Err(Kind::Refused
+            .because("this node is already the only member of the metadata group")
+            .remedy("give `rejoin` the entry at which this copy ended before its recovery"));
+    }
     let unknown =
         || Kind::Refused.because("the log does not record its node's ID").remedy("give it with --node");
     let node = node.or(replica.node).ok_or_else(unknown)?;

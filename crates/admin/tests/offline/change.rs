@@ -68,6 +68,7 @@ fn a_recovery_warns_of_a_doubtful_replica_and_takes_only_the_metadata_of_a_shard
     assert!(
         data.expect("recover sharded/node-1 --yes", DONE)["plan"]["effects"].to_string().contains("`rejoin`")
     );
+    data.expect("recover sharded/node-1 --yes", REFUSED);
     let groups = || Log::open(data.path("sharded/node-2")).unwrap().groups();
     let before = groups();
     data.expect("rejoin raft-1 --force --yes", REFUSED);

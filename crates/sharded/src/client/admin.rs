@@ -61,8 +61,8 @@ impl<S: Shard> Client<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] names a node that is down or runs an older program. [`Error::Indeterminate`] names a range that
-    /// has not answered, or has failed the trial of its migration. Other ranges may have the version then.
+    /// [`Error::Rejected`] names a node that is down but not dead, or runs an older program. [`Error::Indeterminate`] names a range that
+    /// has not answered, has a dead node, or has failed the trial of its migration. Other ranges may have the version then.
     #[doc(alias = "finalize upgrade")]
     pub async fn commit_version(&self, version: u32) -> Result<(), Error> {
         let mut metadata = self.0.metadata().await?;
@@ -84,7 +84,12 @@ impl<S: Shard> Client<S> {
                 return outcome;
             }
             for range in ranges {
-                let result = self.0.administer(Admin::CommitVersion(Some((range, version)))).await;
+                let result = match metadata.map().and_then(|map| map.get(range)) {
+                    Some(it) if !metadata.has_majority(it) => {
+                        Err(Error::Rejected("it has no majority".into()))
+                    }
+                    _ => self.0.administer(Admin::CommitVersion(Some((range, version)))).await,
+                };
                 let Err(error) = result else { continue };
                 outcome = outcome.and(Err(Error::Indeterminate(format!("range {range}: {}", error.cause()))));
                 if !matches!(error, Error::Rejected(_)) {

@@ -21,11 +21,25 @@ pub(super) struct Monitor {
     /// The latest ones of each node that answers.
     reports: Mutex<BTreeMap<u64, Vec<Report>>>,
     loads: Mutex<BTreeMap<PartitionId, u64>>,
+    /// Since when, and for how long, plans avoid a node that has failed to take a replica.
+    avoided: Mutex<BTreeMap<u64, (Instant, Duration)>>,
 }
 
 impl Monitor {
     pub(super) fn reports(&self) -> Vec<Report> {
         lock(&self.reports).values().flatten().cloned().collect()
+    }
+
+    pub(super) fn avoid(&self, node: u64, time: Duration) {
+        lock(&self.avoided).insert(node, (Instant::now(), time));
+    }
+
+    pub(super) fn avoided(&self) -> BTreeSet<u64> {
+        lock(&self.avoided)
+            .iter()
+            .filter(|(_, (since, time))| since.elapsed() < *time)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Each range's load. It falls by a tenth at each call, so that it outlasts a lull, and a new leader's first measurement.

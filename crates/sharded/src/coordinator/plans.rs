@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use quorate_partition::planner::{self, Planner, Usage};
-use quorate_partition::{BoxError, Catalog, Operation, Partition, PartitionId, Plan};
+use quorate_partition::{BoxError, Catalog, Operation, Partition, PartitionId, Plan, Step};
 
 use super::leaders;
 use crate::metadata::Metadata;
@@ -19,6 +19,7 @@ pub(super) fn next(
     catalog: &Catalog,
     reports: &[Report],
     loads: &BTreeMap<PartitionId, u64>,
+    avoided: &BTreeSet<u64>,
     config: &Config,
 ) -> Result<Plan, BoxError> {
     let (map, batch) = (catalog.map(), 4 * config.executor.concurrency_max);
@@ -36,7 +37,7 @@ pub(super) fn next(
     };
     let hot = loads.iter().filter(|(_, load)| **load > config.hot_spots.merge_load);
     let hot = Vec::from_iter(hot.filter_map(|(id, load)| Some((map.get(*id)?, *load))));
-    let planner = planner(metadata, catalog, &reports);
+    let planner = planner(metadata, catalog, &reports).nodes(nodes(metadata, avoided));
     let mut operations =
         planner.clone().balance_leaders(hot.is_empty()).propose(map)?.plan.operations().to_vec();
     if operations.is_empty() {
@@ -81,6 +82,24 @@ pub(super) fn next(
     Ok(Plan::new(map, operations)?)
 }
 
+/// Among stuck steps, a node that answers but fails to take a replica, which another could take.
+pub(super) fn failed_target(metadata: &Metadata, avoided: &BTreeSet<u64>) -> Option<u64> {
+    let is_fit = |node: &u64| {
+        metadata.answers(*node)
+            && metadata.stays(*node)
+            && !metadata.is_outdated(*node)
+            && !avoided.contains(node)
+    };
+    metadata.steps().find_map(|step| {
+        let Step::AddReplica { partition, node } = step else { return None };
+        let (current, holders) =
+            (metadata.map()?.get(partition.id())?, &metadata.groups[&partition.id()].replicas);
+        let has_other = metadata.nodes.keys().any(|other| is_fit(other) && !holders.contains_key(other));
+        let is_sound = metadata.has_majority(current) && !metadata.recoveries.involves(current.id());
+        (has_other && is_sound && metadata.answers(*node)).then_some(node.get())
+    })
+}
+
 fn planner(metadata: &Metadata, catalog: &Catalog, reports: &BTreeMap<PartitionId, &Report>) -> Planner {
     // Splits and merges keep the ranges alike. Counting them as equal makes the plan minimal, and keeps writes from
     // causing moves.
@@ -89,7 +108,6 @@ fn planner(metadata: &Metadata, catalog: &Catalog, reports: &BTreeMap<PartitionI
     let is_lost =
         |it: &&Partition| !metadata.has_majority(it) || metadata.recoveries.ranges.contains_key(&it.id());
     Planner::new(metadata.replicas)
-        .nodes(nodes(metadata))
         .usage(map.iter().map(|it| (it.id(), usage)))
         // A recovered range's majority is not that of the nodes in the map.
         .needs_majority(false)
@@ -103,9 +121,10 @@ fn middle<'a>(starts: &'a BTreeSet<Bytes>, partition: &Partition) -> Option<&'a 
     inside.clone().nth(inside.count() / 2)
 }
 
-fn nodes(metadata: &Metadata) -> impl Iterator<Item = planner::Node> {
+fn nodes(metadata: &Metadata, avoided: &BTreeSet<u64>) -> impl Iterator<Item = planner::Node> {
     Status::of(metadata).nodes.into_iter().map(|node| {
         planner::Node::new(node.id).zone(node.zone).state(match node.state {
+            NodeState::Up if avoided.contains(&node.id.get()) => planner::NodeState::Cordoned,
             NodeState::Up => planner::NodeState::Up,
             NodeState::Outdated => planner::NodeState::Cordoned,
             NodeState::Down => planner::NodeState::Down,

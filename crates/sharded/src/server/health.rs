@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_driver::handle::{Handle, Unhealthy};
+use quorate_partition::Step;
 use quorate_raft::status::Availability;
 
 use super::{STARTING, Shared};
@@ -71,6 +72,15 @@ impl<S: Shard> Shared<S> {
                 None if recovered.is_some() => format!("{range} is being recovered from this node's copy"),
                 None => format!("the replica of {range} is catching up, and has no vote yet"),
             });
+        }
+        let stopped_learner = view.steps().find_map(|step| match step {
+            Step::AddReplica { partition, node } if node.get() == self.id => {
+                Some((partition.id(), panic(partition.id())?))
+            }
+            _ => None,
+        });
+        if let Some((range, cause)) = stopped_learner {
+            return Some(format!("the new replica of {range} has stopped: {cause}"));
         }
         // Raft's other reasons concern the range, and would make all its nodes unhealthy.
         lock(&self.replicas).iter_mut().find_map(|(range, replica)| {

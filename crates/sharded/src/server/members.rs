@@ -9,7 +9,7 @@ use quorate_core::NodeId;
 use quorate_partition::{BoxError, PartitionId, Step};
 use quorate_raft::error::AdminError;
 use quorate_raft::members::{Change, MemberRole, Members};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::replicas::RangeNode;
@@ -119,17 +119,37 @@ impl<S: Shard> Shared<S> {
         version: u64,
         newcomer: Newcomer,
     ) -> Result<bool, BoxError> {
-        match self.peers.call::<ReplicaState>(newcomer.node, &Request::Replica(group)).await {
-            Err(error) => Ok(error.is_unreadable),
-            Ok(state) if state.has_panicked && state.id.is_none() => {
+        // A step that is only pending is never set aside, and keeps each later plan waiting.
+        let state = timeout(self.config.call_timeout / 2, self.await_newcomer(group, &newcomer)).await;
+        match state.map_err(|_| {
+            format!("the new replica on node {} does not run, or hears no leader", newcomer.node)
+        })? {
+            None => Ok(true),
+            Some(state) if state.id.is_none() => {
                 Err(format!("the new replica on node {} has panicked", newcomer.node).into())
             }
-            // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
-            Ok(state) if state.id != Some(newcomer.replica) => Ok(false),
-            Ok(state) if newcomer.is_learner => Ok(state.applied >= version || state.is_spare),
-            Ok(_) => {
+            Some(state) if newcomer.is_learner => Ok(state.applied >= version || state.is_spare),
+            Some(_) => {
                 let change = Change::new().add_learner(newcomer.node, "").if_version(version);
                 Ok(node.change_members(change).await.map(|_| false)?)
+            }
+        }
+    }
+
+    /// Waits until a new replica has panicked, or runs and as a learner has a leader. Release 0.1.2 does not tell.
+    async fn await_newcomer(&self, group: u64, newcomer: &Newcomer) -> Option<ReplicaState> {
+        loop {
+            match self.peers.call::<ReplicaState>(newcomer.node, &Request::Replica(group)).await {
+                Err(error) if error.is_unreadable => return None,
+                Ok(state) if state.has_panicked && state.id.is_none() => return Some(state),
+                // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
+                Ok(state)
+                    if state.id == Some(newcomer.replica)
+                        && (!newcomer.is_learner || state.leader.is_some()) =>
+                {
+                    return Some(state);
+                }
+                _ => sleep(self.config.raft.heartbeat_interval).await,
             }
         }
     }

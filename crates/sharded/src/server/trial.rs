@@ -26,12 +26,18 @@ pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<boo
     }
     let before = keys(&state)?;
     let first_from = |keys: &Keys| keys.range(at.to_vec()..).next().cloned();
-    let lost = match first_from(&before) {
+    let has_left = |keys: &Keys| keys.first().is_some_and(|key| **key < *at);
+    let second = match has_left(&all) && !has_left(&before) {
+        // The loss of a whole left half shows again only in a split that has one.
+        true => before.iter().nth((before.len() / 2).max(1)).cloned(),
+        false => first_from(&before),
+    };
+    let lost = match second {
         Some(key) => {
             split_and_merge(&mut state, &key)?;
             before.difference(&keys(&state)?).next().cloned()
         }
-        None => first_from(&all),
+        None => first_from(&all).and(all.difference(&before).next().cloned()),
     };
     lost.map_or(Ok(true), |key| Err(format!("`split` and `merge` lost the key `{}`", key.escape_ascii())))
 }
