@@ -170,6 +170,22 @@ impl Catalog {
         Ok(())
     }
 
+    /// For `quorate-sharded` only. Drops a partition's stuck removal of a replica that the map lists, and the waiting operations. The
+    /// replica stays. Returns false, and changes nothing, without such a step or unless it [accepts plans](Self::accepts_plans).
+    #[doc(hidden)]
+    pub fn abandon_removal(&mut self, id: PartitionId) -> bool {
+        let is_listed = |node| self.map.get(id).is_some_and(|it| it.replicas().contains(node));
+        let found = self.steps().find(|(_, step)| {
+            matches!(step, Step::RemoveReplica { partition, node } if partition.id == id && is_listed(node))
+        });
+        let Some((index, _)) = found.filter(|_| self.accepts_plans()) else { return false };
+        self.running.remove(&index);
+        self.stuck.remove(&index);
+        self.revision += 1;
+        self.replace_plan(&Plan::unchecked(&self.map, Vec::new()));
+        true
+    }
+
     pub(crate) fn admit(&self, plan: &Plan) -> Result<(), Error> {
         if !self.accepts_plans() || plan.operations().iter().any(|operation| self.conflicts(operation)) {
             return Err(Error::Busy);
@@ -178,14 +194,16 @@ impl Catalog {
     }
 
     fn submit(&mut self, plan: &Plan) -> Result<(), Error> {
-        self.admit(plan)?;
+        self.admit(plan).map(|()| self.replace_plan(plan))
+    }
+
+    fn replace_plan(&mut self, plan: &Plan) {
         self.plan = plan.followed_by(self.stuck.iter().map(|index| self.plan.operations()[*index].clone()));
         self.running =
             (plan.operations().len()..).zip(std::mem::take(&mut self.running).into_values()).collect();
         self.stuck = self.running.keys().copied().collect();
         (self.carried, self.started, self.progress) = (self.stuck.len(), 0, Progress::of(&self.plan));
         self.passed.clear();
-        Ok(())
     }
 
     fn start(&mut self, index: usize, stale: Error) -> Result<(), Error> {

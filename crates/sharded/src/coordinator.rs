@@ -24,7 +24,7 @@ use self::group::Group;
 use self::monitor::Monitor;
 use self::steps::Steps;
 use crate::Shard;
-use crate::metadata::{Command, State};
+use crate::metadata::{self, Command, State};
 use crate::server::Shared;
 
 pub(crate) async fn run<S: Shard>(server: &Arc<Shared<S>>) -> Result<Infallible, BoxError> {
@@ -106,6 +106,9 @@ async fn rebalance<S: Shard>(
     }
     if !catalog.accepts_plans() {
         return Ok(());
+    }
+    if let Some(range) = view.doomed_range() {
+        return Ok(server.propose(Command::Recovery(metadata::recovery::Command::KeepLast(range))).await??);
     }
     // Only stuck steps are left, so this rolls back no sound copy.
     let is_unfit = |node| !view.stays(node) || view.is_outdated(node);

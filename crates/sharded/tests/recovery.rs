@@ -479,3 +479,34 @@ async fn a_remote_client_gets_a_stale_status_without_a_majority_of_the_metadata(
     let status = cluster.client.last_known_status().await.unwrap();
     assert!(status.is_stale && status.ranges.len() == 1, "{status:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_repaired_from_the_replica_that_a_move_was_removing() {
+    let mut cluster = Cluster::new(3, |config| (config.replicas, config.remote_admin) = (1, true)).await;
+    cluster.client.propose("key", Command::Append(1)).await.unwrap();
+    sleep(ms(3000)).await;
+    let range = cluster.until(|_| true).await.ranges.remove(0).partition;
+    let source = range.replicas()[0];
+    cluster.set_faults(|faults| faults.delay = ms(20));
+    let (client, mut statuses) =
+        (cluster.servers[&source.get()].client(), cluster.servers[&source.get()].watch());
+    let removal = async {
+        loop {
+            if let [Step::RemoveReplica { partition, .. }] = &statuses.next().await.unwrap().steps[..] {
+                break partition.replicas()[0];
+            }
+        }
+    };
+    let target = tokio::select! {
+        biased;
+        target = removal => target,
+        result = client.drain(source) => panic!("{result:?}"),
+    };
+    cluster.kill(target.get()).await;
+    cluster.start(4).await;
+    sleep(ms(10_000)).await;
+    client.recover_range(range.id()).await.unwrap();
+    timeout(ms(60_000), client.drain(source)).await.unwrap().unwrap();
+    let other = cluster.servers[&4].client();
+    assert_eq!(scan(&other).await["key"].history, [1]);
+}

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_partition::{Partition, PartitionId, Step};
+use quorate_partition::{NodeId, Partition, PartitionId, Step};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, Health, Metadata, Rejection};
@@ -81,6 +81,8 @@ pub(crate) enum Command {
         group: u64,
         node: u64,
     },
+    /// Gives up the removal of a range's last replica.
+    KeepLast(PartitionId),
 }
 
 impl Recoveries {
@@ -165,6 +167,18 @@ impl Metadata {
         Some((Bytes::copy_from_slice(start), holders))
     }
 
+    /// A recovered range whose only voter is being removed, although none of the nodes that would remain answers.
+    pub(crate) fn doomed_range(&self) -> Option<PartitionId> {
+        self.steps().find_map(|step| {
+            let Step::RemoveReplica { partition, node } = step else { return None };
+            let is_gone = |other: &NodeId| {
+                self.recoveries.is_excused(partition.id(), other.get()) && !self.answers(*other)
+            };
+            let is_listed = self.map()?.get(partition.id())?.replicas().contains(node);
+            (is_listed && partition.replicas().iter().all(is_gone)).then_some(partition.id())
+        })
+    }
+
     pub(super) fn recover(&mut self, command: Command) -> Result<(), Rejection> {
         match command {
             Command::Metadata(id) if self.recoveries.metadata == Some(id) => {}
@@ -184,6 +198,11 @@ impl Metadata {
             Command::Rejoined { range, group, node } => {
                 self.groups.get(&range).filter(|it| it.id == group).ok_or(Rejection::Stale)?;
                 self.recoveries.excused.entry(range).or_default().remove(&node);
+            }
+            Command::KeepLast(range) => {
+                let is_due = self.doomed_range() == Some(range);
+                let is_done = is_due && self.catalog.as_mut().is_some_and(|it| it.abandon_removal(range));
+                is_done.then_some(()).ok_or(Rejection::Stale)?;
             }
             Command::Discarded(range) => _ = self.recoveries.salvaged.remove(&range),
             Command::Settled { range, stamp, has_salvage } => {
