@@ -289,8 +289,9 @@ async fn it_conforms_through_a_promotion_and_through_a_restore() {
         let suite = tokio::spawn(suite.run());
         until(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await;
         // The suite takes an unknown outcome, or a gap in the numbers, for a failure. So calls wait in their transactions.
-        let barrier = "SET LOCAL lock_timeout = 200; SELECT pg_advisory_xact_lock(quorate.topic_locks(), id) FROM quorate.topics;
-            LOCK quorate.topics, quorate.groups, quorate.messages, quorate.deliveries, quorate.dead_letters IN EXCLUSIVE MODE";
+        let barrier = "SET LOCAL lock_timeout = 200; LOCK quorate.topics IN EXCLUSIVE MODE;
+            SELECT pg_advisory_xact_lock(quorate.topic_locks(), id) FROM quorate.topics;
+            LOCK quorate.groups, quorate.messages, quorate.deliveries, quorate.dead_letters IN EXCLUSIVE MODE";
         let _barrier = loop {
             let mut transaction = pool.begin().await.unwrap();
             if sqlx::raw_sql(barrier).execute(&mut *transaction).await.is_ok() {

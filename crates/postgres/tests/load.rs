@@ -287,14 +287,14 @@ async fn concurrent_publishers_drop_the_excess_of_a_lowered_limit_once() {
     assert!((1_950..=2_000).contains(&held), "{held}");
 
     // This caller has read the usage before those commits.
-    let late = "SELECT FROM quorate.topics t, quorate.make_room(t, 1001, -1000000000, '{3000,0}', 0)";
+    let late = "SELECT FROM quorate.topics t, quorate.make_room(t, 1001, -1000000000, '{3000,0}', 0, 0)";
     execute(&pool, late).await;
     assert!(count(&pool, "SELECT count(*) FROM quorate.messages").await >= 1_950);
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_publish_finds_room_behind_many_delayed_messages_without_reading_them_all() {
+async fn a_publish_finds_room_behind_many_delayed_messages_and_remembers_where() {
     let (_server, pool, postgres) = start().await;
     let mut storage = TopicConfig::default();
     storage.messages_max = 60_000;
@@ -306,28 +306,38 @@ async fn a_publish_finds_room_behind_many_delayed_messages_without_reading_them_
         INSERT INTO quorate.deliveries (group_id, seq, visible_at) SELECT 1, seq, due_at FROM quorate.messages;
         SELECT setval('quorate.credit_1', 0)";
     execute(&pool, fill).await;
-    let publish = async |is_accepted| {
-        let call = async |sql: &mut PgConnection| {
-            assert_eq!(postgres.publish(sql, &topic, Message::new(1)).await.is_ok(), is_accepted);
+    let publish = async |is_accepted: bool| {
+        let call = async |sql: &mut PgConnection| match postgres.publish(sql, &topic, Message::new(1)).await {
+            Ok(_) => assert!(is_accepted),
+            Err(error) => assert!(!is_accepted && matches!(error, Error::Full { .. }), "{error}"),
         };
-        let read = reads(&pool, call).await;
-        assert!(read < 50_000, "{read}");
+        reads(&pool, call).await
+    };
+    let acknowledge = async |seq: u32| {
+        let delete = sqlx::query("DELETE FROM quorate.deliveries WHERE seq = $1").bind(i64::from(seq));
+        assert_eq!(delete.execute(&pool).await.unwrap().rows_affected(), 1);
     };
     publish(false).await;
-    for (acknowledge, found) in [
-        (
-            "DELETE FROM quorate.deliveries WHERE seq = 55000",
-            "SELECT count(*) FROM quorate.room_searches WHERE next = 55000",
-        ),
-        (
-            "DELETE FROM quorate.deliveries WHERE seq = 35000",
-            "SELECT count(*) FROM quorate.room_searches WHERE next = 35000",
-        ),
-    ] {
-        execute(&pool, acknowledge).await;
-        until(&pool, found).await;
+    // The last search ended behind each of these.
+    for seq in [55_000, 35_000] {
+        acknowledge(seq).await;
         publish(true).await;
+        publish(false).await;
     }
+    for seq in [60_001, 60_002] {
+        acknowledge(seq).await;
+        let read = publish(true).await;
+        assert!(read < 25_000, "{read}");
+    }
+
+    // A batch keeps its order, and only the message for which there is no room is refused.
+    for seq in [15_000, 45_000] {
+        acknowledge(seq).await;
+    }
+    let results = join_all((0..3).map(|body| topic.publish(Message::new(body)))).await;
+    let sequences = Vec::from_iter(results.iter().map(|result| result.as_ref().ok().map(|it| it.sequence)));
+    assert_eq!(sequences, [Some(60_005), Some(60_006), None]);
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.messages").await, 60_000);
 }
 
 #[tokio::test]

@@ -31,9 +31,6 @@ CREATE TABLE usage_totals (
 -- The topics whose messages from before this revision are not in their usage yet.
 CREATE TABLE uncounted_topics (topic integer PRIMARY KEY);
 
--- Where a full topic's search for room goes on, after more delayed messages than one call passes.
-CREATE TABLE room_searches (next bigint NOT NULL, rests_until bigint, topic integer PRIMARY KEY);
-
 -- The new end of a lease. Updating the delivery would fail its acknowledgement above READ COMMITTED.
 CREATE TABLE extensions (seq bigint NOT NULL, lease bigint NOT NULL, ends_at bigint NOT NULL, group_id integer NOT NULL, PRIMARY KEY (group_id, seq));
 

@@ -154,53 +154,13 @@ BEGIN
   RETURN CASE WHEN doomed = '{}' THEN 0 ELSE (SELECT count FROM remove_messages(t, doomed)) END;
 END $$;
 
--- Whether a message that these groups need stays without holding up the removal of later ones, because it is delayed or has been
--- tried. NULL if none needs it.
-CREATE FUNCTION may_pass(group_ids integer[], number bigint, is_delayed boolean) RETURNS boolean LANGUAGE plpgsql STABLE AS $$
-BEGIN
-  RETURN (SELECT bool_and(is_delayed OR attempt > 0) FROM deliveries WHERE group_id = ANY (group_ids) AND seq = number);
-END $$;
-
--- Moves a full topic's search for room past up to 10,000 messages that stay. Returns whether it has to go on. If it finds no room in a
--- topic that is almost full, it starts again after a rest, because the messages that it has passed can be acknowledged meanwhile.
-CREATE FUNCTION search_room(t topics) RETURNS boolean LANGUAGE plpgsql AS $$
-DECLARE
-  group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id);
-  u record := usage(t.id);
-  s room_searches := (SELECT r FROM room_searches r WHERE topic = t.id);
-  now bigint := now_us();
-  passed integer := 0;
-  m record;
-BEGIN
-  IF u.count <= 10000 OR u.count < t.messages_max / 2 AND u.bytes < t.bytes_max / 2 THEN
-    DELETE FROM room_searches WHERE topic = t.id;
-    RETURN false;
-  END IF;
-  IF s.rests_until IS NOT NULL AND (s.rests_until > now OR u.count < t.messages_max / 8 * 7 AND u.bytes < t.bytes_max / 8 * 7) THEN
-    RETURN false;
-  END IF;
-  FOR m IN
-    SELECT seq, may_pass(group_ids, seq, due_at > now IS TRUE) AS stays FROM messages
-    WHERE topic = t.id AND seq >= greatest(s.next, u.first_seq) ORDER BY seq
-  LOOP
-    EXIT WHEN m.stays IS NOT TRUE OR passed = 10000;
-    passed := passed + 1;
-  END LOOP;
-  IF passed > 0 OR s.next IS NOT NULL THEN
-    DELETE FROM room_searches WHERE topic = t.id;
-    IF passed = 10000 OR m.seq IS NOT NULL AND m.stays IS NULL THEN
-      INSERT INTO room_searches VALUES (m.seq, NULL, t.id);
-    ELSE
-      INSERT INTO room_searches VALUES (0, now_us() + 2000000, t.id);
-    END IF;
-  END IF;
-  RETURN passed = 10000;
-END $$;
-
 -- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
--- need not. It stops at a message that it may not pass. After passing 10,000 it skips to where `search_room` has got, and stops after
--- 10,000 more. It gives up after 10,000 removals. `known` is the caller's count and bytes, unless those are not from the usage.
-CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, known bigint[], INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean)
+-- need not. It gives up after 10,000 removals. `known` is the caller's count and bytes, unless those are not from the usage.
+--
+-- It passes a message that is delayed or has been tried, and stops at any other that a group needs. After passing 10,000 it skips
+-- to `resume`, and it pauses after 20,000 more. If `resume` is NULL, it does neither.
+CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, known bigint[], resume bigint, INOUT next bigint,
+  OUT count bigint, OUT bytes bigint, OUT gave_up boolean, OUT has_skipped boolean, OUT is_paused boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
   group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id AND NOT t.drops_oldest);
@@ -211,15 +171,15 @@ DECLARE
   passed integer := 0;
   doomed bigint[];
   doomed_bytes bigint;
-  stays boolean;
   is_skipping boolean;
   m record;
 BEGIN
-  SELECT 0, 0, false INTO count, bytes, gave_up;
+  SELECT 0, 0, false, false, false INTO count, bytes, gave_up, has_skipped, is_paused;
   WHILE t.drops_oldest OR NOT t.is_queue LOOP
     SELECT '{}', 0, false INTO doomed, doomed_bytes, is_skipping;
     FOR m IN
-      SELECT seq, size, due_at, (SELECT ARRAY[u.count, u.bytes] FROM usage(t.id) u) AS used
+      SELECT seq, size, (SELECT ARRAY[u.count, u.bytes] FROM usage(t.id) u) AS used,
+        (SELECT bool_and(due_at > now IS TRUE OR attempt > 0) FROM deliveries d WHERE group_id = ANY (group_ids) AND d.seq = messages.seq) AS stays
       FROM messages WHERE topic = t.id AND seq BETWEEN next AND last ORDER BY seq
     LOOP
       -- Another publisher may have made room since the caller looked.
@@ -229,15 +189,13 @@ BEGIN
       EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
       EXIT WHEN spare >= 1000;
       gave_up := tried >= 10000;
-      EXIT WHEN gave_up;
-      IF group_ids <> '{}' THEN
-        stays := may_pass(group_ids, m.seq, m.due_at > now IS TRUE);
-      END IF;
-      EXIT WHEN NOT stays OR passed >= 20000;
+      EXIT WHEN gave_up OR NOT m.stays;
+      is_paused := passed >= 30000 AND resume IS NOT NULL;
+      EXIT WHEN is_paused;
       next := m.seq + 1;
-      IF stays THEN
+      IF m.stays THEN
         passed := passed + 1;
-        is_skipping := passed = 10000;
+        is_skipping := passed = 10000 AND resume > next IS TRUE;
         EXIT WHEN is_skipping;
         CONTINUE;
       END IF;
@@ -247,7 +205,7 @@ BEGIN
       spare := spare + (count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes)::integer;
     END LOOP;
     IF is_skipping THEN
-      next := greatest(next, (SELECT s.next FROM room_searches s WHERE topic = t.id));
+      SELECT resume, true INTO next, has_skipped;
     END IF;
     EXIT WHEN doomed = '{}' AND NOT is_skipping;
     CONTINUE WHEN doomed = '{}';
@@ -281,9 +239,13 @@ END $$;
 
 -- Returns for each message its sequence number, the negated number of its original, or 0 if the topic is full.
 --
+-- It ends before a message for which the search for room is unfinished. The caller then passes the rest, with the returned `resume`.
+-- `is_exhaustive` says that its search has passed all messages before `resume`, which may otherwise be from an earlier publish.
+--
 -- Publishers spend credit from a sequence: one for each message or KiB. When that runs out, the topic's usage sets it again.
-CREATE OR REPLACE FUNCTION publish(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
-  headers bytea[], bodies bytea[], only_group integer, channel text) RETURNS bigint[] LANGUAGE plpgsql AS $$
+CREATE FUNCTION publish_some(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
+  headers bytea[], bodies bytea[], only_group integer, channel text, is_exhaustive boolean, INOUT resume bigint, OUT seqs bigint[])
+LANGUAGE plpgsql AS $$
 DECLARE
   -- Outside a transaction, the caller's own lock has ended.
   t topics := (SELECT opened FROM open_topic((SELECT name FROM topics WHERE id = topic_id)) opened);
@@ -292,7 +254,6 @@ DECLARE
   cost integer := (SELECT greatest(count(*), sum(size) / 1024 + 1) FROM unnest(sizes) size);
   has_credit boolean := (SELECT min(nextval(credit)) FROM generate_series(1, cost)) >= 0;
   now bigint := now_us();
-  seqs bigint[] := '{}';
   unstored integer := 1;
   number bigint;
   used_count bigint;
@@ -302,7 +263,10 @@ DECLARE
   may_make_room boolean := true;
   -- Another transaction may be evicting the same messages, so a topic that drops them accepts new ones regardless.
   may_overshoot boolean := t.drops_oldest;
+  is_partial_search boolean := false;
+  must_resume boolean := false;
 BEGIN
+  seqs := '{}';
   PERFORM check_sequences(t.id);
   IF NOT has_credit THEN
     PERFORM expire(t);
@@ -331,12 +295,21 @@ BEGIN
         headers[unstored:], bodies[unstored:], only_group) WHERE unstored < i;
       unstored := i;
       -- A topic that is far above a lowered limit shrinks with each call.
-      SELECT used_count - r.count, used_bytes - r.bytes, r.next, r.count > 0 AND NOT r.gave_up, may_overshoot OR r.gave_up
-      INTO used_count, used_bytes, oldest, may_make_room, may_overshoot
+      SELECT used_count - r.count, used_bytes - r.bytes, r.next, r.count > 0 AND NOT r.gave_up AND NOT r.is_paused,
+        may_overshoot OR r.gave_up, is_partial_search OR r.has_skipped, r.is_paused
+      INTO used_count, used_bytes, oldest, may_make_room, may_overshoot, is_partial_search, must_resume
       FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max,
-        CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, oldest) r;
+        CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, resume, oldest) r;
+      IF is_partial_search OR must_resume THEN
+        resume := oldest;
+      END IF;
     END IF;
     IF number IS NULL AND NOT may_overshoot AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
+      EXIT WHEN must_resume;
+      IF is_partial_search AND NOT is_exhaustive THEN
+        resume := 0;
+        EXIT;
+      END IF;
       number := 0;
     END IF;
     number := coalesce(number, nextval(numbers));
@@ -359,6 +332,12 @@ BEGIN
     headers[unstored:], bodies[unstored:], only_group);
   PERFORM setval(credit, greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024), 0)) WHERE NOT has_credit;
   PERFORM confirm() WHERE 0 > ANY (seqs);
-  PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL;
-  RETURN seqs;
+  PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL AND 0 < ANY (seqs);
+END $$;
+
+-- For the processes of release 0.1.2, which expect a result for each message.
+CREATE OR REPLACE FUNCTION publish(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
+  headers bytea[], bodies bytea[], only_group integer, channel text) RETURNS bigint[] LANGUAGE plpgsql AS $$
+BEGIN
+  RETURN (SELECT seqs FROM publish_some(topic_id, sizes, delays, subjects, ids, keys, headers, bodies, only_group, channel, true, NULL));
 END $$;

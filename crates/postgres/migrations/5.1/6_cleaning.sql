@@ -82,7 +82,6 @@ BEGIN
     SELECT id FROM groups g WHERE copied < backlog_end AND NOT EXISTS (SELECT FROM deletions d JOIN topics t ON t.name = d.topic_name WHERE t.id = g.topic AND NOT d.is_topic)
     LIMIT 1 FOR UPDATE SKIP LOCKED) unfinished;
   has_progressed := FOUND OR continue_deletion();
-  has_progressed := (SELECT bool_or(search_room(topics)) FROM topics WHERE NOT is_queue AND NOT drops_oldest) IS TRUE OR has_progressed;
   expired := (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL);
   summed := sum_changes();
   -- Appends wait for the lock that these two may take.
@@ -96,7 +95,7 @@ DO $$
 DECLARE
   own oid := quote_ident(current_schema())::regnamespace;
   owner text := (SELECT relowner::regrole::text FROM pg_class WHERE oid = 'messages'::regclass);
-  tables text[] := '{deletions,quorate_revisions,usage_changes,usage_totals,uncounted_topics,room_searches,extensions,freed_keys,gaps,horizon,checked_server}';
+  tables text[] := '{deletions,quorate_revisions,usage_changes,usage_totals,uncounted_topics,extensions,freed_keys,gaps,horizon,checked_server}';
   statement text;
 BEGIN
   FOR statement IN

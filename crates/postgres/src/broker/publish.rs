@@ -11,7 +11,7 @@ use super::catalog::missing_topic;
 use super::{Result, Work, time};
 use crate::Postgres;
 use crate::batch::Batched;
-use crate::database::{Abort, Database, Options, signed};
+use crate::database::{Abort, Database, Options, lock, signed};
 use crate::error::{is_lock_conflict, timed_out};
 
 pub(super) struct Publish {
@@ -113,24 +113,38 @@ async fn store(
             .transpose()
     }));
     let valid =
-        || calls.iter().zip(&delays).filter(|(_, delay)| delay.is_ok()).map(|(call, _)| &call.message);
+        calls.iter().zip(&delays).filter_map(|(call, delay)| Some((&call.message, *delay.as_ref().ok()?)));
+    let valid = Vec::from_iter(valid);
     let headers =
         |message: &Message| serde_json::to_vec(&message.headers).ok().filter(|_| !message.headers.is_empty());
-    let mut numbers = Vec::<i64>::new();
-    if valid().next().is_some() {
+    let (mut numbers, mut is_exhaustive) = (Vec::<i64>::new(), false);
+    let mut resume = lock(&database.room_searches).get(&id).copied().unwrap_or(0);
+    // One statement passes a bounded number of messages in its search for room.
+    while let rest @ [_, ..] = &valid[numbers.len()..] {
+        let messages = || rest.iter().map(|(message, _)| *message);
+        is_exhaustive |= resume == 0;
         let publish = database
-            .query("SELECT @.publish($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)")
+            .query(
+                "SELECT seqs, resume FROM @.publish_some($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)",
+            )
             .bind(id)
-            .bind(Vec::from_iter(valid().map(|message| message.size() as i32)))
-            .bind(Vec::from_iter(delays.iter().flatten().copied()))
-            .bind(Vec::from_iter(valid().map(|message| message.subject.as_str())))
-            .bind(Vec::from_iter(valid().map(|message| message.id.as_deref().map(str::as_bytes))))
-            .bind(Vec::from_iter(valid().map(|message| message.key.as_deref().map(str::as_bytes))))
-            .bind(Vec::from_iter(valid().map(headers)))
-            .bind(Vec::from_iter(valid().map(|message| &message.body[..])))
+            .bind(Vec::from_iter(messages().map(|message| message.size() as i32)))
+            .bind(Vec::from_iter(rest.iter().map(|(_, delay)| *delay)))
+            .bind(Vec::from_iter(messages().map(|message| message.subject.as_str())))
+            .bind(Vec::from_iter(messages().map(|message| message.id.as_deref().map(str::as_bytes))))
+            .bind(Vec::from_iter(messages().map(|message| message.key.as_deref().map(str::as_bytes))))
+            .bind(Vec::from_iter(messages().map(headers)))
+            .bind(Vec::from_iter(messages().map(|message| &message.body[..])))
             .bind(only_group)
-            .bind(channel);
-        numbers = publish.fetch_one(sql).await?.try_get(0)?;
+            .bind(channel)
+            .bind(is_exhaustive)
+            .bind(resume);
+        let row = publish.fetch_one(&mut *sql).await?;
+        numbers.append(&mut row.try_get(0)?);
+        resume = row.try_get(1)?;
+        if resume > 0 {
+            lock(&database.room_searches).insert(id, resume);
+        }
     }
     let mut numbers = numbers.into_iter();
     let results = delays.into_iter().map(|delay| match delay.map(|_| numbers.next().unwrap_or(0))? {

@@ -59,7 +59,6 @@ async fn unlist(database: &Database, sql: &mut PgConnection, topic: &str, group:
         WITH g AS (DELETE FROM @.groups WHERE topic = $1 AND name = coalesce($2, name) RETURNING id),
         t AS (DELETE FROM @.topics WHERE id = $1 AND $2 IS NULL RETURNING id),
         u AS (DELETE FROM @.usage_totals WHERE topic IN (SELECT id FROM t)),
-        s AS (DELETE FROM @.room_searches WHERE topic IN (SELECT id FROM t)),
         d AS (DELETE FROM @.drops WHERE group_id IN (SELECT id FROM g))
         INSERT INTO @.deletions SELECT $3, false, id FROM g UNION ALL SELECT $3, true, id FROM t";
     let deleted = database.query(statement).bind(id).bind(group).bind(topic).execute(&mut *sql).await?;
