@@ -380,7 +380,7 @@ impl<T> Entry<T> {
     fn report_successes(&mut self, health: &mut Health, now: Time, config: &Config) {
         let successes =
             self.slot.in_flight.take_successes().min(SUCCESSES_MAX.max(config.outliers.minimum_calls));
-        (0..successes).for_each(|_| health.record(now, self.slot.id, true));
+        health.record_successes(now, self.slot.id, successes);
         if self.slot.has_responded.swap(false, Relaxed) || successes > 0 {
             self.results.answered(now, successes as u32);
         }

@@ -212,19 +212,11 @@ impl<S: Service<R>, R> Balance<S, R> {
     }
 }
 
-impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, R> {
-    type Response = S::Response;
-    type Error = BoxError;
-    type Future = ResponseFuture<S, R>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        Poll::Ready(Ok(()))
-    }
-
-    #[inline]
-    fn call(&mut self, request: R) -> Self::Future {
-        let route = Route::take();
-        let state = match self.pick(&request, route.as_ref()) {
+impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Balance<S, R> {
+    /// It is inlined, so that a call without a route checks for none.
+    #[inline(always)]
+    fn start(&mut self, request: R, route: Option<Route>) -> State<S, R> {
+        match self.pick(&request, route.as_ref()) {
             Ok(pick) => {
                 let mut backend = pick.value().clone();
                 // If it is not ready, the response future polls it again with the task's waker.
@@ -239,7 +231,28 @@ impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, 
                 }
             }
             Err(error) => State::Refused { error },
-        };
+        }
+    }
+
+    #[inline(never)]
+    fn start_for_retry_layer(&mut self, request: R) -> State<S, R> {
+        self.start(request, Route::take())
+    }
+}
+
+impl<S: Service<R, Error: Into<BoxError>> + Clone, R> Service<R> for Balance<S, R> {
+    type Response = S::Response;
+    type Error = BoxError;
+    type Future = ResponseFuture<S, R>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    #[inline]
+    fn call(&mut self, request: R) -> Self::Future {
+        let state =
+            if Route::is_offered() { self.start_for_retry_layer(request) } else { self.start(request, None) };
         ResponseFuture { state, is_failure: self.is_failure }
     }
 }

@@ -235,12 +235,24 @@ impl Health {
     /// Records a call result for outlier detection. Omit cancelled and locally rejected calls, and report the caller's
     /// own bad requests as `good`. Results that arrive during an ejection are ignored.
     pub fn record(&mut self, now: Time, node: NodeId, good: bool) {
+        self.record_calls(now, node, good, 1);
+    }
+
+    /// The same as `count` good results, with one lookup.
+    #[doc(hidden)]
+    pub fn record_successes(&mut self, now: Time, node: NodeId, count: u64) {
+        if count > 0 {
+            self.record_calls(now, node, true, count);
+        }
+    }
+
+    fn record_calls(&mut self, now: Time, node: NodeId, good: bool, count: u64) {
         let now = self.time.moment(now);
         let Some(endpoint) = self.endpoints.get_mut(&node) else { return };
         if endpoint.ejected_until.is_some_and(|until| now < until) {
             return;
         }
-        endpoint.calls += 1;
+        endpoint.calls += count;
         if good {
             endpoint.failures_in_a_row = 0;
             return;

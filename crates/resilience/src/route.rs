@@ -109,11 +109,18 @@ pub struct History {
 
 thread_local! {
     static CURRENT: Cell<Option<Route>> = const { Cell::new(None) };
+    /// It has no destructor, so a balancer without a retry layer reads it in one instruction.
+    static IS_OFFERED: Cell<bool> = const { Cell::new(false) };
 }
 
 impl Route {
-    /// The route of the request that a retry layer is sending on this thread. Only the outermost balancer gets it.
+    /// Whether [`take`](Self::take) may return a route.
     #[inline]
+    pub fn is_offered() -> bool {
+        IS_OFFERED.with(Cell::get)
+    }
+
+    /// The route of the request that a retry layer is sending on this thread. Only the outermost balancer gets it.
     pub fn take() -> Option<Self> {
         CURRENT.take()
     }
@@ -121,8 +128,9 @@ impl Route {
     /// Offers the route to a balancer that `send` calls.
     pub fn offer<T>(&self, send: impl FnOnce() -> T) -> T {
         self.lock().is_throttled = false;
-        let outer = CURRENT.replace(Some(self.clone()));
+        let (outer, was_offered) = (CURRENT.replace(Some(self.clone())), IS_OFFERED.replace(true));
         let result = send();
+        IS_OFFERED.set(was_offered);
         CURRENT.set(outer);
         result
     }
