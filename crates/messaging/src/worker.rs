@@ -348,10 +348,8 @@ where
             // A failure also shows in the fetches, which report it.
             let _ = self.worker.group.stats().await;
             let _ = self.worker.group.oldest_age().await;
-            // Some brokers count a backlog by reading it. One slow round may be an outage instead, and so may two.
             let took = start.elapsed();
-            let pause = took.min(std::mem::replace(&mut previous, took)).saturating_mul(STATS_PAUSE_FACTOR);
-            sleep(pause.clamp(STATS_PERIOD, STATS_PAUSE_MAX)).await;
+            sleep(stats_pause(std::mem::replace(&mut previous, took), took)).await;
         }
     }
 }
@@ -373,6 +371,11 @@ async fn keep_leased(held: &mut Held) {
     }
 }
 
+/// Some brokers count a backlog by reading it. One slow round may be an outage instead, and so may two.
+fn stats_pause(previous: Duration, latest: Duration) -> Duration {
+    previous.min(latest).saturating_mul(STATS_PAUSE_FACTOR).clamp(STATS_PERIOD, STATS_PAUSE_MAX)
+}
+
 fn describe_panic(what: &str, panic: &(dyn Any + Send)) -> String {
     match panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str)) {
         Some(text) => format!("the {what} panicked: {text}"),
@@ -385,3 +388,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const STATS_PERIOD: Duration = Duration::from_secs(5);
 const STATS_PAUSE_FACTOR: u32 = 100;
 const STATS_PAUSE_MAX: Duration = Duration::from_secs(120);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_slow_statistics_lengthen_their_pause() {
+        let pause =
+            |previous, latest| stats_pause(Duration::from_millis(previous), Duration::from_millis(latest));
+        let pauses =
+            [pause(1, 1), pause(1, 30_000), pause(30_000, 1), pause(300, 400), pause(30_000, 30_000)];
+        assert_eq!(pauses.map(|pause| pause.as_secs()), [5, 5, 5, 30, 120]);
+    }
+}

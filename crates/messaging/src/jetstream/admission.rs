@@ -102,7 +102,7 @@ impl Admission {
                 state.allowance = Amount { messages: rest.messages / 8, bytes: rest.bytes / 8 };
                 return Ok(Some(self.permit(&mut state, bytes)));
             }
-            if free.less(Amount { messages: 1, bytes }).is_none() {
+            if !has_room(&config, &info, bytes) {
                 return Ok(None);
             }
             if started.elapsed() >= patience {
@@ -159,6 +159,10 @@ impl Amount {
             bytes: self.bytes.checked_sub(other.bytes)?,
         })
     }
+}
+
+pub(super) fn has_room(config: &TopicConfig, info: &StreamInfo, bytes: u64) -> bool {
+    free(config, info).less(Amount { messages: 1, bytes }).is_some()
 }
 
 fn free(config: &TopicConfig, info: &StreamInfo) -> Amount {

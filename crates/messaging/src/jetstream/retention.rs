@@ -6,15 +6,22 @@ use std::ops::Range;
 use futures_util::future::try_join_all;
 use serde_json::json;
 
+use super::admission::has_room;
 use super::topic::RemoteTopic;
 use super::unacknowledged::Unacknowledged;
 use crate::Retention;
 use crate::error::Result;
-use crate::nats::api::{ConsumerInfo, Select, StreamInfo};
+use crate::nats::api::{ConsumerInfo, Select};
 
 /// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
-pub(super) async fn remove_acknowledged(topic: &RemoteTopic) -> Result<bool> {
-    let (RemoteTopic { api, stream, .. }, (config, StreamInfo { state, .. })) = (topic, topic.load().await?);
+///
+/// If the limits have refused a message of `refused_bytes`, and another publisher has made room for it since, it removes none.
+pub(super) async fn remove_acknowledged(topic: &RemoteTopic, refused_bytes: Option<u64>) -> Result<bool> {
+    let (RemoteTopic { api, stream, .. }, (config, info)) = (topic, topic.load().await?);
+    if refused_bytes.is_some_and(|bytes| has_room(&config, &info, bytes)) {
+        return Ok(true);
+    }
+    let state = info.state;
     if config.retention == Retention::UntilAcked || state.messages == 0 {
         return Ok(false);
     }

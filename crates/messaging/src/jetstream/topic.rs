@@ -151,8 +151,9 @@ impl RemoteTopic {
                     (Arc::clone(&self.api), subject.clone(), headers.clone(), message.body.clone());
                 async move { api.publish(&subject, &headers, body, retry).await }
             };
-            if let Some(result) = self.admission.admit(message, self.api.retry_timeout, load, publish).await?
-            {
+            let admitted = self.admission.admit(message, self.api.retry_timeout, load, publish).await?;
+            let refused_bytes = admitted.is_none().then(|| message.size());
+            if let Some(result) = admitted {
                 match result {
                     Ok(Stored::New(sequence)) => return Ok(Published { sequence, duplicate: false }),
                     Ok(Stored::Duplicate(sequence)) => return Ok(Published { sequence, duplicate: true }),
@@ -167,7 +168,7 @@ impl RemoteTopic {
             if !freed {
                 break;
             }
-            freed = Box::pin(remove_acknowledged(self)).await.map_err(not_done)?;
+            freed = Box::pin(remove_acknowledged(self, refused_bytes)).await.map_err(not_done)?;
         }
         if let Some(sequence) = Box::pin(self.find_duplicate(&subject, headers)).await {
             return Ok(Published { sequence, duplicate: true });

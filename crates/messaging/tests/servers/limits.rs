@@ -106,6 +106,22 @@ async fn groups_that_join_a_full_topic_with_a_server_down_lose_nothing() {
 
 #[tokio::test]
 #[ignore = "needs nats-server"]
+async fn concurrent_publishers_make_room_once() {
+    let cluster = Cluster::start(1, "").await;
+    let topic =
+        Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(640)).await.unwrap();
+    for body in 0..640 {
+        topic.publish(Message::new(body)).await.unwrap();
+    }
+    let published = join_all((640..672).map(|body| topic.publish(Message::new(body)))).await;
+    assert!(published.iter().all(Result::is_ok), "{published:?}");
+    // One removal takes a sixteenth.
+    let mut consumer = topic.group("late").await.unwrap().consumer();
+    assert_eq!(soon(consumer.receive()).await.unwrap().body, 40);
+}
+
+#[tokio::test]
+#[ignore = "needs nats-server"]
 async fn a_message_in_flight_pins_only_itself_and_later_ones() {
     let cluster = Cluster::start(3, "").await;
     let topic = Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(8)).await.unwrap();
