@@ -78,6 +78,14 @@ async fn an_index_that_was_saved_only_in_part_forgets_nothing() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_index_that_another_transaction_has_locked_blocks_one_call_to_the_store() {
+    let (backend, repository) = released(1300).await;
+    backend.state().blocked_puts = Some(0);
+    tokio::time::timeout(std::time::Duration::from_secs(1), send(&repository, 300)).await.unwrap_err();
+    assert_eq!(backend.state().blocked_puts, Some(1));
+}
+
 #[tokio::test]
 async fn the_index_of_a_rewound_store_does_not_drop_a_command() {
     let (backend, repository) = released(1300).await;

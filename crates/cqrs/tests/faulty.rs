@@ -20,6 +20,8 @@ pub(crate) struct State {
     pub(crate) values: BTreeMap<String, Vec<u8>>,
     /// The number of values that are stored before the rest is refused.
     pub(crate) puts_left: Option<usize>,
+    /// If set, puts never end, and are counted.
+    pub(crate) blocked_puts: Option<usize>,
     pub(crate) commits_read: usize,
 }
 
@@ -69,6 +71,9 @@ impl Backend for Faulty {
     }
 
     async fn put(&self, key: &str, value: Vec<u8>) -> Result<(), Error> {
+        if self.state().blocked_puts.as_mut().map(|count| *count += 1).is_some() {
+            return std::future::pending().await;
+        }
         let mut state = self.state();
         if let Some(left) = &mut state.puts_left {
             *left = left.checked_sub(1).ok_or_else(|| Error::storage(Outcome::Unknown, "refused"))?;
