@@ -38,6 +38,7 @@ mod registry;
 #[cfg(feature = "bincode")]
 #[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
 mod rpc;
+mod scratch;
 #[cfg(feature = "tracing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 mod traced;
@@ -86,6 +87,8 @@ pub use registry::Registration;
 #[cfg(feature = "bincode")]
 #[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
 pub use rpc::Rpc;
+#[doc(hidden)]
+pub use scratch::Scratch;
 pub use transport::Transport;
 
 // Paths of earlier releases.

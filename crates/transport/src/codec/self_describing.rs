@@ -19,6 +19,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use self::decoder::Decoded;
 use super::{Bincode, Codec, CodecError};
+use crate::Scratch;
 
 /// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or `Option`. The
 /// fifth byte is the version.
@@ -220,7 +221,7 @@ impl Default for SelfDescribing {
 impl Codec for SelfDescribing {
     fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Bytes, CodecError> {
         let bytes = encoder::encode(value, self.depth_max);
-        bytes.map(Bytes::from).map_err(|error| error.into_codec(CodecError::Encode))
+        bytes.map(Scratch::into_bytes).map_err(|error| error.into_codec(CodecError::Encode))
     }
 
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError> {

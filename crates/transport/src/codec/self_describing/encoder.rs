@@ -7,16 +7,17 @@ use serde::ser::{self, Serialize, Serializer};
 use super::error::{Depth, Error, Result};
 use super::token::{self, Writer};
 use super::{NEWTYPE, collection_name};
+use crate::Scratch;
 
 /// A shorter tuple does not repay the header of a run.
 const RUN_TUPLE_MIN: usize = 3;
 
-pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
+pub(super) fn encode<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Scratch> {
     Encoder::new(depth_max).finish(value)
 }
 
 /// An encoding for comparisons, in which the items of maps and sets are sorted.
-pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Vec<u8>> {
+pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<Scratch> {
     Encoder { sorts: true, ..Encoder::new(depth_max) }.finish(value)
 }
 
@@ -24,7 +25,7 @@ pub(super) fn sorted<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Resu
 pub(super) fn with_skipped<T: Serialize>(
     value: &T,
     depth_max: usize,
-) -> Result<(Vec<u8>, BTreeSet<&'static str>)> {
+) -> Result<(Scratch, BTreeSet<&'static str>)> {
     let mut encoder = Encoder { skipped: Some(BTreeSet::new()), ..Encoder::new(depth_max) };
     value.serialize(&mut encoder)?;
     Ok((encoder.writer.finish(), encoder.skipped.unwrap_or_default()))
@@ -52,7 +53,7 @@ impl Encoder {
         }
     }
 
-    fn finish<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Vec<u8>> {
+    fn finish<T: Serialize + ?Sized>(mut self, value: &T) -> Result<Scratch> {
         value.serialize(&mut self)?;
         self.depth.finish()?;
         Ok(self.writer.finish())

@@ -1,9 +1,11 @@
 //! The frozen byte layout: a value is a stream of tokens, each of which starts with a tag byte.
 
 use serde::de::Unexpected;
+use smallvec::SmallVec;
 
 use super::PREFIX;
 use super::error::{Error, Result};
+use crate::Scratch;
 
 // Each of these starts a range of tags. The offset in the range is a number, a length or an index.
 const SMALL: u8 = 0x00;
@@ -108,6 +110,9 @@ impl<'a> Token<'a> {
     }
 }
 
+/// The interned names. Most commands have few, and then need no allocation for them.
+type Names<'a> = SmallVec<[&'a str; 8]>;
+
 /// The last run that was written.
 #[derive(Default)]
 struct Run {
@@ -118,8 +123,8 @@ struct Run {
 }
 
 pub(super) struct Writer {
-    out: Vec<u8>,
-    names: Vec<&'static str>,
+    out: Scratch,
+    names: Names<'static>,
     /// Where the search for a name starts. Fields repeat in order, so the first try usually hits.
     next_name: usize,
     /// A number that is written at this offset goes into a run.
@@ -129,12 +134,12 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new() -> Self {
-        let mut out = Vec::with_capacity(128);
+        let mut out = Scratch::default();
         out.extend_from_slice(&PREFIX);
-        Self { out, names: Vec::new(), next_name: 0, run_allowed_at: 0, run: Run::default() }
+        Self { out, names: Names::new(), next_name: 0, run_allowed_at: 0, run: Run::default() }
     }
 
-    pub(super) fn finish(self) -> Vec<u8> {
+    pub(super) fn finish(self) -> Scratch {
         self.out
     }
 
@@ -148,7 +153,8 @@ impl Writer {
         let mut items: Vec<_> = starts.iter().zip(ends).map(|(&start, end)| &self.out[start..end]).collect();
         items.sort_unstable();
         let sorted = items.concat();
-        self.out.truncate(self.out.len() - sorted.len());
+        let start = self.out.len() - sorted.len();
+        self.out.truncate(start);
         self.out.extend(sorted);
     }
 
@@ -189,7 +195,10 @@ impl Writer {
 
     fn trimmed(&mut self, range: u8, number: u128) {
         let len = (16 - number.leading_zeros() as usize / 8).max(1);
-        self.tagged(range + (len - 1) as u8, &number.to_le_bytes()[..len]);
+        let end = self.out.len() + 1 + len;
+        // A copy of a fixed length needs no call.
+        self.tagged(range + (len - 1) as u8, &number.to_le_bytes());
+        self.out.truncate(end);
     }
 
     fn counted(&mut self, tag: u8, bytes: &[u8]) {
@@ -264,14 +273,14 @@ impl Writer {
 
 pub(super) struct Reader<'a> {
     input: &'a [u8],
-    names: Vec<&'a str>,
+    names: Names<'a>,
     run_tag: u8,
     run_left: u16,
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
-        Self { input, names: Vec::new(), run_tag: 0, run_left: 0 }
+        Self { input, names: Names::new(), run_tag: 0, run_left: 0 }
     }
 
     pub(super) fn remaining(&self) -> usize {
@@ -398,6 +407,7 @@ impl<'a> Reader<'a> {
         self.names.get(index).map(|name| Token::Text(name)).ok_or_else(|| malformed("a name is undefined"))
     }
 
+    #[inline(always)]
     fn length(&mut self) -> Result<usize> {
         let length = match self.array()? {
             [tag @ SMALL..SHORT_TEXT] => Some(tag.into()),
@@ -413,6 +423,7 @@ impl<'a> Reader<'a> {
         Ok(u128::from_le_bytes(bytes))
     }
 
+    #[inline(always)]
     fn text(&mut self, len: usize) -> Result<&'a str> {
         std::str::from_utf8(self.take(len)?).map_err(|_| malformed("a string is not UTF-8"))
     }
