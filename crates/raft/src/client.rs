@@ -238,7 +238,7 @@ impl<S: Service> Client<S> {
         let query = typed::encode(&query).map_err(|error| ClientError::Codec(error.0))?;
         let request = Request::Query { consistency, token: self.read_token(), query };
         let Answer { bytes, token, .. } =
-            self.link().call(&request, Effect::None).await.inspect_err(|error| {
+            self.link().call(request, Effect::None).await.inspect_err(|error| {
                 if *error == ClientError::ForeignToken {
                     self.link().forget_token();
                 }

@@ -266,6 +266,10 @@ pub trait Command: Send + Sized + 'static {
     /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.
     #[doc(hidden)]
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
+
+    /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode), without a copy.
+    #[doc(hidden)]
+    const IS_SHORT_LIVED: bool = false;
 }
 
 impl Command for Bytes {

@@ -214,7 +214,7 @@ impl Admin {
         self.members().await?;
         let request = Request::Admin(self.encode(&AdminRequest::StartBackup)?);
         let started =
-            self.0.call(&request, Effect::Once(LONG_CALL_MAX)).await.map_err(|error| match error {
+            self.0.call(request, Effect::Once(LONG_CALL_MAX)).await.map_err(|error| match error {
                 ClientError::Indeterminate(cause) => ClientError::Unavailable(cause),
                 error => error,
             })?;
@@ -241,7 +241,7 @@ impl Admin {
 
     /// The member list of any server, which may be stale.
     async fn known_members(&self) -> Result<Members, ClientError> {
-        let answer = self.0.call(&Request::Route, Effect::None).await?;
+        let answer = self.0.call(Request::Route, Effect::None).await?;
         let members = Members::from(
             messages::decode::<MemberList>(&answer.bytes).map_err(|failure| self.error(failure))?,
         );
@@ -265,7 +265,7 @@ impl Admin {
         request: &AdminRequest,
         effect: Effect,
     ) -> Result<T, ClientError> {
-        let answer = self.0.call(&Request::Admin(self.encode(request)?), effect).await?;
+        let answer = self.0.call(Request::Admin(self.encode(request)?), effect).await?;
         messages::decode(&answer.bytes).map_err(|failure| self.error(failure))
     }
 

@@ -159,10 +159,11 @@ impl Link {
             return call(attempts).await;
         }
         let link = Arc::clone(self);
-        let queued = in_task(async move {
+        // Boxed, because this future would otherwise hold that of the call three times.
+        let queued = in_task(Box::pin(async move {
             let _place = attempts.acquire(&link.calls).await?;
             call(attempts).await
-        });
+        }));
         queued
             .await
             .unwrap_or_else(|| Err(ClientError::Indeterminate("the runtime has shut down".to_owned())))
@@ -170,10 +171,10 @@ impl Link {
 
     pub(super) async fn call(
         self: &Arc<Self>,
-        request: &Request,
+        request: Request,
         effect: Effect,
     ) -> Result<Answer, ClientError> {
-        let (link, request) = (Arc::clone(self), request.clone());
+        let link = Arc::clone(self);
         self.admit(move |attempts| async move { link.send_now(&request, effect, attempts).await }).await
     }
 
@@ -254,9 +255,12 @@ impl Link {
         if let Some(follower) = is_poll.then(|| self.polls.chosen_follower()).flatten() {
             return Box::pin(self.poll_follower(servers, follower, request, limit)).await;
         }
-        let choice = match timeout_at(attempts.deadline, servers.current()).await {
-            Ok(choice) => choice.map_err(|error| self.unreachable(&error))?,
-            Err(_) => return Err(Code::Elsewhere.because("no server accepted a connection in time")),
+        let choice = match servers.chosen() {
+            Some(choice) => choice,
+            None => match Box::pin(timeout_at(attempts.deadline, servers.current())).await {
+                Ok(choice) => choice.map_err(|error| self.unreachable(&error))?,
+                Err(_) => return Err(Code::Elsewhere.because("no server accepted a connection in time")),
+            },
         };
         self.has_connected.store(true, Relaxed);
         let (start, answers) = (Instant::now(), self.answers.load(Relaxed));
@@ -330,16 +334,16 @@ impl Link {
         let Route::Remote(servers) = &self.route else {
             return self.exchange.call(&**transport, node, request, false, limit).await;
         };
-        let call = pin!(self.exchange.call(&**transport, node, request, servers.may_follow(node), limit));
+        let call = || self.exchange.call(&**transport, node, request, servers.may_follow(node), limit);
         let reply = match request {
             // Another call finds a silent server sooner than a poll, which expects silence.
-            Request::Poll { .. } => match select(call, pin!(servers.left(node))).await {
+            Request::Poll { .. } => match select(Box::pin(call()), pin!(servers.left(node))).await {
                 Either::Left((reply, _)) => reply,
                 Either::Right(_) => {
                     Err(Code::Elsewhere.because(format!("node {node} has failed another call")))
                 }
             },
-            _ => call.await,
+            _ => call().await,
         };
         match &reply {
             Err(Failure { code: Code::OtherCluster, .. }) => servers.forget(node),

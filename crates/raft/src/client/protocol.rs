@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_transport::{Access, Body, ProtocolId};
+use quorate_transport::{Access, Body, ProtocolId, Scratch};
 
 use super::Consistency;
 use crate::entry::Index;
@@ -70,7 +70,7 @@ impl Expected {
         self.replaced.contains(&Some(instance))
     }
 
-    pub(super) fn write(self, out: &mut BytesMut) {
+    pub(super) fn write(self, out: &mut impl BufMut) {
         for instance in [self.current, self.replaced[0], self.replaced[1]] {
             out.put_u64_le(Instance::encode(instance));
         }
@@ -168,16 +168,17 @@ impl Request {
 
     /// Without `expected`, it is in version 1.
     pub(super) fn encode(&self, expected: Option<Expected>) -> Body {
-        let mut out = BytesMut::with_capacity(64);
+        let mut head = Scratch::default();
+        let out = &mut *head;
         out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
-        expected.into_iter().for_each(|expected| expected.write(&mut out));
+        expected.into_iter().for_each(|expected| expected.write(out));
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
             Self::Open => out.put_u8(1),
             Self::Close(sessions) => {
                 out.put_u8(2);
-                put_list(&mut out, sessions, |out, session| out.put_u128_le((*session).into()));
+                put_list(out, sessions, |out, session| out.put_u128_le((*session).into()));
             }
             Self::Propose { once, version, command, .. } => {
                 out.put_slice(&[3, once.is_some().into()]);
@@ -186,29 +187,29 @@ impl Request {
                     out.put_u64_le(sequence);
                 }
                 out.put_u32_le(*version);
-                payload = Some(command.clone());
+                payload = Some(command);
             }
             Self::Query { consistency, token, query } => {
                 out.put_slice(&[4, *consistency as u8]);
-                put_token(&mut out, *token);
-                payload = Some(query.clone());
+                put_token(out, *token);
+                payload = Some(query);
             }
             Self::Poll { cursor, filter, log, wait } => {
                 out.put_u8(if matches!(filter, Filter::One(_)) { 5 } else { 7 });
-                put_cursor(&mut out, *cursor);
+                put_cursor(out, *cursor);
                 match filter {
-                    Filter::One(keys) => put_keys(&mut out, keys),
-                    Filter::Many(set) => put_list(&mut out, set.ranges(), put_keys),
+                    Filter::One(keys) => put_keys(out, keys),
+                    Filter::Many(set) => put_list(out, set.ranges(), put_keys),
                 }
-                put_token(&mut out, *log);
+                put_token(out, *log);
                 out.put_u32_le(wait.as_millis() as u32);
             }
             Self::Admin(request) => {
                 out.put_u8(6);
-                payload = Some(request.clone());
+                payload = Some(request);
             }
         }
-        Body::with_slices(out, payload)
+        with_payload(head, payload.unwrap_or(&Bytes::new()))
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<(Self, Option<Expected>), WireError> {
@@ -252,12 +253,13 @@ impl Request {
 
 impl Reply {
     pub(super) fn encode(self) -> Body {
-        let mut out = BytesMut::with_capacity(32);
+        let mut head = Scratch::default();
+        let out = &mut *head;
         out.put_u8(VERSION);
-        put_optional(&mut out, self.leader.map(NodeId::get));
-        put_token(&mut out, self.token);
+        put_optional(out, self.leader.map(NodeId::get));
+        put_token(out, self.token);
         out.put_u8(self.result.as_ref().map_or_else(|failure| failure.code as u8, |_| 0));
-        Body::with_slices(out, [self.result.unwrap_or_else(|failure| failure.text.into())])
+        with_payload(head, &self.result.unwrap_or_else(|failure| failure.text.into()))
     }
 
     pub(super) fn decode(bytes: Bytes) -> Result<Self, WireError> {
@@ -360,7 +362,7 @@ pub(super) fn decode_page(bytes: Bytes) -> Result<Page, WireError> {
     reader.finish().map(|()| page)
 }
 
-fn put_indexed(out: &mut BytesMut, (index, event): &(Index, Bytes)) {
+fn put_indexed(out: &mut impl BufMut, (index, event): &(Index, Bytes)) {
     out.put_u64_le(*index);
     put_bytes(out, event);
 }
@@ -373,7 +375,16 @@ fn versioned(bytes: Bytes) -> Result<Reader, WireError> {
     }
 }
 
-fn put_token(out: &mut BytesMut, token: ReadToken) {
+/// Copying a short payload costs less than a second chunk.
+fn with_payload(mut head: Scratch, payload: &Bytes) -> Body {
+    if payload.len() > 2 << 10 {
+        return Body::with_slices(head.into_bytes(), [payload.clone()]);
+    }
+    head.extend_from_slice(payload);
+    head.into_bytes().into()
+}
+
+fn put_token(out: &mut impl BufMut, token: ReadToken) {
     out.put_u64_le(Instance::encode(token.instance));
     out.put_u64_le(token.index);
 }
@@ -382,7 +393,7 @@ fn token(reader: &mut Reader) -> Result<ReadToken, WireError> {
     Ok(ReadToken { instance: Instance::decode(reader.u64()?), index: reader.u64()? })
 }
 
-fn put_cursor(out: &mut BytesMut, cursor: Cursor) {
+fn put_cursor(out: &mut impl BufMut, cursor: Cursor) {
     out.put_u64_le(cursor.index);
     out.put_u64_le(cursor.skip);
 }
@@ -391,7 +402,7 @@ fn cursor(reader: &mut Reader) -> Result<Cursor, WireError> {
     Ok(Cursor { index: reader.u64()?, skip: reader.u64()? })
 }
 
-fn put_keys(out: &mut BytesMut, keys: &Keys) {
+fn put_keys(out: &mut impl BufMut, keys: &Keys) {
     put_bytes(out, keys.start());
     put_optional_bytes(out, keys.end());
 }
@@ -400,7 +411,7 @@ fn keys(reader: &mut Reader) -> Result<Keys, WireError> {
     Ok(Keys { start: reader.counted_bytes()?, end: reader.optional(Reader::counted_bytes)? })
 }
 
-fn put_optional_bytes(out: &mut BytesMut, bytes: Option<&[u8]>) {
+fn put_optional_bytes(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     out.put_u8(bytes.is_some().into());
     bytes.into_iter().for_each(|bytes| put_bytes(out, bytes));
 }

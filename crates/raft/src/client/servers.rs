@@ -167,6 +167,11 @@ impl Servers {
         Ok(state.current.unwrap_or_else(|| state.choose(node, None)))
     }
 
+    /// What [`current`](Self::current) returns if it need not search.
+    pub(super) fn chosen(&self) -> Option<Choice> {
+        self.lock().current
+    }
+
     /// Moves on from a server. Concurrent calls that fail on one server move only once.
     pub fn failed(&self, choice: Choice) {
         let mut state = self.lock();

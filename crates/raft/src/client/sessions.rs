@@ -51,16 +51,18 @@ impl Sessions {
         mut attempts: Attempts,
     ) -> Result<Answer, ClientError> {
         let borrowed = slot.get_or_insert_with(|| Borrowed(Arc::clone(self), self.take()));
-        let mut is_new = false;
+        let (mut request, mut is_new) = (Request::Propose { once: None, version, command, is_urgent }, false);
         loop {
             let Some(session) = &mut borrowed.1 else {
-                (*borrowed, is_new) = (self.open(attempts.clone()).await?, true);
+                // Boxed, to keep the futures of other calls small.
+                (*borrowed, is_new) = (Box::pin(self.open(attempts.clone())).await?, true);
                 continue;
             };
             session.sequence += 1;
-            let once = Some((session.id, session.sequence));
-            let (request, sent) =
-                (Request::Propose { once, version, command: command.clone(), is_urgent }, Instant::now());
+            if let Request::Propose { once, .. } = &mut request {
+                *once = Some((session.id, session.sequence));
+            }
+            let sent = Instant::now();
             match self.link.send(&request, Effect::Idempotent, &mut attempts).await {
                 Ok(answer) => {
                     session.renewed = sent;
@@ -105,7 +107,7 @@ impl Sessions {
 
     pub(super) async fn close(&self) -> Result<(), ClientError> {
         let Some(request) = self.closing() else { return Ok(()) };
-        self.link.call(&request, Effect::None).await.map(drop)
+        self.link.call(request, Effect::None).await.map(drop)
     }
 
     fn closing(&self) -> Option<Request> {

@@ -1,6 +1,7 @@
 //! Applies committed entries to a state machine, with the clocks and client sessions.
 
 mod checkpoint;
+mod deadlines;
 mod drops;
 mod framing;
 mod ledger;
@@ -217,7 +218,7 @@ impl<S: StateMachine> Applier<S> {
                 EntryPayload::Command(bytes) if is_stamped(&bytes) && self.instance().is_some() => {
                     self.stamped(id, bytes, &mut pending)?;
                 }
-                EntryPayload::Command(bytes) => self.collect(id, &bytes, &mut pending)?,
+                EntryPayload::Command(bytes) => self.collect(id, &bytes, 0, &mut pending)?,
                 EntryPayload::Membership(membership) => {
                     self.run(&mut pending)?;
                     self.configure(id, &configuration(&membership)?)?;
@@ -262,7 +263,7 @@ impl<S: StateMachine> Applier<S> {
     fn stamped(&mut self, id: EntryId, bytes: Bytes, pending: &mut Pending<S>) -> Result<(), ApplyError> {
         if let Some((stamp, command)) = split_stamped(&bytes) {
             self.checkpoint.ledger.advance(id.term, stamp);
-            return self.collect(id, command, pending);
+            return self.collect(id, &bytes, bytes.len() - command.len(), pending);
         }
         let (stamp, proposal) = Proposal::decode(bytes).map_err(|error| at(id, error))?;
         let ledger = &mut self.checkpoint.ledger;
@@ -270,12 +271,12 @@ impl<S: StateMachine> Applier<S> {
         self.session_file.requests += 1;
         let retried = match proposal {
             Proposal::Command(command) | Proposal::Stamped(command) => {
-                return self.collect(id, &command, pending);
+                return self.collect(id, &command, 0, pending);
             }
             Proposal::Once { session, sequence, command } => match ledger.admit(session, sequence) {
                 Ok(true) => {
                     pending.once.push((pending.commands.len(), session, sequence));
-                    return self.collect(id, &command, pending);
+                    return self.collect(id, &command, 0, pending);
                 }
                 admitted => admitted.map(|_| Some(session)),
             },
@@ -299,9 +300,21 @@ impl<S: StateMachine> Applier<S> {
         stored.and_then(|(codec, bytes)| (codec.decode)(bytes).ok()).ok_or(ProposeError::ResponseLost)
     }
 
-    fn collect(&mut self, id: EntryId, bytes: &[u8], pending: &mut Pending<S>) -> Result<(), ApplyError> {
-        let mut dropped = Dropped::new(self.drops.schema);
-        let command = S::Command::decode_noting(bytes, &mut dropped).map_err(|error| at(id, error))?;
+    /// Decodes the command that `payload` has from `start` on.
+    fn collect(
+        &mut self,
+        id: EntryId,
+        payload: &Bytes,
+        start: usize,
+        pending: &mut Pending<S>,
+    ) -> Result<(), ApplyError> {
+        let (bytes, mut dropped) = (&payload[start..], Dropped::new(self.drops.schema));
+        let command = if S::Command::IS_SHORT_LIVED {
+            S::Command::decode(payload.slice(start..))
+        } else {
+            S::Command::decode_noting(bytes, &mut dropped)
+        };
+        let command = command.map_err(|error| at(id, error))?;
         let context = self.checkpoint.ledger.context(id.index);
         if !dropped.is_empty() {
             dropped.is_upgrade = self.application_version > context.application_version;

@@ -32,19 +32,20 @@ impl EncodedCommand {
     ///
     /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
     pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
-        Self::with_status::<S>(command, || *status)
+        Self::with_status::<S>(command, None, || *status)
     }
 
     /// Reads the status only if the command depends on it, because a node's handles share it behind a lock.
     pub(crate) fn with_status<S: StateMachine>(
         command: &S::Command,
+        source: Option<&[u8]>,
         status: impl Fn() -> Status,
     ) -> Result<Self, ProposeError> {
         let (bytes, fallback) = match command.encode_self_describing() {
-            None => (checked::<S>(command.encode())?, None),
+            None => (checked::<S>(command.encode(), source)?, None),
             Some(encoded) => {
-                let fallback = || checked::<S>(command.encode()).map_err(needs_format_2_1);
-                (checked::<S>(encoded)?, (status().format_revision == 0).then(fallback))
+                let fallback = || checked::<S>(command.encode(), source).map_err(needs_format_2_1);
+                (checked::<S>(encoded, source)?, (status().format_revision == 0).then(fallback))
             }
         };
         let application = S::required_version(command);
@@ -100,10 +101,18 @@ impl Conditions {
     }
 }
 
-/// A committed command that does not decode would stop every node, also after a restart.
-fn checked<S: StateMachine>(encoded: Result<Bytes, CommandError>) -> Result<Bytes, CommandError> {
+/// A committed command that does not decode would stop every node, also after a restart. `source` is known to decode.
+fn checked<S: StateMachine>(
+    encoded: Result<Bytes, CommandError>,
+    source: Option<&[u8]>,
+) -> Result<Bytes, CommandError> {
     let bytes = encoded?;
-    match S::Command::decode(bytes.clone()) {
+    if source == Some(&bytes) {
+        return Ok(bytes);
+    }
+    // The first clone allocates, and `Typed` needs none.
+    let is_typed = S::Command::IS_BINCODE.is_some();
+    match if is_typed { S::Command::decode_slice(&bytes) } else { S::Command::decode(bytes.clone()) } {
         Ok(_) => Ok(bytes),
         Err(CommandError(cause)) => {
             Err(CommandError(format!("it does not decode from its own encoding: {cause}")))

@@ -44,6 +44,5 @@ fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize, is_p
         tracing::error!(index, cause = error.0, "an event of the change feed cannot be encoded");
         Bytes::new()
     });
-    // The copy frees the encoder's spare capacity, which the buffer's limit would not count.
-    buffer::push(Record { index, key, event: Bytes::copy_from_slice(&event), is_progress });
+    buffer::push(Record { index, key, event, is_progress });
 }

@@ -7,6 +7,7 @@ use super::Node;
 use crate::driver::{Reply, Request};
 use crate::engine::{Answer, EncodedCommand, Proposal};
 use crate::error::ProposeError;
+use crate::session::SessionId;
 use crate::state_machine::{Command, StateMachine};
 
 type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
@@ -27,8 +28,7 @@ impl<S: StateMachine> Node<S> {
     /// unknown. A [`session`](Node::session) makes all retries safe.
     #[doc(alias("write", "client_write"))]
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = self.encode_plain(command.into())?;
-        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
+        self.propose_encoded(self.encode(command.into(), None)?, None).await
     }
 
     /// Proposes several commands at once, and returns one result for each, in the same order.
@@ -51,7 +51,9 @@ impl<S: StateMachine> Node<S> {
         commands: impl IntoIterator<Item: Into<S::Command>>,
     ) -> Vec<Result<S::Response, ProposeError>> {
         // The caller's code runs first, so that a panic in it leaves nothing counted.
-        let commands = Vec::from_iter(commands.into_iter().map(|command| self.encode_plain(command.into())));
+        let commands =
+            commands.into_iter().map(|command| Ok(self.wrap(self.encode(command.into(), None)?, None)));
+        let commands: Vec<Result<_, ProposeError>> = commands.collect();
         let (mut batch, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut pending = Vec::from_iter(commands.into_iter().map(|command| {
             let command = command?;
@@ -80,13 +82,31 @@ impl<S: StateMachine> Node<S> {
         results
     }
 
-    fn encode_plain(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
-        let proposal = if self.0.uses_time { Proposal::Stamped } else { Proposal::Command };
-        Ok(self.encode(command)?.wrap(proposal))
+    /// `once` is the command's session and its number in that.
+    pub(crate) fn propose_encoded(
+        &self,
+        command: EncodedCommand,
+        once: Option<(SessionId, u64)>,
+    ) -> impl Future<Output = Result<S::Response, ProposeError>> + use<S> {
+        let pending = self.enqueue(self.wrap(command, once));
+        async { received(pending?.await)?.ok_or(ProposeError::ResponseLost) }
     }
 
-    pub(super) fn encode(&self, command: S::Command) -> Result<EncodedCommand, ProposeError> {
-        let mut encoded = EncodedCommand::with_status::<S>(&command, || self.status())?;
+    fn wrap(&self, command: EncodedCommand, once: Option<(SessionId, u64)>) -> EncodedCommand {
+        command.wrap(|command| match once {
+            Some((session, sequence)) => Proposal::Once { session, sequence, command },
+            None if self.0.uses_time => Proposal::Stamped(command),
+            None => Proposal::Command(command),
+        })
+    }
+
+    /// `source` is what the command was decoded from.
+    pub(crate) fn encode(
+        &self,
+        command: S::Command,
+        source: Option<&[u8]>,
+    ) -> Result<EncodedCommand, ProposeError> {
+        let mut encoded = EncodedCommand::with_status::<S>(&command, source, || self.status())?;
         if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
             encoded.growth =
                 command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));

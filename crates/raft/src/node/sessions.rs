@@ -87,9 +87,7 @@ impl<S: StateMachine> Node<S> {
         sequence: u64,
         command: impl Into<S::Command>,
     ) -> Result<S::Response, ProposeError> {
-        let command =
-            self.encode(command.into())?.wrap(|command| Proposal::Once { session, sequence, command });
-        self.submit(command).await?.ok_or(ProposeError::ResponseLost)
+        self.propose_encoded(self.encode(command.into(), None)?, Some((session, sequence))).await
     }
 
     /// Closes a session before it expires, which frees its place. Closing an unknown session succeeds.
@@ -188,7 +186,7 @@ impl<S: StateMachine> Session<S> {
     /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
     /// command.
     pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = self.node.encode(command.into())?;
+        let command = self.node.encode(command.into(), None)?;
         self.sequence += 1;
         self.send(command, None).await
     }

@@ -111,22 +111,22 @@ fn read_member(reader: &mut Reader) -> Result<MemberRecord, WireError> {
     })
 }
 
-pub(crate) fn put_list<T>(
-    out: &mut BytesMut,
+pub(crate) fn put_list<B: BufMut, T>(
+    out: &mut B,
     items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
-    put: impl Fn(&mut BytesMut, T),
+    put: impl Fn(&mut B, T),
 ) {
     let items = items.into_iter();
     out.put_u32_le(items.len() as u32);
     items.for_each(|item| put(out, item));
 }
 
-pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut impl BufMut, bytes: &[u8]) {
     out.put_u32_le(bytes.len() as u32);
     out.put_slice(bytes);
 }
 
-pub(crate) fn put_optional(out: &mut BytesMut, number: Option<u64>) {
+pub(crate) fn put_optional(out: &mut impl BufMut, number: Option<u64>) {
     out.put_u8(number.is_some().into());
     out.put_u64_le(number.unwrap_or(0));
 }

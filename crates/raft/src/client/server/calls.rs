@@ -79,12 +79,12 @@ impl<S: StateMachine> Calls<S> {
         };
         match request {
             Request::Route => messages::encode(&MemberList::from(node.local_members().await?)),
-            // Boxed, to keep the futures of other calls small.
+            // The rarer futures are boxed, to keep that of a command or a query small.
             Request::Admin(request) => Box::pin(self.administer(caller, request)).await,
             Request::Open => {
                 application()?;
                 ready(node).await?;
-                let id = u128::from(node.open_marked_session(SessionId::EVICTABLE).await?);
+                let id = u128::from(Box::pin(node.open_marked_session(SessionId::EVICTABLE)).await?);
                 Ok([&id.to_le_bytes()[..], &nanos(node.session_timeout()).to_le_bytes()].concat().into())
             }
             Request::Close(sessions) => {
@@ -130,7 +130,7 @@ impl<S: StateMachine> Calls<S> {
                     return Err(ReadError::ForeignToken.into());
                 }
                 let has_keys = matches!(filter, Filter::Many(_));
-                let page = node.feed().poll(cursor, &filter.into_set(), wait.min(POLL_WAIT)).await;
+                let page = Box::pin(node.feed().poll(cursor, &filter.into_set(), wait.min(POLL_WAIT))).await;
                 Ok(protocol::encode_page(page.ok_or(ReadError::Stopped)?, cursor, has_keys))
             }
         }
@@ -154,21 +154,21 @@ impl<S: StateMachine> Calls<S> {
         caller: Caller,
         once: Option<(SessionId, u64)>,
         required: u32,
-        command: Bytes,
+        bytes: Bytes,
     ) -> Result<S::Response, Failure> {
         // An older server would not decode such a command, or would drop its new fields.
         let current = ready(&self.node).await?.application_version;
         if required > current {
             return Err(ProposeError::VersionRequired { required, current }.into());
         }
-        let command = S::Command::decode(command).map_err(ProposeError::Encode)?;
+        let command = S::Command::decode(bytes.clone()).map_err(ProposeError::Encode)?;
         if S::is_administrative(&command) {
             caller.require(Access::Administer)?;
         }
-        Ok(match once {
-            Some((session, sequence)) => self.node.propose_once(session, sequence, command).await,
-            None => self.node.propose(command).await,
-        }?)
+        let encoded = self.node.encode(command, Some(&bytes))?;
+        // A slice keeps the transport's whole buffer.
+        drop(bytes);
+        Ok(self.node.propose_encoded(encoded, once).await?)
     }
 }
 
@@ -225,7 +225,7 @@ pub(super) async fn ready<S: StateMachine>(node: &Node<S>) -> Result<Status, Fai
     if is_ready(&status) {
         return Ok(status);
     }
-    match timeout(READY_WAIT, node.wait(is_ready)).await {
+    match Box::pin(timeout(READY_WAIT, node.wait(is_ready))).await {
         Ok(status) => status.map_err(|reason| Code::Closed.because(reason)),
         Err(_) => {
             let why =

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::deadlines::Deadlines;
 use crate::engine::stamped::Stamp;
 use crate::entry::{Index, Term};
 use crate::error::ProposeError;
@@ -19,7 +20,7 @@ pub(super) struct Ledger {
     /// The term and the leader's monotonic clock at the latest stamp.
     pub(super) stamped: (Term, u64),
     sessions: BTreeMap<SessionId, Session>,
-    deadlines: BTreeSet<(u64, SessionId)>,
+    deadlines: Deadlines,
     large: LargeResponses,
     /// The application version. `None` before format 2.1.
     pub(super) application: Option<u32>,
@@ -94,7 +95,9 @@ impl Ledger {
             self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
         }
         (self.stamped, self.wall) = ((term, stamp.monotonic), self.wall.max(stamp.wall));
-        while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline, _)| *deadline < self.elapsed) {
+        while self.deadlines.earliest() < self.elapsed {
+            let first = self.deadlines.first(|id| Some(self.sessions.get(&id)?.deadline));
+            let Some((_, id)) = first.filter(|(deadline, _)| *deadline < self.elapsed) else { break };
             self.close(id);
         }
     }
@@ -120,7 +123,8 @@ impl Ledger {
         sessions_max: u64,
     ) -> Result<(), ProposeError> {
         if self.sessions.len() as u64 >= sessions_max {
-            self.close(self.evictable().ok_or(ProposeError::Overloaded("sessions_max"))?);
+            let evicted = self.evictable().ok_or(ProposeError::Overloaded("sessions_max"))?;
+            self.close(evicted);
         }
         let deadline = self.elapsed.saturating_add(timeout);
         self.insert(id, Session { timeout, deadline, sequence: None, response: None });
@@ -129,9 +133,10 @@ impl Ledger {
     }
 
     /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
-    fn evictable(&self) -> Option<SessionId> {
+    fn evictable(&mut self) -> Option<SessionId> {
         self.application?;
-        let &(deadline, id) = self.deadlines.iter().find(|(_, id)| id.is_evictable())?;
+        let deadline = |id: SessionId| id.is_evictable().then(|| Some(self.sessions.get(&id)?.deadline))?;
+        let (deadline, id) = self.deadlines.first(deadline)?;
         let used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
         (self.elapsed.saturating_sub(used) >= EVICTION_IDLE_NANOS).then_some(id)
     }
@@ -139,13 +144,13 @@ impl Ledger {
     /// An existing session stays, so that its commands are not applied again.
     fn insert(&mut self, id: SessionId, session: Session) {
         let session = self.sessions.entry(id).or_insert(session);
-        self.deadlines.insert((session.deadline, id));
+        self.deadlines.set(id, session.deadline);
         self.large.add(id, session);
     }
 
     pub(super) fn close(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.remove(&id) {
-            self.deadlines.remove(&(session.deadline, id));
+            self.deadlines.remove(id);
             self.large.remove(id, &session);
             self.note_change(id);
         }
@@ -154,10 +159,8 @@ impl Ledger {
     /// Renews a session and records a command's number. Returns false for a retry of the latest command.
     pub(super) fn admit(&mut self, id: SessionId, sequence: u64) -> Result<bool, ProposeError> {
         let session = self.sessions.get_mut(&id).ok_or(ProposeError::SessionExpired)?;
-        self.deadlines.remove(&(session.deadline, id));
         self.large.remove(id, session);
         session.deadline = self.elapsed.saturating_add(session.timeout);
-        self.deadlines.insert((session.deadline, id));
         if let Some(delta) = &mut self.delta {
             delta.changed.insert(id);
         }
