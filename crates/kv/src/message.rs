@@ -205,7 +205,7 @@ macro_rules! opaque {
 
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.serialize_bytes(&wire::encode(&self.0))
+                serializer.serialize_bytes(&wire::encode_with(|out| self.0.write(out)))
             }
         }
 
@@ -216,6 +216,8 @@ macro_rules! opaque {
         }
 
         impl state_machine::Command for $name {
+            const IS_SHORT_LIVED: bool = true;
+
             fn encode(&self) -> Result<Bytes, CommandError> {
                 Ok(wire::encode(&self.0))
             }

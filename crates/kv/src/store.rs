@@ -1,5 +1,6 @@
 //! The replicated state machine.
 
+mod buffer;
 mod damage;
 #[cfg(feature = "redb")]
 pub(crate) mod disk;
@@ -10,6 +11,7 @@ mod metrics;
 #[cfg(feature = "sharded")]
 pub(crate) mod range;
 mod reads;
+mod row_key;
 mod rows;
 mod snapshot;
 mod state;
@@ -245,7 +247,7 @@ impl DiskStateMachine for Machine {
                 Err(Refusal::Storage(cause)) => return self.check_damage().and(Err(io::Error::other(cause))),
                 reply => reply.unwrap_or_else(Reply::Refused),
             }));
-            for change in std::mem::take(&mut self.state.changes) {
+            for change in self.state.changes.drain(..) {
                 Store::emit_keyed(context, change.key.clone(), &StoreEvent(Event::Change(change)));
             }
         }
@@ -253,6 +255,7 @@ impl DiskStateMachine for Machine {
         if let Some(context) = context.last().filter(|_| revision > before) {
             Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
         }
+        self.state.changes.shrink_to(16);
         self.state.save()?;
         self.publish();
         Ok(replies)

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::wire::{self, Error};
+use quorate_core::wire::{self, Buffer, Error};
+use quorate_transport::Scratch;
 
 use crate::Keys;
 
@@ -16,19 +17,29 @@ pub(crate) trait Wire: Sized {
 
 /// Encodes a value after the format's version.
 pub(crate) fn encode(value: &impl Wire) -> Bytes {
-    let mut out = Vec::with_capacity(1024);
+    encode_with(|out| value.write(out)).into_bytes()
+}
+
+pub(crate) fn encode_with(write: impl FnOnce(&mut Vec<u8>)) -> Scratch {
+    let mut out = Scratch::default();
     out.push(VERSION);
-    value.write(&mut out);
-    // A stored value must not keep spare capacity.
-    Bytes::copy_from_slice(&out)
+    write(&mut out);
+    out
 }
 
 pub(crate) fn decode<T: Wire>(bytes: Bytes) -> Result<T, Error> {
-    let mut reader = Reader::new(bytes);
+    decode_with(bytes, T::read)
+}
+
+pub(crate) fn decode_with<B: Buffer, T>(
+    bytes: B,
+    read: impl FnOnce(&mut wire::Reader<B>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut reader = wire::Reader::new(bytes);
     if reader.u8()? != VERSION {
         return Err(Error::Field("format version"));
     }
-    let value = T::read(&mut reader)?;
+    let value = read(&mut reader)?;
     reader.finish().map(|()| value)
 }
 
@@ -165,7 +176,13 @@ impl<T: Wire> Wire for Vec<T> {
     }
 
     fn read(reader: &mut Reader) -> Result<Self, Error> {
-        (0..count(reader)?).map(|_| T::read(reader)).collect()
+        let count = count(reader)?;
+        // An item takes more memory than input, so a large count must prove itself.
+        let mut items = Self::with_capacity(count.min(128));
+        for _ in 0..count {
+            items.push(T::read(reader)?);
+        }
+        Ok(items)
     }
 }
 

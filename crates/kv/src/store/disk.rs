@@ -22,9 +22,10 @@ use self::files::{Files, Format, Locked};
 use self::format_1::Format1;
 use self::layout::Redb;
 use self::overlay::Overlay;
+use super::buffer::Buffer;
 use super::damage::Damage;
 use super::rows::END;
-use super::tables::{BUFFER_BYTES, Buffer, Database, Layer, Rows, View, WRONG_DIGEST};
+use super::tables::{BUFFER_BYTES, Database, Layer, Rows, View, WRONG_DIGEST};
 
 /// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
 ///
@@ -97,7 +98,7 @@ impl Disk {
 
     /// Completes a new file, and only then gives it the store's name.
     fn install(&mut self, new: Redb, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
-        new.write(&Buffer::new(), digest, checkpoint)?;
+        new.write(&Buffer::default(), digest, checkpoint)?;
         self.files.install_partial(self.damage.check().is_err())?;
         self.adopt(new)
     }
@@ -142,7 +143,7 @@ impl Database for Disk {
         self.finish_write()?;
         let (changes, checkpoint) = (Arc::new(changes), checkpoint.to_bytes());
         if let Some(restored) = self.restored.take() {
-            debug_assert!(changes.is_empty(), "a commit follows a restore");
+            debug_assert!(changes.range(&[], END).next().is_none(), "a commit follows a restore");
             return self.install(restored, digest, Some(&checkpoint)).and_then(|()| self.files.mark());
         }
         if let Some((_, extra)) = &mut self.recheck {

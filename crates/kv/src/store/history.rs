@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use quorate_core::wire::Reader;
 
 use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
 use super::tables::View;
 use crate::Revision;
-use crate::wire::wire_struct;
+use crate::wire::{self, Wire, wire_struct};
 
 pub(super) struct HistoryRecord {
     /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.
@@ -27,6 +28,26 @@ impl HistoryRecord {
         Self { full_bytes: full_bytes as u64, put_bytes, previous }
     }
 
+    /// Encodes it with an encoded record as `previous`.
+    pub(super) fn encode_replacing(&self, previous: Option<&[u8]>) -> Bytes {
+        let write = |out: &mut Vec<u8>| {
+            (self.full_bytes, (self.put_bytes, previous.is_some())).write(out);
+            // A record inside another has no version byte.
+            out.extend_from_slice(previous.map_or(&[], |previous| &previous[1..]));
+        };
+        wire::encode_with(write).into_bytes()
+    }
+
+    /// Decodes all but `previous`.
+    pub(super) fn decode_head(stored: &[u8]) -> io::Result<Self> {
+        let read = |reader: &mut Reader<&[u8]>| {
+            let (full_bytes, put_bytes) = (reader.varint()?, reader.optional(Reader::varint)?);
+            reader.rest();
+            Ok(Self { full_bytes, put_bytes, previous: None })
+        };
+        wire::decode_with(stored, read).map_err(rows::undecodable)
+    }
+
     /// What it counts against the limit of the history.
     pub(super) fn cost(&self, row: &[u8]) -> u64 {
         row.len() as u64 + self.full_bytes + OVERHEAD_BYTES
@@ -41,9 +62,9 @@ pub(super) struct HistoryRow {
 }
 
 impl HistoryRow {
-    pub(super) fn decode(row: &Bytes, value: Bytes) -> io::Result<Self> {
+    pub(super) fn decode(row: &[u8], value: Bytes) -> io::Result<Self> {
         let (revision, key) = rows::split_numbered(row)?;
-        Ok(Self { revision, key, record: rows::decode(value)? })
+        Ok(Self { revision, key: Bytes::copy_from_slice(key), record: rows::decode(value)? })
     }
 }
 
@@ -76,7 +97,7 @@ pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec
         while passed < turn && !open.is_empty() {
             let Some((row, value)) = later.next().transpose()? else { break };
             passed += 1 + value.len() / 1024;
-            if let Some(at) = open.remove(&rows::split_numbered(&row)?.1[..]) {
+            if let Some(at) = open.remove(rows::split_numbered(&row)?.1) {
                 records[at] = rows::decode::<HistoryRecord>(value)?.previous.unwrap_or_default();
             }
         }

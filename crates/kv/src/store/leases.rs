@@ -3,9 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use quorate_raft::ApplyContext;
 
-use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, numbered_row};
+use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, RecordHead, numbered_row};
 use super::state::State;
 use super::tables::View;
 use crate::LeaseId;
@@ -54,7 +55,7 @@ impl State {
             let attached =
                 state.tables.range(&numbered_row(ATTACHED, id, &[]), &numbered_row(ATTACHED, next, &[]))?;
             for (row, _) in attached.collect::<Result<Vec<_>, _>>()? {
-                state.write(rows::split_numbered(&row)?.1, None)?;
+                state.write(Bytes::copy_from_slice(rows::split_numbered(&row)?.1), None)?;
             }
             state.set_lease(id, None)?;
             (state.usage.leases, state.usage.bytes) =
@@ -89,17 +90,19 @@ impl State {
         // The limit lets the lease end in one revision.
         Size::Lease.check(lease.bytes)?;
         self.set_lease(id, Some(&lease))?;
-        self.tables.replace(numbered_row(ATTACHED, id, key), None, Some(bytes::Bytes::new()));
+        self.tables.replace(numbered_row(ATTACHED, id, key), None, Some(Bytes::new()));
         Ok(())
     }
 
-    pub(super) fn detach(&mut self, key: &[u8], record: &Record) -> Result<(), Refusal> {
+    pub(super) fn detach(&mut self, key: &[u8], record: &RecordHead) -> Result<(), Refusal> {
         let Some(id) = record.lease else { return Ok(()) };
         let lease = self.get::<LeaseRecord>(&numbered_row(LEASES, id, &[]))?;
         let mut lease = lease.ok_or_else(|| self.tables.report("a key's lease is missing"))?;
-        lease.bytes -= record.cost(key);
+        lease.bytes -= record.cost;
         self.set_lease(id, Some(&lease))?;
-        self.tables.replace(numbered_row(ATTACHED, id, key), Some(&[]), None);
+        let row = numbered_row(ATTACHED, id, key);
+        let hash = rows::hash(&row, &[]);
+        self.tables.replace(row, Some(hash), None);
         Ok(())
     }
 

@@ -30,8 +30,10 @@ impl Range {
 
     fn records(&self) -> impl Iterator<Item = (Bytes, Record)> {
         let rows = self.0.tables.range(&[KEYS], &[KEYS + 1]).expect(INTACT).map(|row| row.expect(INTACT));
-        rows.map(|(row, value)| (row.slice(1..), rows::decode::<Record>(value).expect(INTACT)))
-            .filter(|(_, it)| it.exists())
+        rows.map(|(row, value)| {
+            (Bytes::copy_from_slice(&row[1..]), rows::decode::<Record>(value).expect(INTACT))
+        })
+        .filter(|(_, it)| it.exists())
     }
 
     /// A range without history. Its revision is at least that of each range that its keys have been in, so a key's
@@ -91,7 +93,7 @@ impl Shard for Range {
     }
 
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
-        self.records().map(|(key, record)| (key.clone(), record.cost(&key)))
+        self.records().map(|(key, record)| (record.cost(&key), key)).map(|(cost, key)| (key, cost))
     }
 
     fn bytes(&self) -> u64 {

@@ -55,7 +55,7 @@ impl State {
         let ((start, end), mut page, mut entries) = (rows::bounds(keys), Page::default(), Vec::new());
         for row in self.tables.range(&start, &end)? {
             let (row, value) = row?;
-            let key = row.slice(1..);
+            let key = Bytes::copy_from_slice(&row[1..]);
             if page.is_full() || entries.len() as u64 >= limit.max(1) {
                 return Ok(ScanPage { current, entries, next: Some(key) });
             }
@@ -98,12 +98,11 @@ impl State {
                 let bytes =
                     if has_previous { Some(change.record.full_bytes) } else { change.record.put_bytes };
                 page.count(rows::cost(&change.key, &[]) + bytes.unwrap_or(0));
-                // A record from before this page is not needed, and may be large. The key shares its buffer.
+                // A record from before this page is not needed, and may be large.
                 change
                     .record
                     .previous
                     .take_if(|previous| !has_previous && (previous.mod_revision, &change.key) < (from, &key));
-                change.key = Bytes::copy_from_slice(&change.key);
                 found.push(change);
             } else {
                 // Skipping a large row takes as long as skipping many small ones.

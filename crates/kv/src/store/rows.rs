@@ -4,8 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::wire::{Error, Reader};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::row_key::RowKey;
 use super::tables::invalid;
 use crate::wire::{self, Wire, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Revision};
@@ -60,6 +62,29 @@ impl Record {
     }
 }
 
+/// A [`Record`] without its value. Decoding it needs no share of the row's buffer, and the first share allocates.
+#[derive(Default)]
+pub(super) struct RecordHead {
+    pub(super) create_revision: Revision,
+    pub(super) version: u64,
+    pub(super) lease: Option<LeaseId>,
+    /// As [`Record::cost`].
+    pub(super) cost: u64,
+}
+
+impl RecordHead {
+    pub(super) fn decode(key: &[u8], stored: &[u8]) -> io::Result<Self> {
+        let read = |reader: &mut Reader<&[u8]>| {
+            let [_, create_revision, version] = [reader.varint()?, reader.varint()?, reader.varint()?];
+            let lease = reader.optional(Reader::varint)?.map(LeaseId::from);
+            let length = usize::try_from(reader.varint()?).map_err(|_| Error::Short)?;
+            let cost = cost(key, reader.bytes(length)?);
+            Ok(if version > 0 { Self { create_revision, version, lease, cost } } else { Self::default() })
+        };
+        wire::decode_with(stored, read).map_err(undecodable)
+    }
+}
+
 pub(super) struct LeaseRecord {
     pub(super) ttl: Duration,
     /// On the replicated monotonic clock.
@@ -97,27 +122,60 @@ pub(super) fn hash(key: &[u8], value: &[u8]) -> u64 {
     xxh3_64_with_seed(key, xxh3_64(value))
 }
 
-pub(super) fn key_row(key: &[u8]) -> Bytes {
-    [&[KEYS], key].concat().into()
+pub(super) fn key_row(key: &[u8]) -> RowKey {
+    RowKey::concat(&[KEYS], key)
 }
 
 /// The number is big-endian, so that rows sort by it.
-pub(super) fn numbered_row(table: u8, number: impl Into<u64>, key: &[u8]) -> Bytes {
-    [&[table][..], &number.into().to_be_bytes(), key].concat().into()
+pub(super) fn numbered_row(table: u8, number: impl Into<u64>, key: &[u8]) -> RowKey {
+    let mut head = [table; 9];
+    head[1..].copy_from_slice(&number.into().to_be_bytes());
+    RowKey::concat(&head, key)
 }
 
-pub(super) fn split_numbered(row: &Bytes) -> io::Result<(u64, Bytes)> {
+pub(super) fn split_numbered(row: &[u8]) -> io::Result<(u64, &[u8])> {
     let number =
         row.get(1..).and_then(<[u8]>::first_chunk).ok_or_else(|| invalid("a row's key is truncated"))?;
-    Ok((u64::from_be_bytes(*number), row.slice(9..)))
+    Ok((u64::from_be_bytes(*number), &row[9..]))
 }
 
 /// The bounds of these keys' rows.
-pub(super) fn bounds(keys: &Keys) -> (Bytes, Bytes) {
-    (key_row(keys.start()), keys.end().map_or(Bytes::from_static(&[KEYS + 1]), key_row))
+pub(super) fn bounds(keys: &Keys) -> (RowKey, RowKey) {
+    (key_row(keys.start()), keys.end().map_or(RowKey::from(&[KEYS + 1][..]), key_row))
 }
 
 pub(super) fn decode<T: Wire>(value: Bytes) -> io::Result<T> {
-    wire::decode(value)
-        .map_err(|error| invalid(format!("a stored row is damaged or from a newer release: {error}")))
+    wire::decode(value).map_err(undecodable)
+}
+
+pub(super) fn undecodable(error: Error) -> io::Error {
+    invalid(format!("a stored row is damaged or from a newer release: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::store::history::HistoryRecord;
+
+    proptest! {
+        #[test]
+        fn partial_codecs_agree_with_the_whole_ones(
+            revisions: [u64; 2], version in 1..u64::MAX, lease: Option<u64>, value: Vec<u8>, cut in 1..20_usize,
+        ) {
+            let ([mod_revision, create_revision], lease) = (revisions, lease.map(LeaseId::from));
+            let record = Record { mod_revision, create_revision, version, lease, value: value.into() };
+            let stored = wire::encode(&record);
+            let head = RecordHead::decode(b"key", &stored).unwrap();
+            let expected = (create_revision, version, lease, record.cost(b"key"));
+            prop_assert_eq!((head.create_revision, head.version, head.lease, head.cost), expected);
+            prop_assert!(RecordHead::decode(b"key", &stored[..stored.len().saturating_sub(cut)]).is_err());
+
+            let whole = wire::encode(&HistoryRecord::new(cut, &record, Some(record.clone())));
+            prop_assert_eq!(&HistoryRecord::new(cut, &record, None).encode_replacing(Some(&stored)), &whole);
+            let head = HistoryRecord::decode_head(&whole).unwrap();
+            prop_assert_eq!((head.full_bytes, head.put_bytes), (cut as u64, Some(record.value.len() as u64)));
+        }
+    }
 }

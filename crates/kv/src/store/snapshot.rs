@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use bytes::Bytes;
 
 use super::history::{self, HistoryRecord, HistoryRow};
+use super::row_key::RowKey;
 use super::rows::{self, END, HISTORY, Record, numbered_row};
 use super::tables::{Rows, View, WRONG_DIGEST, invalid};
 use crate::wire;
@@ -56,13 +57,14 @@ pub(super) fn read(snapshot: &mut dyn Read) -> io::Result<Rows<'_>> {
         if key <= std::mem::replace(&mut last, key.clone()) || key >= END {
             return Err(invalid("the rows of the snapshot are out of order"));
         }
-        convert(key, read_field(snapshot)?).map(Some)
+        convert(&key, read_field(snapshot)?).map(Some)
     };
     Ok(Box::new(std::iter::from_fn(move || next().transpose())))
 }
 
 /// Converts a row of a snapshot, or of a file in format 1.
-pub(super) fn convert(key: Bytes, value: Bytes) -> io::Result<(Bytes, Bytes)> {
+pub(super) fn convert(key: &[u8], value: Bytes) -> io::Result<(RowKey, Bytes)> {
+    let key = RowKey::from(key);
     if !key.starts_with(&[HISTORY]) {
         return Ok((key, value));
     }

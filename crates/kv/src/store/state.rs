@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::history::HistoryRecord;
 use super::rows::{
-    self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, key_row, numbered_row,
+    self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, RecordHead, key_row, numbered_row,
 };
 use super::tables::{Tables, View};
 use crate::error::{Refusal, Size};
@@ -62,7 +62,7 @@ impl State {
 
     pub(super) fn save(&mut self) -> io::Result<()> {
         let meta = wire::encode(&(self.usage, (self.last_lease, self.now)));
-        self.tables.set(Bytes::from_static(META), Some(meta)).map(|()| self.tables.keep())
+        self.tables.set(META.into(), Some(meta)).map(|()| self.tables.keep())
     }
 
     pub(super) fn get<T: Wire>(&self, row: &[u8]) -> io::Result<Option<T>> {
@@ -104,7 +104,7 @@ impl State {
         }
         let results = self.atomically(|state| {
             let (mut read, mut deleted) = (0, 0);
-            let run = |op: crate::Op| match op.kind {
+            let mut run = |op: crate::Op| match op.kind {
                 Kind::Get(keys) => {
                     let entries = state.entries(&keys, Size::Reads, &mut read)?;
                     Ok(OpResult { count: entries.len() as u64, entries })
@@ -119,7 +119,13 @@ impl State {
                     Ok(OpResult { entries: Vec::new(), count })
                 }
             };
-            if succeeded { txn.then } else { txn.otherwise }.into_iter().map(run).collect()
+            let operations = if succeeded { txn.then } else { txn.otherwise };
+            // `collect` would reallocate the operations' buffer.
+            let mut results = Vec::with_capacity(operations.len());
+            operations
+                .into_iter()
+                .try_for_each(|op| run(op).map(|result| results.push(result)))
+                .map(|()| results)
         })?;
         Ok(TxnResult { succeeded, revision: self.usage.revision, results })
     }
@@ -135,8 +141,8 @@ impl State {
     fn entries(&self, keys: &Keys, limit: Size, total: &mut u64) -> Result<Vec<Entry>, Refusal> {
         let ((start, end), mut entries) = (rows::bounds(keys), Vec::new());
         for row in self.tables.range(&start, &end)? {
-            let (key, record) =
-                row.and_then(|(row, value)| Ok((row.slice(1..), rows::decode::<Record>(value)?)))?;
+            let (row, value) = row?;
+            let (key, record) = (Bytes::copy_from_slice(&row[1..]), rows::decode::<Record>(value)?);
             *total += record.cost(&key);
             limit.check(*total)?;
             entries.extend(record.entry(key));
@@ -147,28 +153,30 @@ impl State {
     /// Puts a key or deletes an existing one, in the next revision.
     pub(super) fn write(&mut self, key: Bytes, put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
         let (row, revision) = (key_row(&key), self.usage.revision + 1);
-        let stored = self.tables.get(&row)?;
-        let previous = stored.clone().map(rows::decode::<Record>).transpose()?;
-        let old = previous.clone().filter(Record::exists).unwrap_or_default();
+        let stored = self.tables.borrow(&row)?;
+        let stored_bytes = stored.as_deref().map(|stored| &stored[..]);
+        let old =
+            stored_bytes.map(|stored| RecordHead::decode(&key, stored)).transpose()?.unwrap_or_default();
         let new = match put {
             Some((value, lease)) => {
-                let create_revision = if old.exists() { old.create_revision } else { revision };
+                let create_revision = if old.version > 0 { old.create_revision } else { revision };
                 Record { mod_revision: revision, create_revision, version: old.version + 1, lease, value }
             }
             None => Record { mod_revision: revision, ..Record::default() },
         };
-        self.detach(&key, &old)?;
-        self.attach(&key, &new)?;
         let (change_row, encoded) = (numbered_row(HISTORY, revision, &key), wire::encode(&new));
         // In a snapshot, the option's flag takes the place of the second record's version byte.
-        let change =
-            HistoryRecord::new(encoded.len() + stored.as_ref().map_or(1, Bytes::len), &new, previous);
+        let change = HistoryRecord::new(encoded.len() + stored_bytes.map_or(1, <[u8]>::len), &new, None);
+        let (replaced, old_hash) =
+            (change.encode_replacing(stored_bytes), stored_bytes.map(|stored| rows::hash(&row, stored)));
+        self.detach(&key, &old)?;
+        self.attach(&key, &new)?;
         let usage = &mut self.usage;
-        usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.exists());
-        usage.bytes = usage.bytes + new.cost(&key) - old.cost(&key);
+        usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.version > 0);
+        usage.bytes = usage.bytes + new.cost(&key) - old.cost;
         usage.history_bytes += change.cost(&change_row);
-        self.tables.replace(change_row, None, Some(wire::encode(&change)));
-        self.tables.replace(row, stored.as_deref(), Some(encoded));
+        self.tables.replace(change_row, None, Some(replaced));
+        self.tables.replace(row, old_hash, Some(encoded));
         self.changes.push(new.change(key));
         Ok(())
     }
@@ -210,32 +218,34 @@ impl State {
         *revision = if micros > *revision { micros } else { *revision + JUMP_WITHOUT_CLOCK };
         let last_lease = if keeps_leases { self.advanced.last_lease } else { self.last_lease };
         self.advanced = Advance { recovery, revision: *revision, last_lease };
-        self.tables
-            .set(Bytes::from_static(ADVANCED), Some(wire::encode(&self.advanced)))
-            .map(|()| self.tables.keep())
+        self.tables.set(ADVANCED.into(), Some(wire::encode(&self.advanced))).map(|()| self.tables.keep())
     }
 
     /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it has freed.
     fn drop_history(&mut self, before: Revision, wanted: u64) -> io::Result<u64> {
         let Usage { oldest_revision, history_bytes, .. } = self.usage;
         let (start, end) = (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, before, &[]));
-        let (mut dropped, mut freed, mut oldest) = (Vec::new(), 0, oldest_revision);
+        let (mut dropped, mut deletions, mut freed, mut oldest) =
+            (Vec::new(), Vec::new(), 0, oldest_revision);
         for row in self.tables.range(&start, &end)? {
             let (row, value) = row?;
             let (changed, key) = rows::split_numbered(&row)?;
             if freed >= wanted && changed >= oldest {
                 break;
             }
-            let change = rows::decode::<HistoryRecord>(value.clone())?;
+            let change = HistoryRecord::decode_head(&value)?;
             (freed, oldest) = (freed + change.cost(&row), changed + 1);
             if change.put_bytes.is_none() {
-                let latest = key_row(&key);
+                let latest = key_row(key);
                 let deletion = self.get::<Record>(&latest)?.filter(|record| record.mod_revision == changed);
-                dropped.extend(deletion.map(|record| (latest, wire::encode(&record))));
+                deletions
+                    .extend(deletion.map(|record| (rows::hash(&latest, &wire::encode(&record)), latest)));
             }
-            dropped.push((row, value));
+            let hash = rows::hash(&row, &value);
+            dropped.push((row, hash));
         }
-        dropped.into_iter().for_each(|(row, old)| self.tables.replace(row, Some(&old), None));
+        self.tables.drop_history(dropped);
+        deletions.into_iter().for_each(|(hash, row)| self.tables.replace(row, Some(hash), None));
         (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);
         Ok(freed)
     }

@@ -1,20 +1,19 @@
 //! One ordered map of bytes: in memory, or a write buffer in front of a database.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 use std::io::{self, Read};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_raft::state_machine::{Checkpoint, SnapshotWriter};
 
+use super::buffer::Buffer;
 use super::damage::Damage;
+use super::row_key::RowKey;
 use super::rows::{self, END};
 use super::snapshot;
 
-pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(Bytes, Bytes)>> + 'a>;
-/// `None` hides a row of the database.
-pub(super) type Buffer = BTreeMap<Bytes, Option<Bytes>>;
+pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> + 'a>;
 
 pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
@@ -54,7 +53,7 @@ pub(super) struct Tables {
     buffered: usize,
     pub(super) database: Option<Box<dyn Database>>,
     /// What the current command has replaced in the buffer, and what that added to the digest.
-    undo: Vec<(Bytes, Option<Option<Bytes>>, u64)>,
+    undo: Vec<(RowKey, Option<Option<Bytes>>, u64)>,
     /// The wrapping sum of the [hashes](rows::hash) of all rows.
     digest: u64,
     scrub: Scrub,
@@ -94,25 +93,43 @@ impl Tables {
         self.digest
     }
 
-    pub(super) fn set(&mut self, key: Bytes, value: Option<Bytes>) -> io::Result<()> {
-        self.get(&key).map(|old| self.replace(key, old.as_deref(), value))
+    /// Like [`get`](View::get), without a clone of a buffered value. The first clone allocates.
+    pub(super) fn borrow(&self, key: &RowKey) -> io::Result<Option<Cow<'_, Bytes>>> {
+        match (self.buffer.get(key), self.view()) {
+            (None, Some(view)) => Ok(view.get(key)?.map(Cow::Owned)),
+            (buffered, _) => Ok(buffered.flatten().map(Cow::Borrowed)),
+        }
     }
 
-    /// Sets a row without a lookup. `old` must be its current value.
-    pub(super) fn replace(&mut self, key: Bytes, old: Option<&[u8]>, value: Option<Bytes>) {
-        let hash = |value: Option<&[u8]>| value.map_or(0, |value| rows::hash(&key, value));
-        let added = hash(value.as_deref()).wrapping_sub(hash(old));
+    pub(super) fn set(&mut self, key: RowKey, value: Option<Bytes>) -> io::Result<()> {
+        let old = self.borrow(&key)?.map(|old| rows::hash(&key, &old));
+        self.replace(key, old, value);
+        Ok(())
+    }
+
+    /// Sets a row without a lookup. `old` must be its current [hash](rows::hash).
+    pub(super) fn replace(&mut self, key: RowKey, old: Option<u64>, value: Option<Bytes>) {
+        let added = value.as_ref().map_or(0, |value| rows::hash(&key, value)).wrapping_sub(old.unwrap_or(0));
         self.add_to_digest(&key, added);
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
-        if old.is_none() && key.first() == self.scrub.next.first() && key >= self.scrub.next {
+        if old.is_none() && key.first() == self.scrub.next.first() && *key >= *self.scrub.next {
             self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
         }
-        self.buffered = self.buffered.saturating_add(bytes + 64);
+        self.buffered = self.buffered.saturating_add(bytes + ROW_BYTES);
         let replaced = match (value, &self.database) {
             (None, None) => self.buffer.remove(&key),
             (value, _) => self.buffer.insert(key.clone(), value),
         };
         self.undo.push((key, replaced, added));
+    }
+
+    /// Drops the oldest rows of the history, given in order with their hashes. It cannot be undone.
+    pub(super) fn drop_history(&mut self, mut dropped: Vec<(RowKey, u64)>) {
+        for (key, hash) in &dropped {
+            self.add_to_digest(key, hash.wrapping_neg());
+            self.buffered = self.buffered.saturating_add(key.len() + ROW_BYTES);
+        }
+        dropped.pop().into_iter().for_each(|(last, _)| self.buffer.drop_history(last));
     }
 
     fn add_to_digest(&mut self, key: &[u8], added: u64) {
@@ -192,8 +209,8 @@ impl Tables {
         match &mut self.database {
             Some(database) => new.digest = database.replace(rows)?,
             None => {
-                self.buffer.clear();
-                let mut add = |(key, value): (Bytes, Bytes)| {
+                self.buffer = Buffer::default();
+                let mut add = |(key, value): (RowKey, Bytes)| {
                     new.digest = new.digest.wrapping_add(rows::hash(&key, &value));
                     (key, Some(value))
                 };
@@ -232,7 +249,7 @@ impl View for Layer {
 fn lookup(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Option<Bytes>> {
     match (buffer.get(key), view) {
         (None, Some(view)) => view.get(key),
-        (buffered, _) => Ok(buffered.cloned().flatten()),
+        (buffered, _) => Ok(buffered.flatten().cloned()),
     }
 }
 
@@ -243,9 +260,11 @@ fn merged<'a>(
     end: &[u8],
 ) -> io::Result<Rows<'a>> {
     let end = end.max(start);
-    let mut buffered = buffer.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end))).peekable();
+    let mut buffered = buffer.range(start, end).peekable();
     let stored = view.map(|view| view.range(start, end)).transpose()?;
-    let mut stored = stored.into_iter().flatten().peekable();
+    let is_kept =
+        |row: &io::Result<(RowKey, Bytes)>| !row.as_ref().is_ok_and(|(key, _)| buffer.has_dropped(key));
+    let mut stored = stored.into_iter().flatten().filter(is_kept).peekable();
     Ok(Box::new(std::iter::from_fn(move || {
         loop {
             let (key, value) = match (buffered.peek(), stored.peek()) {
@@ -266,5 +285,7 @@ pub(super) fn invalid(problem: impl ToString) -> io::Error {
 }
 
 pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";
+/// What a change counts for in the buffer, beyond its bytes.
+const ROW_BYTES: usize = 64;
 /// Each write rewrites the pages of its keys, so a larger buffer writes less in all. Two can be in memory.
 pub(super) const BUFFER_BYTES: usize = 16 << 20;

@@ -57,7 +57,7 @@ impl Format1 {
         let rows = self.rows.as_ref().map(|rows| rows.range(start..)).transpose();
         Ok(Box::new(rows.map_err(|error| self.damage.explain(error))?.into_iter().flatten().map(|row| {
             let (key, value) = row.map_err(|error| self.damage.explain(error))?;
-            snapshot::convert(Bytes::copy_from_slice(key.value()), Bytes::copy_from_slice(value.value()))
+            snapshot::convert(key.value(), Bytes::copy_from_slice(value.value()))
                 .map_err(|error| self.damage.report(error))
         })))
     }

@@ -6,10 +6,11 @@ use std::io;
 
 use bytes::Bytes;
 
+use crate::store::row_key::RowKey;
 use crate::store::tables::invalid;
 
 /// All rows but the last must fit 64 KiB.
-pub(super) fn encode(rows: &[(&Bytes, &Bytes)], block: &mut Vec<u8>) {
+pub(super) fn encode(rows: &[(&RowKey, &Bytes)], block: &mut Vec<u8>) {
     block.clear();
     block.extend_from_slice(&(rows.len() as u16).to_le_bytes());
     block.resize(2 + 2 * rows.len(), 0);
@@ -22,10 +23,10 @@ pub(super) fn encode(rows: &[(&Bytes, &Bytes)], block: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn decode(block: &Bytes) -> io::Result<Vec<(Bytes, Bytes)>> {
+pub(super) fn decode(block: &Bytes) -> io::Result<Vec<(RowKey, Bytes)>> {
     let count = number(block, 0)?;
     (0..count)
-        .map(|at| row(block, at, count).map(|(key, value)| (block.slice_ref(key), block.slice_ref(value))))
+        .map(|at| row(block, at, count).map(|(key, value)| (key.into(), block.slice_ref(value))))
         .collect()
 }
 

@@ -1,7 +1,6 @@
 //! The rows in redb's tables, in format 2. Each stored value ends with a checksum that covers its key.
 
 use std::io;
-use std::ops::Bound::{Excluded, Included};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
@@ -12,9 +11,11 @@ use redb::{AccessGuard, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDef
 use super::blocks::{Blocks, Medium};
 use super::overlay::Overlay;
 use super::{SCAN_CACHE_BYTES, history_block};
+use crate::store::buffer::Buffer;
 use crate::store::damage::Damage;
+use crate::store::row_key::RowKey;
 use crate::store::rows::{self, END, HISTORY, LEASES};
-use crate::store::tables::{BUFFER_BYTES, Buffer, Rows, View, WRONG_DIGEST};
+use crate::store::tables::{BUFFER_BYTES, Rows, View, WRONG_DIGEST};
 use crate::wire;
 
 type Raw = &'static [u8];
@@ -72,7 +73,7 @@ impl Redb {
         for row in view.range(start, END)? {
             let (key, value) = row?;
             if read > bytes {
-                next = Some(key);
+                next = Some(Bytes::copy_from_slice(&key));
                 break;
             }
             read += key.len() + value.len();
@@ -132,17 +133,16 @@ impl Redb {
         Ok(digest)
     }
 
-    pub(super) fn write(&self, changes: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
+    pub(super) fn write(&self, buffer: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
         self.run(|| {
             let (mut transaction, mut scratch) = (self.database.begin_write()?, Vec::new());
             // Otherwise a restart after a crash would read the whole file. It also commits in two phases, as `Blocks` needs.
             transaction.set_quick_repair(true);
             for (table, start, end) in TABLES {
                 let mut table = transaction.open_table(table)?;
-                let changes = changes.range::<[u8], _>((Included(start), Excluded(end)));
+                let changes = buffer.range(start, end);
                 if start == [HISTORY] {
-                    // The history only loses its oldest rows, and gains newer ones.
-                    if let Some((last, _)) = changes.clone().rfind(|(_, value)| value.is_none()) {
+                    if let Some(last) = &buffer.last_dropped {
                         self.drop_history(&mut table, last)?;
                     }
                     append_history(
@@ -171,7 +171,7 @@ impl Redb {
         table.retain_in(..=last, |_, _| false)?;
         let first = table.first()?.map(|(key, value)| verified(key.value(), value.value(), &self.damage));
         let rows = first.map(|block| history_block::decode(&block?)).transpose()?.unwrap_or_default();
-        append_history(table, rows.iter().filter(|(key, _)| key > last).map(|(key, value)| (key, value)))
+        append_history(table, rows.iter().filter(|(key, _)| **key > *last).map(|(key, value)| (key, value)))
     }
 
     fn run<T>(&self, work: impl FnOnce() -> Result<T, redb::Error>) -> io::Result<T> {
@@ -181,7 +181,7 @@ impl Redb {
 
 fn append_history<'a>(
     table: &mut Table<'_>,
-    rows: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
+    rows: impl Iterator<Item = (&'a RowKey, &'a Bytes)>,
 ) -> Result<(), redb::Error> {
     let (mut rows, mut block, mut scratch) = (rows.peekable(), Vec::new(), Vec::new());
     let (mut pending, mut bytes) = (Vec::new(), 0);
@@ -231,9 +231,9 @@ impl Stored {
     fn row(
         &self,
         row: redb::Result<(AccessGuard<'_, Raw>, AccessGuard<'_, Raw>)>,
-    ) -> io::Result<(Bytes, Bytes)> {
+    ) -> io::Result<(RowKey, Bytes)> {
         let (key, value) = row.map_err(|error| self.damage.explain(error))?;
-        Ok((Bytes::copy_from_slice(key.value()), verified(key.value(), value.value(), &self.damage)?))
+        Ok((key.value().into(), verified(key.value(), value.value(), &self.damage)?))
     }
 
     fn history(
@@ -249,8 +249,8 @@ impl Stored {
             };
             rows.into_iter().map(Ok).chain(error)
         });
-        let rows = rows.skip_while(move |row| row.as_ref().is_ok_and(|(key, _)| *key < start));
-        Ok(Box::new(rows.take_while(move |row| !row.as_ref().is_ok_and(|(key, _)| *key >= end))))
+        let rows = rows.skip_while(move |row| row.as_ref().is_ok_and(|(key, _)| **key < *start));
+        Ok(Box::new(rows.take_while(move |row| !row.as_ref().is_ok_and(|(key, _)| **key >= *end))))
     }
 }
 

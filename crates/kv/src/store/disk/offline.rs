@@ -60,7 +60,7 @@ fn summarize(path: &Path, file: Locked, verify: bool, reads: Sender<usize>) -> i
         Format::One => {
             let (old, mut meta) = (Format1::open(Overlay::new(file, Some(reads))?, &damage)?, None);
             for row in old.rows(if verify { &[] } else { META })? {
-                meta = row.map(|(key, value)| (key == META).then_some(value))?.or(meta);
+                meta = row.map(|(key, value)| (*key == *META).then_some(value))?.or(meta);
             }
             (1, None, old.checkpoint.clone(), meta)
         }

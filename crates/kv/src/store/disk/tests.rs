@@ -281,7 +281,8 @@ fn the_layout_of_the_file_is_frozen() {
 #[test]
 fn a_lookup_in_a_block_finds_each_row_without_walking_the_others() {
     let (keys, mut block) = (Vec::from_iter((0..100).map(|key| Bytes::from(vec![2 * key]))), Vec::new());
-    history_block::encode(&Vec::from_iter(keys.iter().zip(&keys)), &mut block);
+    let rows = Vec::from_iter(keys.iter().map(|key| key[..].into()));
+    history_block::encode(&Vec::from_iter(rows.iter().zip(&keys)), &mut block);
     for key in 0..200 {
         assert_eq!(history_block::find(&block, &[key]).unwrap(), (key % 2 == 0).then_some(&[key][..]));
     }
@@ -301,8 +302,8 @@ proptest! {
         let rows = history_block::decode(&bytes.clone().into()).unwrap_or_default();
         prop_assert!(rows.iter().map(|(key, value)| key.len() + value.len() + 2).sum::<usize>() <= bytes.len());
         let value = Bytes::from([&[1], &bytes[..]].concat());
-        let _ = crate::store::history::HistoryRow::decode(&bytes.into(), value.clone());
-        let (_, converted) = snapshot::convert("h".into(), value.clone()).unwrap_or_default();
-        prop_assert!(converted.len() <= value.len());
+        let _ = crate::store::history::HistoryRow::decode(&bytes, value.clone());
+        let converted = snapshot::convert(b"h", value.clone()).map_or(0, |(_, converted)| converted.len());
+        prop_assert!(converted <= value.len());
     }
 }

@@ -4,8 +4,8 @@ use redb::StorageBackend;
 
 use super::layout::Redb;
 use super::*;
+use crate::store::buffer::Buffer;
 use crate::store::rows;
-use crate::store::tables::Buffer;
 
 #[derive(Clone, Debug)]
 struct Device(Arc<Mutex<Contents>>);
@@ -96,7 +96,9 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
                     let longest = [9000, 9000, 1 << 20][rng.index(3)];
                     let row = |key| (rows::key_row(&[key]), Some(vec![key; rng.index(longest)].into()));
                     let changes = Buffer::from_iter((1..5).map(row));
-                    let hashes = changes.iter().map(|(key, value)| rows::hash(key, value.as_ref().unwrap()));
+                    let hashes = changes
+                        .range(&[], rows::END)
+                        .map(|(key, value)| rows::hash(key, value.as_ref().unwrap()));
                     digests.push(hashes.fold(0, u64::wrapping_add));
                     file.write(&changes, digests[1], None)?;
                     digests.remove(0);

@@ -166,7 +166,7 @@ fn the_scrub_reports_a_cached_bad_page_only_if_it_is_in_use() {
         model.apply(&mut store, 80).unwrap();
         let value = Bytes::from([vec![1; 200_000], b"THE END".to_vec()].concat());
         for value in [Some(value), None].into_iter().take(if is_live { 1 } else { 2 }) {
-            store.0.state.tables.set("kz".into(), value).unwrap();
+            store.0.state.tables.set(b"kz"[..].into(), value).unwrap();
             store.0.state.tables.keep();
             flush(&mut store).and_then(|()| scrub(&mut store)).unwrap();
         }
