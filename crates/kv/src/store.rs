@@ -414,6 +414,20 @@ mod tests {
     use crate::{Op, Txn};
 
     #[test]
+    fn the_history_of_a_revision_is_sorted_and_a_refused_one_leaves_none() {
+        let mut store = Store::in_memory();
+        let put = |keys: &[&str]| keys.iter().fold(Txn::new(), |txn, key| txn.then(Op::put(key, "v")));
+        let delete = Txn::new().then(Op::delete(crate::Keys::prefix("z"))).then(Op::delete("a"));
+        let refused = delete.clone().then(Op::put_with_lease("b", "v", 7.into()));
+        store.apply(
+            [put(&["z2", "a", "z1"]), refused, delete].map(|txn| StoreCommand(Command::Txn(txn))).into(),
+        );
+        let rows = store.0.state.tables.range(b"h", b"i").unwrap().map(|row| row.unwrap().0[8..].to_vec());
+        let expected = ["\x02a", "\x02z1", "\x02z2", "\x03a", "\x03z1", "\x03z2"];
+        assert_eq!(Vec::from_iter(rows), expected.map(str::as_bytes));
+    }
+
+    #[test]
     fn the_layouts_of_rows_and_replies_are_frozen() {
         let (mut store, put) = (Store::in_memory(), Txn::new().then(Op::put_with_lease("a", "v", 1.into())));
         let commands = [Command::Grant(Duration::from_secs(1)), Command::Txn(put.then(Op::get("a")))];

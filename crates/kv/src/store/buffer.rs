@@ -47,28 +47,19 @@ impl Buffer {
         others(start, middle).chain(history.map(|(key, value)| (key, value))).chain(others(middle, end))
     }
 
-    /// Returns what it has replaced. A row of the history must be new, and have a value.
+    /// Returns what it has replaced. A row of the history must have a value, and follow the others.
     pub(super) fn insert(&mut self, key: RowKey, value: Option<Bytes>) -> Option<Option<Bytes>> {
         if !is_history(&key) {
             return self.others.insert(key, value);
         }
-        debug_assert!(value.is_some() && self.get(&key).is_none(), "the history is only appended to");
-        // The keys of one revision come in any order.
-        if self.history.back().is_none_or(|(last, _)| *last < key) {
-            self.history.push_back((key, value));
-        } else {
-            self.history.insert(self.position(&key), (key, value));
-        }
+        debug_assert!(value.is_some() && self.history.back().is_none_or(|(last, _)| *last < key));
+        self.history.push_back((key, value));
         None
     }
 
-    /// Forgets a row, and hides nothing.
+    /// Forgets a row that is not of the history, and hides nothing.
     pub(super) fn remove(&mut self, key: &RowKey) -> Option<Option<Bytes>> {
-        if !is_history(key) {
-            return self.others.remove(key);
-        }
-        let at = self.history.binary_search_by(|(other, _)| other.cmp(key)).ok()?;
-        self.history.remove(at).map(|(_, value)| value)
+        self.others.remove(key)
     }
 
     /// Drops the history up to and including `last`.

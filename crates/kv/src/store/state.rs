@@ -175,7 +175,7 @@ impl State {
         usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.version > 0);
         usage.bytes = usage.bytes + new.cost(&key) - old.cost;
         usage.history_bytes += change.cost(&change_row);
-        self.tables.replace(change_row, None, Some(replaced));
+        self.tables.append_history(change_row, replaced);
         self.tables.replace(row, old_hash, Some(encoded));
         self.changes.push(new.change(key));
         Ok(())

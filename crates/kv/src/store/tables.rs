@@ -54,6 +54,8 @@ pub(super) struct Tables {
     pub(super) database: Option<Box<dyn Database>>,
     /// What the current command has replaced in the buffer, and what that added to the digest.
     undo: Vec<(RowKey, Option<Option<Bytes>>, u64)>,
+    /// The current command's rows for the history, in any order.
+    appended: Vec<(RowKey, Bytes)>,
     /// The wrapping sum of the [hashes](rows::hash) of all rows.
     digest: u64,
     scrub: Scrub,
@@ -123,6 +125,11 @@ impl Tables {
         self.undo.push((key, replaced, added));
     }
 
+    /// Adds a row of the next revision to the history. It can be read after [`keep`](Self::keep).
+    pub(super) fn append_history(&mut self, key: RowKey, value: Bytes) {
+        self.appended.push((key, value));
+    }
+
     /// Drops the oldest rows of the history, given in order with their hashes. It cannot be undone.
     pub(super) fn drop_history(&mut self, mut dropped: Vec<(RowKey, u64)>) {
         for (key, hash) in &dropped {
@@ -141,12 +148,18 @@ impl Tables {
 
     /// Makes the changes so far final.
     pub(super) fn keep(&mut self) {
+        let mut appended = std::mem::take(&mut self.appended);
+        appended.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        appended.drain(..).for_each(|(key, value)| self.replace(key, None, Some(value)));
+        appended.shrink_to(128);
+        self.appended = appended;
         self.undo.clear();
         self.undo.shrink_to(1024);
     }
 
     /// Takes back the changes since [`keep`](Self::keep).
     pub(super) fn undo(&mut self) {
+        self.appended.clear();
         while let Some((key, replaced, added)) = self.undo.pop() {
             self.add_to_digest(&key, added.wrapping_neg());
             match replaced {

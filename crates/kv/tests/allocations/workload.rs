@@ -1,6 +1,7 @@
 //! Three durable members and a remote client, on loopback TCP. The `counts` benchmark runs the same work.
 //!
-//! They share one thread, and the client sends its calls in waves. So the batches, and with them the counts, hardly depend on timing.
+//! Their tasks share one thread, and the client sends its calls in waves, so a wave is one batch or two. The counts include the threads
+//! that write and apply.
 
 use std::alloc::System;
 use std::sync::Arc;
