@@ -28,8 +28,8 @@ pub(crate) struct Database {
     pub(crate) connections: Connections,
     pub(crate) config: Config,
     pub(crate) signals: Signals,
-    /// Where the last search for room ended, for each topic that begins with many delayed messages.
-    pub(crate) room_searches: Mutex<BTreeMap<i32, i64>>,
+    /// For each topic that begins with many delayed messages: where the last search for room ended, and until when to skip there.
+    pub(crate) room_searches: Mutex<BTreeMap<i32, (i64, Instant)>>,
     /// Once a login has worked, a refused one is taken to pass, as during a failover.
     has_connected: AtomicBool,
     is_closed: AtomicBool,

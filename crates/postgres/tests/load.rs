@@ -330,13 +330,24 @@ async fn a_publish_finds_room_behind_many_delayed_messages_and_remembers_where()
         assert!(read < 25_000, "{read}");
     }
 
+    // Once the search's end is forgotten, the oldest message goes first again.
+    for seq in [12_000, 60_003] {
+        acknowledge(seq).await;
+    }
+    tokio::time::pause();
+    tokio::time::advance(1200 * MOMENT).await;
+    tokio::time::resume();
+    publish(true).await;
+    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.messages WHERE seq = 12000").await, 0);
+    publish(true).await;
+
     // A batch keeps its order, and only the message for which there is no room is refused.
     for seq in [15_000, 45_000] {
         acknowledge(seq).await;
     }
     let results = join_all((0..3).map(|body| topic.publish(Message::new(body)))).await;
     let sequences = Vec::from_iter(results.iter().map(|result| result.as_ref().ok().map(|it| it.sequence)));
-    assert_eq!(sequences, [Some(60_005), Some(60_006), None]);
+    assert_eq!(sequences, [Some(60_007), Some(60_008), None]);
     assert_eq!(count(&pool, "SELECT count(*) FROM quorate.messages").await, 60_000);
 }
 

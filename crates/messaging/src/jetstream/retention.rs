@@ -13,7 +13,7 @@ use crate::Retention;
 use crate::error::Result;
 use crate::nats::api::{ConsumerInfo, Select};
 
-/// Removes some of the oldest messages if every group has acknowledged them. Returns whether there were any.
+/// Removes some of the oldest messages if every group has acknowledged them. Returns whether a publish may now succeed.
 ///
 /// If the limits have refused a message of `refused_bytes`, and another publisher has made room for it since, it removes none.
 pub(super) async fn remove_acknowledged(topic: &RemoteTopic, refused_bytes: Option<u64>) -> Result<bool> {

@@ -306,6 +306,10 @@ BEGIN
     END IF;
     IF number IS NULL AND NOT may_overshoot AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
       EXIT WHEN must_resume;
+      -- The search took a new snapshot after its skip, in which another publisher may have made room.
+      IF is_partial_search AND is_counted AND unstored = i THEN
+        EXIT WHEN (SELECT u.count < t.messages_max AND u.bytes + sizes[i] <= t.bytes_max FROM usage(t.id) u);
+      END IF;
       IF is_partial_search AND NOT is_exhaustive THEN
         resume := 0;
         EXIT;

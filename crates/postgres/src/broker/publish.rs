@@ -1,11 +1,12 @@
 //! Stores messages, in batches or in the user's transaction.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate_messaging::broker::{Due, Published};
 use quorate_messaging::settings::TopicConfig;
 use quorate_messaging::{Error, Message, internal};
 use sqlx::{PgConnection, Row};
+use tokio::time::Instant;
 
 use super::catalog::missing_topic;
 use super::{Result, Work, time};
@@ -118,7 +119,9 @@ async fn store(
     let headers =
         |message: &Message| serde_json::to_vec(&message.headers).ok().filter(|_| !message.headers.is_empty());
     let (mut numbers, mut is_exhaustive) = (Vec::<i64>::new(), false);
-    let mut resume = lock(&database.room_searches).get(&id).copied().unwrap_or(0);
+    let start = Instant::now();
+    let known = lock(&database.room_searches).get(&id).copied().filter(|(_, until)| start < *until);
+    let mut resume = known.map_or(0, |(resume, _)| resume);
     // One statement passes a bounded number of messages in its search for room.
     while let rest @ [_, ..] = &valid[numbers.len()..] {
         let messages = || rest.iter().map(|(message, _)| *message);
@@ -142,8 +145,11 @@ async fn store(
         let row = publish.fetch_one(&mut *sql).await?;
         numbers.append(&mut row.try_get(0)?);
         resume = row.try_get(1)?;
-        if resume > 0 {
-            lock(&database.room_searches).insert(id, resume);
+        if resume > 0 || known.is_some() {
+            // The skipped messages are older, and may be acknowledged meanwhile. So a twentieth of the time goes to passing them again.
+            let until =
+                known.filter(|_| !is_exhaustive).map_or(start + RESUME_MIN + 20 * start.elapsed(), |it| it.1);
+            lock(&database.room_searches).insert(id, (resume, until));
         }
     }
     let mut numbers = numbers.into_iter();
@@ -157,3 +163,6 @@ async fn store(
     });
     Ok((id, results.collect()))
 }
+
+/// How long the end of a search for room is remembered, at least.
+const RESUME_MIN: Duration = Duration::from_secs(5);
