@@ -288,7 +288,7 @@ async fn it_conforms_through_a_promotion_and_through_a_restore() {
         );
         let suite = tokio::spawn(suite.run());
         until(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await;
-        // The suite takes an unknown outcome, or a gap in the numbers, for a failure. So calls wait in their transactions.
+        // The suite takes an unknown outcome for a failure. So calls wait in their transactions.
         let barrier = "SET LOCAL lock_timeout = 200; LOCK quorate.topics IN EXCLUSIVE MODE;
             SELECT pg_advisory_xact_lock(quorate.topic_locks(), id) FROM quorate.topics;
             LOCK quorate.groups, quorate.messages, quorate.deliveries, quorate.dead_letters IN EXCLUSIVE MODE";
@@ -299,9 +299,7 @@ async fn it_conforms_through_a_promotion_and_through_a_restore() {
             }
         };
         if is_promoted {
-            let log_numbers = "SELECT setval(name, pg_sequence_last_value(name))
-                FROM (SELECT ('quorate.numbers_' || id)::regclass AS name FROM quorate.topics) s; CREATE TABLE replicated ()";
-            execute(&pool, log_numbers).await;
+            execute(&pool, "CREATE TABLE replicated ()").await;
             block_in_place(|| new.promote());
         } else {
             block_in_place(|| old.dump_into(&new, &[]));

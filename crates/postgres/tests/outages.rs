@@ -120,8 +120,6 @@ async fn crash_between_commits(server: &Arc<Server>) {
     let committing = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'COMMIT'";
     let blocked = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     while count(&pool, committing).await > 0 || count(&pool, blocked).await == 0 {}
-    // Sequences skip ahead in a crash unless they were checkpointed, and the suite expects consecutive numbers.
-    execute(&pool, "CHECKPOINT").await;
     crash(server).await;
 }
 

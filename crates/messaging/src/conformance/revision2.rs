@@ -131,16 +131,17 @@ async fn messages_have_time_stamps_and_an_age(fixture: Fixture) -> Result<()> {
 async fn list_leases_nothing_and_purge_clears(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue(GroupConfig::default()).await?;
     let (group, mut consumer) = (queue.group(), queue.consumer());
+    let mut sent = Vec::new();
     for body in 1..=4 {
-        queue.send(body).await?;
+        sent.push(queue.send(body).await?.sequence);
     }
-    queue.publish_after(Message::new(5), 3600 * SECOND).await?;
+    sent.push(queue.publish_after(Message::new(5), 3600 * SECOND).await?.sequence);
     assert_eq!(group.peek().await?.map(|message| message.body), Some("1".into()));
     let leased = consumer.receive().await?;
     assert_eq!((leased.body, leased.attempt), (1, 1));
     consumer.receive().await?.dead_letter("injected").await?;
     await_stats(group, |stats| stats.lag == 4).await?;
-    assert_eq!(listed(group).await?, [1, 3, 4, 5]);
+    assert_eq!(listed(group).await?, [sent[0], sent[2], sent[3], sent[4]]);
 
     assert_eq!(group.purge().await?, 4);
     await_stats(group, |stats| (stats.lag, stats.dead_letters, stats.dropped) == (0, 1, 0)).await?;
@@ -155,11 +156,12 @@ async fn purge_affects_only_its_group(fixture: Fixture) -> Result<()> {
     let purged =
         topic.group_with("purged", GroupConfig { filter: "a".into(), ..GroupConfig::default() }).await?;
     let other = topic.group("other").await?;
+    let mut sent = Vec::new();
     for (body, subject) in [(1, "a"), (2, "b"), (3, "a")] {
-        topic.publish(Message::new(body).with_subject(subject)).await?;
+        sent.push(topic.publish(Message::new(body).with_subject(subject)).await?.sequence);
     }
     await_stats(&purged, |stats| stats.lag == 2).await?;
-    assert_eq!((listed(&purged).await?, purged.purge().await?), (vec![1, 3], 2));
+    assert_eq!((listed(&purged).await?, purged.purge().await?), (vec![sent[0], sent[2]], 2));
     topic.publish(Message::new(4).with_subject("a")).await?;
     assert_eq!(take(&mut purged.consumer(), 1).await?, [4]);
     assert_eq!(take(&mut other.consumer(), 4).await?, [1, 2, 3, 4]);

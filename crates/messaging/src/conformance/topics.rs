@@ -56,20 +56,25 @@ async fn groups_keep_their_position(fixture: Fixture) -> Result<()> {
 }
 
 async fn groups_start_at_a_position(fixture: Fixture) -> Result<()> {
-    let topic = filled(&fixture, 4).await?;
+    let (topic, mut sent) = (filled(&fixture, 0).await?, Vec::new());
+    for body in 1..=4 {
+        sent.push(topic.publish(Message::new(body)).await?.sequence);
+    }
     let cases = [
         ("zero", Start::Sequence(0)),
-        ("three", Start::Sequence(3)),
-        ("far", Start::Sequence(99)),
+        ("three", Start::Sequence(sent[2])),
+        ("far", Start::Sequence(sent[3] + 95)),
         ("next", Start::Next),
     ];
     let groups =
         cases.map(|(name, start)| topic.group_with(name, GroupConfig { start, ..GroupConfig::default() }));
     let groups = try_join_all(groups).await?;
-    assert_eq!(topic.publish(Message::new(5)).await?.sequence, 5);
+    sent.push(topic.publish(Message::new(5)).await?.sequence);
+    // A broker that retries a publish may skip a number.
+    assert!(sent[0] > 0 && sent.is_sorted_by(|a, b| a < b), "{sent:?}");
     for (group, first) in groups.iter().zip([1, 3, 5, 5]) {
         let delivery = group.consumer().receive().await?;
-        assert_eq!((delivery.body, delivery.sequence), (first, first.into()));
+        assert_eq!((delivery.body, delivery.sequence), (first, sent[first as usize - 1]));
     }
     Ok(())
 }
