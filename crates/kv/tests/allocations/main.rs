@@ -1,4 +1,6 @@
 //! Holds the allocations of a call to a budget. Lower a budget when a change saves some.
+//!
+//! Each is about a tenth above the count, which a busy machine moves by up to 2%.
 
 mod workload;
 
@@ -8,10 +10,10 @@ use self::workload::{Allocated, Size, Work, count};
 async fn calls_allocate_within_their_budgets() {
     let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048 };
     let budgets = [
-        (Work::PutOnDisk, 1000.0, 1e9),
-        (Work::PutInMemory, 1000.0, 1e9),
-        (Work::Get, 1000.0, 1e9),
-        (Work::TypedWrite, 1000.0, 1e9),
+        (Work::PutOnDisk, 58.0, 19_000.0),
+        (Work::PutInMemory, 56.0, 18_500.0),
+        (Work::Get, 25.0, 9_000.0),
+        (Work::TypedWrite, 29.0, 13_700.0),
     ];
     for (work, count_max, bytes_max) in budgets {
         let Allocated { count, bytes } = count(work, size, async |_| {}).await;
