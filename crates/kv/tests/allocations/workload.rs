@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::Rng;
-use quorate_kv::raft::client::{Client, Queryable};
+use quorate_kv::raft::client::{Client, ClientConfig, Queryable, Servers, Service};
 use quorate_kv::raft::state_machine::Schema;
 use quorate_kv::raft::{ApplyContext, Node, RoleKind, SerdeStateMachine, StateMachine};
 use quorate_kv::{Config, Kv, Limits, Log, Member, ServerConfig, Store};
@@ -79,14 +79,13 @@ pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) ->
         let member = Member::start_with(config, log, endpoint, store, ServerConfig::default()).await;
         members.push(member.expect("the member starts"));
     }
-    let transport = Arc::new(Endpoint::client(1.into()).expect("an endpoint"));
     let mut caller = if members.is_empty() {
-        Caller::Write(Client::connect(transport, &addresses[leader(&nodes).await]).expect("an address"))
+        Caller::Write(connect(&addresses[leader(&nodes).await]))
     } else {
         let leader = leader(&Vec::from_iter(members.iter().map(|member| member.node().clone()))).await;
         let limits = Limits::default().with_history_bytes_max(history_bytes);
         members[leader].set_limits(limits).await.expect("the limit is set");
-        Caller::Put(Kv::connect(transport, &addresses[leader]).expect("an address"))
+        Caller::Put(connect(&addresses[leader]).into())
     };
     // An overwrite counts for more than 512 bytes of history.
     let overwrites =
@@ -109,6 +108,14 @@ pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) ->
     }
     let count = (change.allocations + change.reallocations) as f64 / calls as f64;
     Allocated { count, bytes: change.bytes_allocated as f64 / calls as f64 }
+}
+
+/// Under Valgrind, a write of the store's buffer can outlast the default timeout.
+fn connect<S: Service>(address: &str) -> Client<S> {
+    let (transport, mut config) = (Endpoint::client(1.into()).expect("an endpoint"), ClientConfig::default());
+    config.timeout = 120 * SECOND;
+    let servers = Servers::from_seed(Arc::new(transport), address).expect("an address");
+    Client::with_config(servers, config).expect("a valid timeout")
 }
 
 /// The leader's position, once the cluster has its newest format.
