@@ -35,6 +35,32 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_range_keeps_its_majority_if_the_new_replica_fails_just_after_its_promotion() {
+    let mut cluster = Cluster::new(3, |_| {}).await;
+    for node in 4..=5 {
+        cluster.start(node).await;
+    }
+    sleep(ms(20_000)).await;
+    let holders = cluster.until(|_| true).await.ranges[0].partition.replicas().to_vec();
+    cluster.set_faults(|faults| faults.delay = ms(10));
+    cluster.kill(holders[2].get()).await;
+    let server = &cluster.servers[&holders[0].get()];
+    let promoted = async {
+        loop {
+            let mut replicas = server.status().ranges[0].partition.replicas().to_vec().into_iter();
+            match replicas.find(|node| !holders.contains(node)) {
+                Some(node) => return node,
+                None => sleep(ms(1)).await,
+            }
+        }
+    };
+    cluster.network.isolate(timeout(ms(60_000), promoted).await.unwrap());
+    assert_eq!(server.client().propose("key", Command::Append(1)).await, Ok(1));
+    sleep(ms(5000)).await;
+    assert_eq!(server.client().propose("key", Command::Append(2)).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_time_until_a_node_is_dead_runs_on_under_other_coordinators() {
     let mut cluster = Cluster::new(5, |config| config.dead_after = ms(20_000)).await;
     sleep(ms(3000)).await;

@@ -180,13 +180,22 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
     }
     // Its node would recover it again at a restart.
     metadata.recoveries.source(id).is_none().then_some(())?;
+    let source = move_source(metadata, id);
     Some(match replica_step(metadata, id) {
         // A recovery has left only the replica that is to go.
         Some(Step::RemoveReplica { node, .. }) if members.voters().eq([*node]) => {
             remove(missing(metadata, group, members).filter(|it| it != node).fold(Change::new(), add), *node)
         }
-        Some(Step::AddReplica { node, .. }) => add(Change::new(), *node),
-        Some(Step::RemoveReplica { node, .. }) => remove(Change::new(), *node),
+        // With a silent source as a fourth voter, the majority would need all others, and the new replica may still fail.
+        Some(Step::AddReplica { node, .. }) => {
+            let silent = source.filter(|source| !metadata.answers(*source) && members.voters().count() > 2);
+            silent.into_iter().fold(add(Change::new(), *node), remove)
+        }
+        // The source of an addition that is rolled back may have returned.
+        Some(Step::RemoveReplica { node, .. }) => {
+            let returned = missing(metadata, group, members).filter(|it| Some(*it) == source && it != node);
+            remove(returned.fold(Change::new(), add), *node)
+        }
         _ => {
             let change = missing(metadata, group, members).fold(Change::new(), add);
             blocking_voters(metadata, id, group).into_iter().fold(change, remove)
@@ -217,6 +226,14 @@ fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
     metadata.steps().find(|step| {
         matches!(step, Step::AddReplica { partition, .. } | Step::RemoveReplica { partition, .. } if partition.id() == id)
     })
+}
+
+/// The node that a range's running move takes a replica from, unless a recovery has left nodes out of the group.
+fn move_source(metadata: &Metadata, id: PartitionId) -> Option<NodeId> {
+    let catalog = metadata.catalog.as_ref().filter(|_| !metadata.recoveries.involves(id))?;
+    let step = replica_step(metadata, id)?;
+    let (index, _) = catalog.steps().find(|(_, other)| *other == step)?;
+    catalog.plan().operations()[index].source()
 }
 
 /// The nodes that answer, but were left out of a new or recovered group.
