@@ -3,7 +3,6 @@
 //! Each call is an explicit transaction of unnamed statements, and sets nothing that outlasts it. So it works behind a
 //! transaction pooler and under any default isolation level, and only a failed `COMMIT` has an unknown outcome.
 
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -28,8 +27,6 @@ pub(crate) struct Database {
     pub(crate) connections: Connections,
     pub(crate) config: Config,
     pub(crate) signals: Signals,
-    /// For each topic that begins with many delayed messages: where the last search for room ended, and until when to skip there.
-    pub(crate) room_searches: Mutex<BTreeMap<i32, (i64, Instant)>>,
     /// Once a login has worked, a refused one is taken to pass, as during a failover.
     has_connected: AtomicBool,
     is_closed: AtomicBool,
@@ -99,15 +96,7 @@ impl Database {
     pub(crate) fn new(pool: PgPool, config: Config) -> Self {
         let waiters = Semaphore::new((pool.options().get_max_connections() as usize / 4).max(1));
         let (connections, signals) = (Connections::new(pool), Signals::default());
-        Self {
-            connections,
-            config,
-            signals,
-            room_searches: Mutex::default(),
-            waiters,
-            has_connected: false.into(),
-            is_closed: false.into(),
-        }
+        Self { connections, config, signals, waiters, has_connected: false.into(), is_closed: false.into() }
     }
 
     /// A statement in which `@.` stands for the schema. Only its checked name and numbers are ever put into SQL text.

@@ -21,9 +21,10 @@ const REVISIONS: [&[&str]; 1] = [&[
     include_str!("../migrations/5.1/1_tables.sql"),
     include_str!("../migrations/5.1/2_recovery.sql"),
     include_str!("../migrations/5.1/3_publishing.sql"),
-    include_str!("../migrations/5.1/4_consuming.sql"),
-    include_str!("../migrations/5.1/5_events.sql"),
-    include_str!("../migrations/5.1/6_cleaning.sql"),
+    include_str!("../migrations/5.1/4_room.sql"),
+    include_str!("../migrations/5.1/5_consuming.sql"),
+    include_str!("../migrations/5.1/6_events.sql"),
+    include_str!("../migrations/5.1/7_cleaning.sql"),
 ]];
 
 /// A current schema is only read, so a role without `CREATE` can open it.

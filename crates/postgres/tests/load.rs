@@ -6,8 +6,8 @@ use futures_util::stream::FuturesUnordered;
 use quorate_postgres::Postgres;
 use quorate_postgres::cqrs::{CommandOptions, Repository, StreamId};
 use quorate_postgres::messaging::broker::Settlement;
-use quorate_postgres::messaging::settings::{GroupConfig, Overflow, TopicConfig};
-use quorate_postgres::messaging::{Error, Message, Queue, Topic};
+use quorate_postgres::messaging::settings::TopicConfig;
+use quorate_postgres::messaging::{Message, Queue, Topic};
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use tokio::time::timeout;
@@ -17,7 +17,7 @@ use crate::server::Server;
 use crate::{MOMENT, count, execute, start, until};
 
 /// The rows and index entries that `call` reads, in a transaction that commits.
-async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 {
+pub(crate) async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 {
     let total = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint FROM pg_class WHERE relnamespace = 'quorate'::regnamespace";
     let mut transaction = pool.begin().await.unwrap();
     let before: i64 = sqlx::query_scalar(total).fetch_one(&mut *transaction).await.unwrap();
@@ -27,7 +27,7 @@ async fn reads(pool: &PgPool, call: impl AsyncFnOnce(&mut PgConnection)) -> i64 
 }
 
 /// Keeps dead rows in the indexes, as a backup does.
-async fn backup(pool: &PgPool) -> sqlx::Transaction<'static, sqlx::Postgres> {
+pub(crate) async fn backup(pool: &PgPool) -> sqlx::Transaction<'static, sqlx::Postgres> {
     pool.begin_with("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()").await.unwrap()
 }
 
@@ -222,133 +222,6 @@ async fn the_gaps_of_rolled_back_appends_are_closed_but_not_that_of_an_open_one(
     )
     .await;
     assert_eq!(store.head().await.unwrap(), 4);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_publish_at_the_limit_reads_little_also_beside_a_backup_and_after_the_limit_is_lowered() {
-    let (_server, pool, postgres) = start().await;
-    let open = async |messages_max, overflow| {
-        let mut storage = TopicConfig::default();
-        (storage.messages_max, storage.overflow) = (messages_max, overflow);
-        Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap()
-    };
-    let topic = open(100_000, Overflow::Reject).await;
-    let fill = "
-        INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
-        SELECT nextval('quorate.numbers_1'), 0, 1, 1, 's', '7' FROM generate_series(1, 100000);
-        SELECT setval('quorate.credit_1', 0)";
-    execute(&pool, fill).await;
-    let (_backup, held) = (backup(&pool).await, "SELECT count(*) FROM quorate.messages");
-    let publish = async || {
-        reads(&pool, async |sql| _ = postgres.publish(sql, &topic, Message::new(1)).await.unwrap()).await
-    };
-    let read = publish().await;
-    assert!(read < 5_000 && count(&pool, held).await == 99_001, "{read}");
-
-    open(50_000, Overflow::Reject).await;
-    while count(&pool, held).await > 50_000 {
-        let read = publish().await;
-        assert!(read < 100_000, "{read}");
-    }
-    until(&pool, "SELECT count(*) FROM quorate.clean(), quorate.usage(1) u WHERE u.first_seq = (SELECT min(seq) FROM quorate.messages)").await;
-    open(count(&pool, held).await as u64, Overflow::DropOldest).await;
-    let read = publish().await;
-    assert!(read < 5_000, "{read}");
-
-    let topic = open(count(&pool, held).await as u64, Overflow::Reject).await;
-    topic.group_with("slow", GroupConfig::default()).await.unwrap();
-    let rejected = async |sql: &mut PgConnection| {
-        assert!(matches!(postgres.publish(sql, &topic, Message::new(1)).await, Err(Error::Full { .. })));
-    };
-    let read = reads(&pool, rejected).await;
-    assert!(read < 5_000, "{read}");
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn concurrent_publishers_drop_the_excess_of_a_lowered_limit_once() {
-    let (_server, pool, postgres) = start().await;
-    let open = async |messages_max| {
-        let mut storage = TopicConfig::default();
-        (storage.messages_max, storage.overflow) = (messages_max, Overflow::DropOldest);
-        Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap()
-    };
-    let topic = open(3_000).await;
-    topic.attach_group("readers").await.unwrap();
-    try_join_all((0..3_000).map(|body| topic.publish(Message::new(body)))).await.unwrap();
-    open(2_000).await;
-    let mut transactions = try_join_all((0..3).map(|_| pool.begin())).await.unwrap();
-    for transaction in &mut transactions {
-        postgres.publish(transaction, &topic, Message::new(1)).await.unwrap();
-    }
-    try_join_all(transactions.into_iter().map(|transaction| transaction.commit())).await.unwrap();
-    let held = count(&pool, "SELECT count(*) FROM quorate.messages").await;
-    assert!((1_950..=2_000).contains(&held), "{held}");
-
-    // This caller has read the usage before those commits.
-    let late = "SELECT FROM quorate.topics t, quorate.make_room(t, 1001, -1000000000, '{3000,0}', 0, 0)";
-    execute(&pool, late).await;
-    assert!(count(&pool, "SELECT count(*) FROM quorate.messages").await >= 1_950);
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_publish_finds_room_behind_many_delayed_messages_and_remembers_where() {
-    let (_server, pool, postgres) = start().await;
-    let mut storage = TopicConfig::default();
-    storage.messages_max = 60_000;
-    let topic = Topic::<u32>::open_with(postgres.broker(), "log", storage).await.unwrap();
-    topic.attach_group("readers").await.unwrap();
-    let fill = "
-        INSERT INTO quorate.messages (seq, published_at, due_at, topic, size, subject, body)
-        SELECT nextval('quorate.numbers_1'), 0, 9e18, 1, 1, 's', '7' FROM generate_series(1, 60000);
-        INSERT INTO quorate.deliveries (group_id, seq, visible_at) SELECT 1, seq, due_at FROM quorate.messages;
-        SELECT setval('quorate.credit_1', 0)";
-    execute(&pool, fill).await;
-    let publish = async |is_accepted: bool| {
-        let call = async |sql: &mut PgConnection| match postgres.publish(sql, &topic, Message::new(1)).await {
-            Ok(_) => assert!(is_accepted),
-            Err(error) => assert!(!is_accepted && matches!(error, Error::Full { .. }), "{error}"),
-        };
-        reads(&pool, call).await
-    };
-    let acknowledge = async |seq: u32| {
-        let delete = sqlx::query("DELETE FROM quorate.deliveries WHERE seq = $1").bind(i64::from(seq));
-        assert_eq!(delete.execute(&pool).await.unwrap().rows_affected(), 1);
-    };
-    publish(false).await;
-    // The last search ended behind each of these.
-    for seq in [55_000, 35_000] {
-        acknowledge(seq).await;
-        publish(true).await;
-        publish(false).await;
-    }
-    for seq in [60_001, 60_002] {
-        acknowledge(seq).await;
-        let read = publish(true).await;
-        assert!(read < 25_000, "{read}");
-    }
-
-    // Once the search's end is forgotten, the oldest message goes first again.
-    for seq in [12_000, 60_003] {
-        acknowledge(seq).await;
-    }
-    tokio::time::pause();
-    tokio::time::advance(1200 * MOMENT).await;
-    tokio::time::resume();
-    publish(true).await;
-    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.messages WHERE seq = 12000").await, 0);
-    publish(true).await;
-
-    // A batch keeps its order, and only the message for which there is no room is refused.
-    for seq in [15_000, 45_000] {
-        acknowledge(seq).await;
-    }
-    let results = join_all((0..3).map(|body| topic.publish(Message::new(body)))).await;
-    let sequences = Vec::from_iter(results.iter().map(|result| result.as_ref().ok().map(|it| it.sequence)));
-    assert_eq!(sequences, [Some(60_007), Some(60_008), None]);
-    assert_eq!(count(&pool, "SELECT count(*) FROM quorate.messages").await, 60_000);
 }
 
 #[tokio::test]

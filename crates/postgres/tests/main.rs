@@ -7,6 +7,7 @@ mod address;
 mod broker;
 mod events;
 mod failovers;
+mod limits;
 mod load;
 mod outages;
 mod released;

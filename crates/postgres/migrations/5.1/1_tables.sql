@@ -17,16 +17,21 @@ CREATE TABLE usage_changes (
 );
 CREATE INDEX usage_changes_by_topic ON usage_changes (topic, id);
 
--- The sum of a topic's changes that were deleted.
+-- The sum of a topic's changes that were deleted. Each message before `search_from` is in `passed_messages`.
 CREATE TABLE usage_totals (
   round bigint NOT NULL,
   count bigint NOT NULL,
   bytes bigint NOT NULL,
   first_seq bigint,
   last_seq bigint,
+  search_from bigint,
   topic integer NOT NULL,
   PRIMARY KEY (topic, round)
 );
+
+-- The messages at the start of a large topic that were delayed or had been tried. A search for room reads only those that are due, since
+-- the others cannot have been acknowledged. `due_at` is 0 without a delay. Only the periodic cleaning writes it.
+CREATE TABLE passed_messages (due_at bigint NOT NULL, seq bigint NOT NULL, topic integer NOT NULL, PRIMARY KEY (topic, due_at, seq));
 
 -- The topics whose messages from before this revision are not in their usage yet.
 CREATE TABLE uncounted_topics (topic integer PRIMARY KEY);

@@ -1,3 +1,7 @@
+-- The credit that the messages which this transaction has removed are worth, in any topic.
+CREATE FUNCTION uncommitted_room() RETURNS bigint LANGUAGE sql STABLE
+AS $$ SELECT coalesce(nullif(current_setting('quorate.uncommitted_room', true), '')::bigint, 0) $$;
+
 CREATE FUNCTION note_usage() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
   sign integer := CASE tg_op WHEN 'INSERT' THEN 1 ELSE -1 END;
@@ -8,6 +12,9 @@ BEGIN
     PERFORM check_sequences(0);
     INSERT INTO usage_changes (count, bytes, first_seq, last_seq, topic)
     SELECT sign * count(*), sign * sum(size), min(seq) FILTER (WHERE sign > 0), max(seq) FILTER (WHERE sign > 0), topic FROM changed GROUP BY topic;
+    IF sign < 0 THEN
+      PERFORM set_config('quorate.uncommitted_room', (uncommitted_room() + greatest(count(*), sum(size) / 1024 + 1))::text, true) FROM changed;
+    END IF;
   END IF;
   RETURN NULL;
 END $$;
@@ -21,14 +28,15 @@ SELECT 0, 0, 0, CASE WHEN has_sequence_privilege(numbers, 'SELECT, USAGE') THEN 
 FROM topics, to_regclass('numbers_' || id) numbers;
 
 -- What a topic holds. No message is before `first_seq`, and none was ever after `last_seq`.
-CREATE FUNCTION usage(topic_id integer, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint)
+CREATE FUNCTION usage(topic_id integer, OUT count bigint, OUT bytes bigint, OUT first_seq bigint, OUT last_seq bigint, OUT search_from bigint)
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
-  SELECT coalesce(sum(u.count), 0), coalesce(sum(u.bytes), 0), min(u.first_seq), max(u.last_seq) INTO count, bytes, first_seq, last_seq
+  SELECT coalesce(sum(u.count), 0), coalesce(sum(u.bytes), 0), min(u.first_seq), max(u.last_seq), min(u.search_from)
+  INTO count, bytes, first_seq, last_seq, search_from
   FROM (
-    (SELECT t.count, t.bytes, t.first_seq, t.last_seq FROM usage_totals t WHERE t.topic = topic_id ORDER BY t.round DESC LIMIT 1)
+    (SELECT t.count, t.bytes, t.first_seq, t.last_seq, t.search_from FROM usage_totals t WHERE t.topic = topic_id ORDER BY t.round DESC LIMIT 1)
     UNION ALL
-    SELECT c.count, c.bytes, c.first_seq, c.last_seq FROM latest_gaps('changes') g, unnest(g.starts, g.ends) AS gap (first, after),
+    SELECT c.count, c.bytes, c.first_seq, c.last_seq, c.first_seq FROM latest_gaps('changes') g, unnest(g.starts, g.ends) AS gap (first, after),
       LATERAL (SELECT * FROM usage_changes WHERE topic = topic_id AND id >= gap.first AND id < gap.after OFFSET 0) c
   ) u;
 END $$;
@@ -42,18 +50,23 @@ DECLARE
       LATERAL (SELECT id FROM usage_changes WHERE id >= gap.first AND id < gap.after ORDER BY id LIMIT 10000) c
     LIMIT 10000);
   total usage_totals;
+  oldest bigint;
   c record;
 BEGIN
   FOR c IN
     WITH summed AS (DELETE FROM usage_changes WHERE id = ANY (ids) RETURNING *)
-    SELECT topic, sum(count) AS count, sum(bytes) AS bytes, min(first_seq) AS first_seq, max(last_seq) AS last_seq FROM summed GROUP BY topic
+    SELECT topic, sum(count) AS count, sum(bytes) AS bytes, min(first_seq) AS first_seq, max(last_seq) AS last_seq,
+      bool_or(count <= 0) AS has_removals
+    FROM summed GROUP BY topic
   LOOP
     DELETE FROM usage_totals WHERE topic = c.topic AND round = (SELECT round FROM usage_totals WHERE topic = c.topic ORDER BY round DESC LIMIT 1)
     RETURNING * INTO total;
+    oldest := (SELECT min(seq) FROM messages WHERE topic = c.topic AND seq >= least(total.first_seq, c.first_seq));
     INSERT INTO usage_totals
-    SELECT g.round, coalesce(total.count, 0) + c.count, coalesce(total.bytes, 0) + c.bytes,
-      (SELECT min(seq) FROM messages WHERE topic = c.topic AND seq >= least(total.first_seq, c.first_seq)), greatest(total.last_seq, c.last_seq), id
+    SELECT g.round, coalesce(total.count, 0) + c.count, coalesce(total.bytes, 0) + c.bytes, oldest, greatest(total.last_seq, c.last_seq),
+      greatest(oldest, least(total.search_from, c.first_seq)), id
     FROM topics WHERE id = c.topic;
+    PERFORM forget_removed(c.topic) WHERE c.has_removals;
   END LOOP;
   PERFORM narrow_gaps('changes', ids, 0);
   RETURN cardinality(ids);
@@ -107,8 +120,8 @@ DECLARE
   freed record;
 BEGIN
   PERFORM check_sequences(0);
-  -- The trigger would pass all removed deliveries of a key for each of them.
-  PERFORM set_config('quorate.releases_keys', 'later', true);
+  -- This stops the triggers of `deliveries`. One would pass all removed deliveries of a key for each of them.
+  PERFORM set_config('quorate.in_retention', 'on', true);
   FOR freed IN
     WITH lost AS (
       DELETE FROM deliveries WHERE ctid = ANY (ARRAY(
@@ -119,7 +132,7 @@ BEGIN
   LOOP
     PERFORM release_key(freed.group_id, freed.seq, freed.key);
   END LOOP;
-  PERFORM set_config('quorate.releases_keys', '', true);
+  PERFORM set_config('quorate.in_retention', '', true);
   WITH removed AS (
     DELETE FROM messages WHERE ctid = ANY (ARRAY(
       SELECT m.ctid FROM messages m WHERE m.ctid = ANY ((SELECT message_rows(t.id, seqs))::tid[])
@@ -154,97 +167,14 @@ BEGIN
   RETURN CASE WHEN doomed = '{}' THEN 0 ELSE (SELECT count FROM remove_messages(t, doomed)) END;
 END $$;
 
--- Removes the oldest messages from `next` on until it has freed the needed amounts, and up to 1,000 more so that the next publishes
--- need not. It gives up after 10,000 removals. `known` is the caller's count and bytes, unless those are not from the usage.
---
--- It passes a message that is delayed or has been tried, and stops at any other that a group needs. After passing 10,000 it skips
--- to `resume`, and it pauses after 20,000 more. If `resume` is NULL, it does neither.
-CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, known bigint[], resume bigint, INOUT next bigint,
-  OUT count bigint, OUT bytes bigint, OUT gave_up boolean, OUT has_skipped boolean, OUT is_paused boolean)
-LANGUAGE plpgsql AS $$
-DECLARE
-  group_ids integer[] := ARRAY(SELECT id FROM groups WHERE topic = t.id AND NOT t.drops_oldest);
-  last bigint := (SELECT last_removable(t.id));
-  now bigint := now_us();
-  tried integer := 0;
-  spare integer := 0;
-  passed integer := 0;
-  doomed bigint[];
-  doomed_bytes bigint;
-  is_skipping boolean;
-  m record;
-BEGIN
-  SELECT 0, 0, false, false, false INTO count, bytes, gave_up, has_skipped, is_paused;
-  WHILE t.drops_oldest OR NOT t.is_queue LOOP
-    SELECT '{}', 0, false INTO doomed, doomed_bytes, is_skipping;
-    FOR m IN
-      SELECT seq, size, (SELECT ARRAY[u.count, u.bytes] FROM usage(t.id) u) AS used,
-        (SELECT bool_and(due_at > now IS TRUE OR attempt > 0) FROM deliveries d WHERE group_id = ANY (group_ids) AND d.seq = messages.seq) AS stays
-      FROM messages WHERE topic = t.id AND seq BETWEEN next AND last ORDER BY seq
-    LOOP
-      -- Another publisher may have made room since the caller looked.
-      IF known IS NOT NULL THEN
-        SELECT greatest(known[1] - m.used[1], 0), greatest(known[2] - m.used[2], 0), NULL INTO count, bytes, known;
-      END IF;
-      EXIT WHEN count + cardinality(doomed) >= needed_count + t.messages_max / 64 AND bytes + doomed_bytes >= needed_bytes + t.bytes_max / 64;
-      EXIT WHEN spare >= 1000;
-      gave_up := tried >= 10000;
-      EXIT WHEN gave_up OR NOT m.stays;
-      is_paused := passed >= 30000 AND resume IS NOT NULL;
-      EXIT WHEN is_paused;
-      next := m.seq + 1;
-      IF m.stays THEN
-        passed := passed + 1;
-        is_skipping := passed = 10000 AND resume > next IS TRUE;
-        EXIT WHEN is_skipping;
-        CONTINUE;
-      END IF;
-      doomed := doomed || m.seq;
-      doomed_bytes := doomed_bytes + m.size;
-      tried := tried + 1;
-      spare := spare + (count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes)::integer;
-    END LOOP;
-    IF is_skipping THEN
-      SELECT resume, true INTO next, has_skipped;
-    END IF;
-    EXIT WHEN doomed = '{}' AND NOT is_skipping;
-    CONTINUE WHEN doomed = '{}';
-    -- Those that another transaction is removing count too. Otherwise each publisher would remove the whole excess again.
-    PERFORM remove_messages(t, doomed);
-    count := count + cardinality(doomed);
-    bytes := bytes + doomed_bytes;
-  END LOOP;
-END $$;
-
--- Waits up to 200 ms for another transaction that is making room, and returns whether there was one. Otherwise all publishers would
--- look at the same 1,000 messages at once.
-CREATE FUNCTION await_room(topic_id integer) RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-  IF pg_try_advisory_xact_lock(topic_locks(), -2 - topic_id) THEN
-    RETURN false;
-  END IF;
-  -- A long transaction would cost each publish the whole wait.
-  PERFORM FROM pg_locks l, pg_stat_get_activity(l.pid) a
-  WHERE (l.locktype, l.classid, l.objid, l.mode) = ('advisory', topic_locks()::oid, (-2 - topic_id)::oid, 'ExclusiveLock')
-    AND a.xact_start < clock_timestamp() - interval '500 ms';
-  IF FOUND THEN
-    RETURN false;
-  END IF;
-  FOR round IN 1..40 LOOP
-    EXIT WHEN pg_try_advisory_xact_lock_shared(topic_locks(), -2 - topic_id);
-    PERFORM pg_sleep(0.005);
-  END LOOP;
-  RETURN true;
-END $$;
-
 -- Returns for each message its sequence number, the negated number of its original, or 0 if the topic is full.
 --
 -- It ends before a message for which the search for room is unfinished. The caller then passes the rest, with the returned `resume`.
--- `is_exhaustive` says that its search has passed all messages before `resume`, which may otherwise be from an earlier publish.
+-- If that is NULL, it always finishes.
 --
 -- Publishers spend credit from a sequence: one for each message or KiB. When that runs out, the topic's usage sets it again.
 CREATE FUNCTION publish_some(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
-  headers bytea[], bodies bytea[], only_group integer, channel text, is_exhaustive boolean, INOUT resume bigint, OUT seqs bigint[])
+  headers bytea[], bodies bytea[], only_group integer, channel text, INOUT resume bigint, OUT seqs bigint[])
 LANGUAGE plpgsql AS $$
 DECLARE
   -- Outside a transaction, the caller's own lock has ended.
@@ -259,23 +189,24 @@ DECLARE
   used_count bigint;
   used_bytes bigint;
   oldest bigint;
+  place bigint[] := '{0,0}';
   is_counted boolean;
+  has_searched boolean := false;
   may_make_room boolean := true;
   -- Another transaction may be evicting the same messages, so a topic that drops them accepts new ones regardless.
   may_overshoot boolean := t.drops_oldest;
-  is_partial_search boolean := false;
   must_resume boolean := false;
 BEGIN
   seqs := '{}';
   PERFORM check_sequences(t.id);
   IF NOT has_credit THEN
     PERFORM expire(t);
-    SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
+    SELECT count, bytes, CASE WHEN t.drops_oldest THEN first_seq ELSE search_from END INTO used_count, used_bytes, oldest FROM usage(t.id);
     -- With one snapshot, the other's commit would fail this transaction.
     IF used_count >= 64000 AND (t.drops_oldest OR NOT t.is_queue) AND NOT has_one_snapshot()
       AND (used_count + cardinality(sizes) > t.messages_max OR used_bytes + (SELECT sum(size) FROM unnest(sizes) size) > t.bytes_max) THEN
       IF await_room(t.id) THEN
-        SELECT count, bytes, first_seq INTO used_count, used_bytes, oldest FROM usage(t.id);
+        SELECT count, bytes INTO used_count, used_bytes FROM usage(t.id);
       END IF;
     END IF;
     -- The transaction's snapshot may be older than the usage.
@@ -295,23 +226,15 @@ BEGIN
         headers[unstored:], bodies[unstored:], only_group) WHERE unstored < i;
       unstored := i;
       -- A topic that is far above a lowered limit shrinks with each call.
-      SELECT used_count - r.count, used_bytes - r.bytes, r.next, r.count > 0 AND NOT r.gave_up AND NOT r.is_paused,
-        may_overshoot OR r.gave_up, is_partial_search OR r.has_skipped, r.is_paused
-      INTO used_count, used_bytes, oldest, may_make_room, may_overshoot, is_partial_search, must_resume
+      SELECT used_count - r.count, used_bytes - r.bytes, r.place, r.next, r.count > 0 AND NOT r.gave_up AND NOT r.is_paused,
+        may_overshoot OR r.gave_up, r.is_paused, true
+      INTO used_count, used_bytes, place, oldest, may_make_room, may_overshoot, must_resume, has_searched
       FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max,
-        CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, resume, oldest) r;
-      IF is_partial_search OR must_resume THEN
-        resume := oldest;
-      END IF;
+        CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, resume IS NOT NULL, place, greatest(oldest, resume)) r;
     END IF;
     IF number IS NULL AND NOT may_overshoot AND (used_count >= t.messages_max OR used_bytes + sizes[i] > t.bytes_max) THEN
-      EXIT WHEN must_resume;
-      -- The search took a new snapshot after its skip, in which another publisher may have made room.
-      IF is_partial_search AND is_counted AND unstored = i THEN
-        EXIT WHEN (SELECT u.count < t.messages_max AND u.bytes + sizes[i] <= t.bytes_max FROM usage(t.id) u);
-      END IF;
-      IF is_partial_search AND NOT is_exhaustive THEN
-        resume := 0;
+      IF must_resume THEN
+        resume := oldest;
         EXIT;
       END IF;
       number := 0;
@@ -334,7 +257,10 @@ BEGIN
   END LOOP;
   PERFORM store(t, seqs[unstored:], sizes[unstored:], delays[unstored:], subjects[unstored:], ids[unstored:], keys[unstored:],
     headers[unstored:], bodies[unstored:], only_group);
-  PERFORM setval(credit, greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024), 0)) WHERE NOT has_credit;
+  -- A rollback would not take the credit back, so it covers no room whose removals have yet to commit.
+  IF NOT has_credit AND NOT has_searched THEN
+    PERFORM setval(credit, greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024) - uncommitted_room(), 0));
+  END IF;
   PERFORM confirm() WHERE 0 > ANY (seqs);
   PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL AND 0 < ANY (seqs);
 END $$;
@@ -343,5 +269,5 @@ END $$;
 CREATE OR REPLACE FUNCTION publish(topic_id integer, sizes integer[], delays bigint[], subjects text[], ids bytea[], keys bytea[],
   headers bytea[], bodies bytea[], only_group integer, channel text) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
-  RETURN (SELECT seqs FROM publish_some(topic_id, sizes, delays, subjects, ids, keys, headers, bodies, only_group, channel, true, NULL));
+  RETURN (SELECT seqs FROM publish_some(topic_id, sizes, delays, subjects, ids, keys, headers, bodies, only_group, channel, NULL));
 END $$;

@@ -1,18 +1,17 @@
 //! Stores messages, in batches or in the user's transaction.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use quorate_messaging::broker::{Due, Published};
 use quorate_messaging::settings::TopicConfig;
 use quorate_messaging::{Error, Message, internal};
 use sqlx::{PgConnection, Row};
-use tokio::time::Instant;
 
 use super::catalog::missing_topic;
 use super::{Result, Work, time};
 use crate::Postgres;
 use crate::batch::Batched;
-use crate::database::{Abort, Database, Options, lock, signed};
+use crate::database::{Abort, Database, Options, signed};
 use crate::error::{is_lock_conflict, timed_out};
 
 pub(super) struct Publish {
@@ -118,18 +117,12 @@ async fn store(
     let valid = Vec::from_iter(valid);
     let headers =
         |message: &Message| serde_json::to_vec(&message.headers).ok().filter(|_| !message.headers.is_empty());
-    let (mut numbers, mut is_exhaustive) = (Vec::<i64>::new(), false);
-    let start = Instant::now();
-    let known = lock(&database.room_searches).get(&id).copied().filter(|(_, until)| start < *until);
-    let mut resume = known.map_or(0, |(resume, _)| resume);
+    let (mut numbers, mut resume) = (Vec::<i64>::new(), 0_i64);
     // One statement passes a bounded number of messages in its search for room.
     while let rest @ [_, ..] = &valid[numbers.len()..] {
         let messages = || rest.iter().map(|(message, _)| *message);
-        is_exhaustive |= resume == 0;
         let publish = database
-            .query(
-                "SELECT seqs, resume FROM @.publish_some($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)",
-            )
+            .query("SELECT seqs, resume FROM @.publish_some($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)")
             .bind(id)
             .bind(Vec::from_iter(messages().map(|message| message.size() as i32)))
             .bind(Vec::from_iter(rest.iter().map(|(_, delay)| *delay)))
@@ -140,17 +133,10 @@ async fn store(
             .bind(Vec::from_iter(messages().map(|message| &message.body[..])))
             .bind(only_group)
             .bind(channel)
-            .bind(is_exhaustive)
             .bind(resume);
         let row = publish.fetch_one(&mut *sql).await?;
         numbers.append(&mut row.try_get(0)?);
         resume = row.try_get(1)?;
-        if resume > 0 || known.is_some() {
-            // The skipped messages are older, and may be acknowledged meanwhile. So a twentieth of the time goes to passing them again.
-            let until =
-                known.filter(|_| !is_exhaustive).map_or(start + RESUME_MIN + 20 * start.elapsed(), |it| it.1);
-            lock(&database.room_searches).insert(id, (resume, until));
-        }
     }
     let mut numbers = numbers.into_iter();
     let results = delays.into_iter().map(|delay| match delay.map(|_| numbers.next().unwrap_or(0))? {
@@ -163,6 +149,3 @@ async fn store(
     });
     Ok((id, results.collect()))
 }
-
-/// How long the end of a search for room is remembered, at least.
-const RESUME_MIN: Duration = Duration::from_secs(5);

@@ -62,6 +62,7 @@ DECLARE
   forgotten bigint;
   expired bigint;
   summed integer;
+  passed integer;
   has_progressed boolean;
 BEGIN
   IF NOT pg_try_advisory_xact_lock(topic_locks(), -1) THEN
@@ -84,9 +85,10 @@ BEGIN
   has_progressed := FOUND OR continue_deletion();
   expired := (SELECT max(expire(topics)) FROM topics WHERE age_max IS NOT NULL);
   summed := sum_changes();
+  passed := (SELECT max(pass_messages(id)) FROM topics WHERE NOT is_queue AND NOT drops_oldest);
   -- Appends wait for the lock that these two may take.
   PERFORM close_gaps();
-  RETURN greatest(forgotten, expired, summed, number_some_commits()) >= 10000 OR has_progressed;
+  RETURN greatest(forgotten, expired, summed, passed, number_some_commits()) >= 10000 OR has_progressed;
 END $$;
 
 -- The functions get the settings of version 5 again. A generic plan takes any range of a large table for long enough to start parallel
@@ -95,7 +97,7 @@ DO $$
 DECLARE
   own oid := quote_ident(current_schema())::regnamespace;
   owner text := (SELECT relowner::regrole::text FROM pg_class WHERE oid = 'messages'::regclass);
-  tables text[] := '{deletions,quorate_revisions,usage_changes,usage_totals,uncounted_topics,extensions,freed_keys,gaps,horizon,checked_server}';
+  tables text[] := '{deletions,quorate_revisions,usage_changes,usage_totals,passed_messages,uncounted_topics,extensions,freed_keys,gaps,horizon,checked_server}';
   statement text;
 BEGIN
   FOR statement IN

@@ -37,7 +37,7 @@ END $$;
 
 CREATE OR REPLACE FUNCTION unblock_key() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-  PERFORM release_key(old.group_id, old.seq, old.key) WHERE current_setting('quorate.releases_keys', true) IS DISTINCT FROM 'later';
+  PERFORM release_key(old.group_id, old.seq, old.key) WHERE current_setting('quorate.in_retention', true) IS DISTINCT FROM 'on';
   RETURN NULL;
 END $$;
 
