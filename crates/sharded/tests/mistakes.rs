@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_sharded::handle::Outcome;
-use quorate_sharded::{Client, Context, Error, Event, Handle, Server, Shard};
+use quorate_sharded::{Client, Config, Context, Error, Event, Handle, Server, Shard};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -35,6 +35,8 @@ const MISTAKES: [&str; 9] = [
 
 /// No mistake: a split drops dead entries, and `sizes` lists an overhead.
 const PURGES: usize = 9;
+/// `required_version` and the colocation rule panic.
+const RULES: usize = 10;
 
 impl Shard for Faulty {
     type Command = ();
@@ -44,6 +46,11 @@ impl Shard for Faulty {
 
     fn apply(&mut self, key: &[u8], (): (), _: &Context<'_>) {
         self.0.insert(key.to_vec(), ());
+    }
+
+    fn required_version((): &()) -> u32 {
+        assert_ne!(MISTAKE.get(), RULES);
+        0
     }
 
     fn query(&self, key: &[u8], panics: bool, _: &Context<'_>) -> bool {
@@ -122,6 +129,23 @@ async fn a_split_may_purge_dead_entries() {
     let (server, _) = with_ten_keys(&mut Cluster::new(0, |_| {}).await).await;
     sleep(ms(3000)).await;
     assert!(server.status().ranges.len() > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_required_version_or_in_the_colocation_rule_stops_no_server() {
+    let mut cluster = Cluster::new(0, |_| {}).await;
+    let adjust = |it: &mut Config| {
+        (it.replicas, it.raft.seed) = (1, config(1, 1).raft.seed);
+        it.colocation = Some(|key| if MISTAKE.get() == RULES { panic!("as requested") } else { key });
+    };
+    let server: Server<Faulty> = cluster.start_as(1, adjust).await.0;
+    let client = Client::<Faulty>::connect(Arc::new(cluster.network.join(101.into())), "memory:1").unwrap();
+    client.propose([0], ()).await.unwrap();
+    // The client has passed its own call of the method when the mistake begins.
+    let begin = async { MISTAKE.set(RULES) };
+    assert!(tokio::join!(biased; client.propose([1], ()), begin).0.is_err());
+    assert_eq!((client.query([0], false).await, client.query([1], false).await), (Ok(true), Ok(false)));
+    assert_eq!(server.health(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Hosts that are replaced, and what the operator sees meanwhile.
 
 use quorate_sharded::partition::Step;
-use quorate_sharded::{Handle, NodeState};
+use quorate_sharded::{Handle, NodeState, Status};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, scan};
@@ -34,30 +34,57 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_range_keeps_its_majority_if_the_new_replica_fails_just_after_its_promotion() {
+/// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes are the first holder and
+/// that successor.
+async fn repairing(delay: u64) -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(3, |_| {}).await;
-    for node in 4..=5 {
+    for node in 4..=6 {
         cluster.start(node).await;
     }
-    sleep(ms(20_000)).await;
+    sleep(ms(6000)).await;
     let holders = cluster.until(|_| true).await.ranges[0].partition.replicas().to_vec();
     cluster.set_faults(|faults| faults.delay = ms(10));
     cluster.kill(holders[2].get()).await;
-    let server = &cluster.servers[&holders[0].get()];
-    let promoted = async {
+    let listed = async {
         loop {
-            let mut replicas = server.status().ranges[0].partition.replicas().to_vec().into_iter();
-            match replicas.find(|node| !holders.contains(node)) {
-                Some(node) => return node,
+            let status = cluster.servers[&holders[0].get()].status();
+            match status.ranges[0].partition.replicas().iter().find(|node| !holders.contains(node)) {
+                Some(node) => return node.get(),
                 None => sleep(ms(1)).await,
             }
         }
     };
-    cluster.network.isolate(timeout(ms(60_000), promoted).await.unwrap());
-    assert_eq!(server.client().propose("key", Command::Append(1)).await, Ok(1));
-    sleep(ms(5000)).await;
-    assert_eq!(server.client().propose("key", Command::Append(2)).await, Ok(2));
+    let successor = timeout(ms(60_000), listed).await.unwrap();
+    sleep(ms(delay)).await;
+    (cluster, holders[0].get(), successor)
+}
+
+fn is_repaired(cluster: &Cluster, status: &Status) -> bool {
+    status.ranges[0].partition.replicas().iter().all(|node| cluster.servers.contains_key(&node.get()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_keeps_its_majority_if_the_new_replica_fails_during_a_repair() {
+    for delay in [0, 60, 120] {
+        let (mut cluster, holder, successor) = repairing(delay).await;
+        cluster.kill(successor).await;
+        assert_eq!(cluster.servers[&holder].client().propose("key", Command::Append(1)).await, Ok(1));
+        cluster.until(|status| is_repaired(&cluster, status)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_loses_a_second_holder_during_a_repair_can_be_recovered() {
+    for delay in [0, 120, 240] {
+        let (mut cluster, holder, successor) = repairing(delay).await;
+        cluster.kill(holder).await;
+        sleep(ms(4000)).await;
+        let client = cluster.servers[&successor].client();
+        client.recover_range(client.status().await.unwrap().ranges[0].partition.id()).await.unwrap();
+        assert_eq!(client.propose("key", Command::Append(1)).await, Ok(1));
+        cluster.client = client;
+        cluster.until(|status| is_repaired(&cluster, status)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -94,16 +94,20 @@ impl<S: Shard> Shared<S> {
             (required_change(metadata, group, &members), newcomer(metadata, group, &members))
         };
         let (change, newcomer) = self.metadata.read(move |metadata| read(metadata)).await?;
-        if let Some(newcomer) = newcomer
-            && !self.may_vote(node, group, version, newcomer).await?
-        {
-            sleep(self.config.raft.heartbeat_interval).await;
-            return Ok(Acted::Pending);
+        let mut change = change.ok_or("the group was deleted, or is being recovered")?;
+        if let Some(newcomer) = newcomer {
+            match self.may_vote(node, group, version, &newcomer).await {
+                Ok(false) => {
+                    sleep(self.config.raft.heartbeat_interval).await;
+                    return Ok(Acted::Pending);
+                }
+                Ok(true) if newcomer.is_successor => change = change.add_voter(newcomer.node, ""),
+                Err(error) if !newcomer.is_successor => return Err(error),
+                // A removal cannot be rolled back, so it goes on without a successor that has failed.
+                _ => {}
+            }
         }
-        match node
-            .change_members(change.ok_or("the group was deleted, or is being recovered")?.if_version(version))
-            .await
-        {
+        match node.change_members(change.if_version(version)).await {
             Ok(_) => Ok(Acted::Done),
             Err(AdminError::TimedOut) => Ok(Acted::Pending),
             Err(error) => Err(error.into()),
@@ -117,10 +121,10 @@ impl<S: Shard> Shared<S> {
         node: &RangeNode<S>,
         group: u64,
         version: u64,
-        newcomer: Newcomer,
+        newcomer: &Newcomer,
     ) -> Result<bool, BoxError> {
         // A step that is only pending is never set aside, and keeps each later plan waiting.
-        let state = timeout(self.config.call_timeout / 2, self.await_newcomer(group, &newcomer)).await;
+        let state = timeout(self.config.call_timeout / 2, self.await_newcomer(group, newcomer)).await;
         match state.map_err(|_| {
             format!("the new replica on node {} does not run, or hears no leader", newcomer.node)
         })? {
@@ -160,6 +164,8 @@ struct Newcomer {
     node: NodeId,
     replica: u64,
     is_learner: bool,
+    /// Whether it gets its vote with the removal of the replica that it replaces.
+    is_successor: bool,
 }
 
 /// The change that the metadata asks of a group. It may be empty, and still has to be committed.
@@ -180,22 +186,21 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
     }
     // Its node would recover it again at a restart.
     metadata.recoveries.source(id).is_none().then_some(())?;
-    let source = move_source(metadata, id);
+    let is_dead = |node| !metadata.stays(node) && !metadata.answers(node);
     Some(match replica_step(metadata, id) {
         // A recovery has left only the replica that is to go.
         Some(Step::RemoveReplica { node, .. }) if members.voters().eq([*node]) => {
             remove(missing(metadata, group, members).filter(|it| it != node).fold(Change::new(), add), *node)
         }
-        // With a silent source as a fourth voter, the majority would need all others, and the new replica may still fail.
-        Some(Step::AddReplica { node, .. }) => {
-            let silent = source.filter(|source| !metadata.answers(*source) && members.voters().count() > 2);
-            silent.into_iter().fold(add(Change::new(), *node), remove)
+        // Beside a dead voter, a fourth one would be needed for the majority. So the successor stays a learner until the removal.
+        Some(Step::AddReplica { node, .. })
+            if is_learner(members, *node)
+                && running_move(metadata, id).is_some_and(|(from, _)| is_dead(from)) =>
+        {
+            Change::new()
         }
-        // The source of an addition that is rolled back may have returned.
-        Some(Step::RemoveReplica { node, .. }) => {
-            let returned = missing(metadata, group, members).filter(|it| Some(*it) == source && it != node);
-            remove(returned.fold(Change::new(), add), *node)
-        }
+        Some(Step::AddReplica { node, .. }) => add(Change::new(), *node),
+        Some(Step::RemoveReplica { node, .. }) => remove(Change::new(), *node),
         _ => {
             let change = missing(metadata, group, members).fold(Change::new(), add);
             blocking_voters(metadata, id, group).into_iter().fold(change, remove)
@@ -216,10 +221,35 @@ fn blocking_voters(metadata: &Metadata, id: PartitionId, group: &Group) -> Vec<N
 
 fn newcomer(metadata: &Metadata, group: u64, members: &Members) -> Option<Newcomer> {
     let (&id, group) = metadata.groups.iter().find(|(_, other)| other.id == group)?;
-    let Some(&Step::AddReplica { node, .. }) = replica_step(metadata, id) else { return None };
-    let (member, replica) = (members.get(node), *group.replicas.get(&node.get())?);
-    let is_new = member.is_none_or(|it| it.role != MemberRole::Voter && !it.changing);
-    is_new.then_some(Newcomer { node, replica, is_learner: member.is_some() })
+    let (node, is_successor) = match *replica_step(metadata, id)? {
+        Step::AddReplica { node, .. } => (node, false),
+        Step::RemoveReplica { node, .. } => {
+            let (_, to) = running_move(metadata, id).filter(|(from, _)| *from == node)?;
+            (is_learner(members, to) && metadata.answers(to)).then_some((to, true))?
+        }
+        _ => return None,
+    };
+    let (is_learner, replica) = (is_learner(members, node), *group.replicas.get(&node.get())?);
+    (is_learner || members.get(node).is_none()).then_some(Newcomer {
+        node,
+        replica,
+        is_learner,
+        is_successor,
+    })
+}
+
+/// Whether it is a member that has no vote and awaits none.
+fn is_learner(members: &Members, node: NodeId) -> bool {
+    members.get(node).is_some_and(|member| member.role != MemberRole::Voter && !member.changing)
+}
+
+/// The source and the target of a range's move, unless a recovery has left nodes out of its group.
+fn running_move(metadata: &Metadata, id: PartitionId) -> Option<(NodeId, NodeId)> {
+    let catalog = metadata.catalog.as_ref().filter(|_| !metadata.recoveries.involves(id))?;
+    let step = replica_step(metadata, id)?;
+    let (index, _) = catalog.steps().find(|(_, other)| *other == step)?;
+    let operation = &catalog.plan().operations()[index];
+    operation.source().zip(operation.target())
 }
 
 fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
@@ -228,20 +258,10 @@ fn replica_step(metadata: &Metadata, id: PartitionId) -> Option<&Step> {
     })
 }
 
-/// The node that a range's running move takes a replica from, unless a recovery has left nodes out of the group.
-fn move_source(metadata: &Metadata, id: PartitionId) -> Option<NodeId> {
-    let catalog = metadata.catalog.as_ref().filter(|_| !metadata.recoveries.involves(id))?;
-    let step = replica_step(metadata, id)?;
-    let (index, _) = catalog.steps().find(|(_, other)| *other == step)?;
-    catalog.plan().operations()[index].source()
-}
-
 /// The nodes that answer, but were left out of a new or recovered group.
 fn missing(metadata: &Metadata, group: &Group, members: &Members) -> impl Iterator<Item = NodeId> {
     let present = group.replicas.keys().map(|node| NodeId::new(*node)).filter(|node| metadata.answers(*node));
-    present.filter(|node| {
-        members.get(*node).is_none_or(|member| member.role != MemberRole::Voter && !member.changing)
-    })
+    present.filter(|node| members.get(*node).is_none() || is_learner(members, *node))
 }
 
 const CONCURRENCY_MAX: usize = 16;
