@@ -149,8 +149,8 @@ async fn concurrent_publishers_drop_the_excess_of_a_lowered_limit_once() {
 async fn a_publish_reads_little_behind_many_delayed_messages() {
     let full = Delayed::new(30_000).await;
     full.until_passed().await;
-    // One that is due and has yet to be delivered keeps no later message.
-    full.make_due(29_000).await;
+    // One that is due and has yet to be delivered keeps no other message.
+    full.make_due(4_000).await;
     for seq in [25_000, 5_000, 30_001, 30_002] {
         let refused = full.publish(false).await;
         full.acknowledge(seq).await;
@@ -227,6 +227,50 @@ async fn a_search_counts_the_room_that_another_publisher_has_made_since_the_usag
     assert_eq!(count(&full.pool, search).await, 1);
     full.make_due(1).await;
     assert_eq!(count(&full.pool, search).await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_publish_reads_little_behind_one_delayed_message_beside_a_backup() {
+    let full = Delayed::new(1).await;
+    let _backup = backup(&full.pool).await;
+    let traffic = "
+        INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
+        SELECT nextval('quorate.numbers_1'), 0, 1, 1, 's', '7' FROM generate_series(1, 5000);
+        DELETE FROM quorate.messages WHERE seq BETWEEN 2 AND 5000";
+    execute(&full.pool, traffic).await;
+    until(&full.pool, "SELECT count(*) FROM quorate.clean(), quorate.usage(1) u WHERE u.search_from > 5000")
+        .await;
+    let read = full.publish(false).await;
+    assert!(read < 200, "{read}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_rows_of_passed_messages_that_are_removed_early_go_when_due_or_with_their_topic() {
+    let full = Delayed::new(3_000).await;
+    full.until_passed().await;
+    execute(&full.pool, "DELETE FROM quorate.messages; DELETE FROM quorate.deliveries").await;
+    until(&full.pool, "SELECT 1 - count(id) FROM quorate.clean() LEFT JOIN quorate.usage_changes ON true")
+        .await;
+    full.make_due(1).await;
+    until(&full.pool, "SELECT 3000 - count(*) FROM quorate.clean(), quorate.passed_messages").await;
+    full.postgres.broker().delete_topic("log").await.unwrap();
+    until(&full.pool, "SELECT 1 - count(seq) FROM quorate.clean() LEFT JOIN quorate.passed_messages ON true")
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn an_old_snapshot_gives_a_full_topic_no_credit() {
+    let (_server, pool, postgres) = start().await;
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", limited(100)).await.unwrap();
+    topic.attach_group("readers").await.unwrap();
+    let mut old = backup(&pool).await;
+    try_join_all((0..100).map(|body| topic.publish(Message::new(body)))).await.unwrap();
+    postgres.publish(&mut old, &topic, Message::new(1)).await.unwrap();
+    old.rollback().await.unwrap();
+    assert!(matches!(topic.publish(Message::new(1)).await, Err(Error::Full { .. })));
 }
 
 #[tokio::test]

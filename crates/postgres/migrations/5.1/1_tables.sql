@@ -29,7 +29,7 @@ CREATE TABLE usage_totals (
   PRIMARY KEY (topic, round)
 );
 
--- The messages at the start of a large topic that were delayed or had been tried. A search for room reads only those that are due, since
+-- The messages at the start of a topic that were delayed or had been tried. A search for room reads only those that are due, since
 -- the others cannot have been acknowledged. `due_at` is 0 without a delay. Only the periodic cleaning writes it.
 CREATE TABLE passed_messages (due_at bigint NOT NULL, seq bigint NOT NULL, topic integer NOT NULL, PRIMARY KEY (topic, due_at, seq));
 

@@ -160,6 +160,10 @@ BEGIN
     RETURN 0;
   END IF;
   SELECT first_seq, last_removable(t.id) INTO first, last FROM usage(t.id);
+  -- The loop reads ahead, which can pass many deleted rows.
+  IF (SELECT published_at FROM messages WHERE topic = t.id AND seq >= first ORDER BY seq LIMIT 1) > cutoff THEN
+    RETURN 0;
+  END IF;
   FOR m IN SELECT seq, published_at FROM messages WHERE topic = t.id AND seq BETWEEN first AND last ORDER BY seq LIMIT 10000 LOOP
     EXIT WHEN m.published_at > cutoff;
     doomed := doomed || m.seq;
@@ -188,6 +192,7 @@ DECLARE
   number bigint;
   used_count bigint;
   used_bytes bigint;
+  room bigint;
   oldest bigint;
   place bigint[] := '{0,0}';
   is_counted boolean;
@@ -257,9 +262,15 @@ BEGIN
   END LOOP;
   PERFORM store(t, seqs[unstored:], sizes[unstored:], delays[unstored:], subjects[unstored:], ids[unstored:], keys[unstored:],
     headers[unstored:], bodies[unstored:], only_group);
-  -- A rollback would not take the credit back, so it covers no room whose removals have yet to commit.
   IF NOT has_credit AND NOT has_searched THEN
-    PERFORM setval(credit, greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024) - uncommitted_room(), 0));
+    -- Others may have filled the topic while this call waited for an ID.
+    IF is_counted THEN
+      SELECT count, bytes INTO used_count, used_bytes FROM usage(t.id);
+    END IF;
+    -- A rollback would not take the credit back, so it covers no room whose removals have yet to commit.
+    room := greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024) - uncommitted_room(), 0);
+    -- A transaction's single snapshot can be of any age.
+    PERFORM setval(credit, CASE WHEN has_one_snapshot() THEN least(room / 1024, 100) ELSE room END);
   END IF;
   PERFORM confirm() WHERE 0 > ANY (seqs);
   PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL AND 0 < ANY (seqs);

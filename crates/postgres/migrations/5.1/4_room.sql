@@ -1,8 +1,8 @@
 -- Removes the oldest messages until it has freed the needed amounts, and up to 1,000 more so that the next publishes need not. It gives
 -- up after 10,000 removals. `known` is the caller's count and bytes, unless those are not from the usage.
 --
--- It first reads the due rows of `passed_messages` after `place`, until one has yet to be delivered. It then reads the messages from
--- `next` on, until a group needs one that is neither delayed nor tried. It may pause after passing 20,000 of those.
+-- It first reads the due rows of `passed_messages` after `place`, and leaves them after 1,000 that have yet to be delivered. It then
+-- reads the messages from `next` on, until a group needs one that is neither delayed nor tried. It may pause after passing 20,000 of those.
 CREATE FUNCTION make_room(t topics, needed_count bigint, needed_bytes bigint, known bigint[], may_pause boolean, INOUT place bigint[],
   INOUT next bigint, OUT count bigint, OUT bytes bigint, OUT gave_up boolean, OUT is_paused boolean)
 LANGUAGE plpgsql AS $$
@@ -12,6 +12,7 @@ DECLARE
   now bigint := now_us();
   tried integer := 0;
   spare integer := 0;
+  waiting integer := 0;
   passed integer := 0;
   doomed bigint[];
   doomed_bytes bigint;
@@ -41,7 +42,8 @@ BEGIN
       is_paused := passed >= 20000 AND may_pause;
       EXIT WHEN gave_up OR is_paused;
       IF m.was_passed THEN
-        goes_on := m.is_untried IS TRUE;
+        waiting := waiting + (m.is_untried IS TRUE)::integer;
+        goes_on := waiting > 1000;
         place := CASE WHEN NOT goes_on THEN ARRAY[m.due_at, m.seq] END;
         EXIT WHEN goes_on;
       ELSE
@@ -98,19 +100,24 @@ DECLARE
   last bigint;
   m record;
 BEGIN
-  IF total.count > 1000 THEN
+  -- A message may have been removed before it was due.
+  PERFORM forget_removed(topic_id)
+  FROM (SELECT seq FROM passed_messages WHERE topic = topic_id AND due_at <= (SELECT now_us()) ORDER BY due_at, seq LIMIT 1) p
+  WHERE NOT EXISTS (SELECT FROM messages WHERE topic = topic_id AND seq = p.seq OFFSET 0);
+  IF total.last_seq - total.search_from >= 1000 OR total.count > 1000 THEN
     group_ids := ARRAY(SELECT id FROM groups WHERE topic = topic_id);
     FOR m IN
       SELECT seq, coalesce(due_at, 0) AS due_at,
         (SELECT bool_and(due_at IS NOT NULL OR attempt > 0) FROM deliveries d WHERE group_id = ANY (group_ids) AND d.seq = messages.seq) AS stays
       FROM messages WHERE topic = topic_id AND seq >= total.search_from ORDER BY seq LIMIT 10000
     LOOP
+      last := m.seq - 1;
       EXIT WHEN m.stays IS NOT TRUE;
       INSERT INTO passed_messages VALUES (m.due_at, m.seq, topic_id) ON CONFLICT DO NOTHING;
       passed := passed + 1;
       last := m.seq;
     END LOOP;
-    UPDATE usage_totals SET search_from = last + 1 WHERE topic = topic_id AND round = total.round AND passed > 0;
+    UPDATE usage_totals SET search_from = last + 1 WHERE topic = topic_id AND round = total.round AND last >= total.search_from;
   END IF;
   RETURN passed;
 END $$;
@@ -130,12 +137,14 @@ BEGIN
 END $$;
 
 -- A purge or a group's deletion frees messages before they are due. Like a publish that commits late, it then adds a change whose
--- `first_seq` takes the start of the search back.
+-- `first_seq` takes the start of the search back. For a deleted topic, the change makes the cleaning forget its passed messages.
 CREATE FUNCTION restart_search() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
   topic_id integer;
 BEGIN
-  IF tg_table_name = 'groups' THEN
+  IF tg_table_name = 'topics' THEN
+    topic_id := old.id;
+  ELSIF tg_table_name = 'groups' THEN
     topic_id := old.topic;
   ELSIF current_setting('quorate.purged_group', true) IS DISTINCT FROM old.group_id::text THEN
     PERFORM set_config('quorate.purged_group', old.group_id::text, true);
@@ -143,11 +152,13 @@ BEGIN
   END IF;
   IF topic_id IS NOT NULL THEN
     PERFORM check_sequences(0);
-    INSERT INTO usage_changes (count, bytes, first_seq, topic) SELECT 0, 0, u.first_seq, id FROM topics, usage(id) u WHERE id = topic_id AND NOT is_queue;
+    INSERT INTO usage_changes (count, bytes, first_seq, topic) SELECT 0, 0, u.first_seq, topic_id FROM usage(topic_id) u
+    WHERE NOT EXISTS (SELECT FROM topics WHERE id = topic_id AND is_queue);
   END IF;
   RETURN NULL;
 END $$;
 
+CREATE TRIGGER restart_search AFTER DELETE ON topics FOR EACH ROW EXECUTE FUNCTION restart_search();
 CREATE TRIGGER restart_search AFTER DELETE ON groups FOR EACH ROW EXECUTE FUNCTION restart_search();
 CREATE TRIGGER restart_search AFTER DELETE ON deliveries FOR EACH ROW
 WHEN (old.attempt = 0 AND old.visible_at > now_us() AND current_setting('quorate.in_retention', true) IS DISTINCT FROM 'on')
