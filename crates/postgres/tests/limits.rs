@@ -273,6 +273,54 @@ async fn an_old_snapshot_gives_a_full_topic_no_credit() {
     assert!(matches!(topic.publish(Message::new(1)).await, Err(Error::Full { .. })));
 }
 
+/// Adds messages of `size` bytes to the first topic. With `is_needed`, its first group has yet to receive them.
+async fn fill(pool: &PgPool, messages: i32, size: i32, is_needed: bool) {
+    let fill = "
+        WITH m AS (
+          INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
+          SELECT nextval('quorate.numbers_1'), 0, 1, $2, 's', '7' FROM generate_series(1, $1) RETURNING seq)
+        INSERT INTO quorate.deliveries (group_id, seq, visible_at) SELECT 1, seq, 0 FROM m WHERE $3";
+    sqlx::query(fill).bind(messages).bind(size).bind(is_needed).execute(pool).await.unwrap();
+    execute(pool, "SELECT setval('quorate.credit_1', 0)").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn two_publishers_that_would_choose_different_messages_remove_the_excess_once() {
+    let (_server, pool, postgres) = start().await;
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", limited(2_000)).await.unwrap();
+    topic.attach_group("readers").await.unwrap();
+    fill(&pool, 1_900, 1, true).await;
+    execute(&pool, "UPDATE quorate.deliveries SET attempt = 1").await;
+    fill(&pool, 2_000, 1, false).await;
+    let mut first = pool.begin().await.unwrap();
+    postgres.publish(&mut first, &topic, Message::new(1)).await.unwrap();
+    execute(&pool, "DELETE FROM quorate.deliveries WHERE seq <= 1900").await;
+    topic.publish(Message::new(2)).await.unwrap();
+    first.commit().await.unwrap();
+    let held = count(&pool, HELD).await;
+    assert!((1_900..=2_000).contains(&held), "{held}");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn many_removals_that_free_too_little_do_not_let_a_message_in() {
+    let (_server, pool, postgres) = start().await;
+    let mut storage = TopicConfig::default();
+    storage.bytes_max = 2_000_000;
+    let topic = Topic::<String>::open_with(postgres.broker(), "log", storage).await.unwrap();
+    topic.attach_group("readers").await.unwrap();
+    fill(&pool, 10_001, 1, false).await;
+    fill(&pool, 1_980, 1_000, true).await;
+    let publish = async || topic.publish(Message::new("x".repeat(100_000))).await;
+
+    let mut other = pool.begin().await.unwrap();
+    sqlx::query("DELETE FROM quorate.messages WHERE size = 1").execute(&mut *other).await.unwrap();
+    assert!(matches!(publish().await, Err(Error::Full { .. })));
+    other.rollback().await.unwrap();
+    assert!(matches!(publish().await, Err(Error::Full { .. })));
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn room_whose_removal_is_rolled_back_is_not_spent() {

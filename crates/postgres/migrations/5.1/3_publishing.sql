@@ -219,6 +219,13 @@ BEGIN
     IF NOT is_counted THEN
       SELECT count(*), coalesce(sum(size), 0), min(seq) INTO used_count, used_bytes, oldest FROM messages WHERE topic = t.id;
     END IF;
+    -- One transaction at a time shrinks a topic that is far above a limit, since two may choose different messages. The others only make
+    -- room for their own.
+    IF (t.drops_oldest OR NOT t.is_queue) AND (used_count > t.messages_max + t.messages_max / 64 OR used_bytes > t.bytes_max + t.bytes_max / 64) THEN
+      IF NOT pg_try_advisory_xact_lock(numbers::oid::integer, 0) THEN
+        SELECT greatest(t.messages_max, used_count), greatest(t.bytes_max, used_bytes), true INTO t.messages_max, t.bytes_max, has_searched;
+      END IF;
+    END IF;
   END IF;
   FOR i IN 1..cardinality(sizes) LOOP
     number := NULL;
@@ -230,9 +237,9 @@ BEGIN
       PERFORM store(t, seqs[unstored:], sizes[unstored:], delays[unstored:], subjects[unstored:], ids[unstored:], keys[unstored:],
         headers[unstored:], bodies[unstored:], only_group) WHERE unstored < i;
       unstored := i;
-      -- A topic that is far above a lowered limit shrinks with each call.
+      -- A topic that is far above a lowered limit shrinks with each call, which may stop once it has freed as much as it adds.
       SELECT used_count - r.count, used_bytes - r.bytes, r.place, r.next, r.count > 0 AND NOT r.gave_up AND NOT r.is_paused,
-        may_overshoot OR r.gave_up, r.is_paused, true
+        may_overshoot OR r.gave_up AND (r.bytes >= sizes[i] OR resume IS NULL), r.is_paused OR r.gave_up, true
       INTO used_count, used_bytes, place, oldest, may_make_room, may_overshoot, must_resume, has_searched
       FROM make_room(t, used_count + 1 - t.messages_max, used_bytes + sizes[i] - t.bytes_max,
         CASE WHEN is_counted THEN ARRAY[used_count, used_bytes] END, resume IS NOT NULL, place, greatest(oldest, resume)) r;

@@ -58,7 +58,12 @@ BEGIN
       tried := tried + 1;
       spare := spare + (count + cardinality(doomed) >= needed_count AND bytes + doomed_bytes >= needed_bytes)::integer;
     END LOOP;
-    PERFORM remove_messages(t, doomed) WHERE doomed <> '{}';
+    IF doomed <> '{}' THEN
+      -- Giving up lets the caller exceed the limit, so only this call's own removals lead to it.
+      tried := tried - cardinality(doomed) + (SELECT r.count FROM remove_messages(t, doomed) r);
+      goes_on := goes_on OR gave_up AND tried < 10000;
+      gave_up := gave_up AND NOT goes_on;
+    END IF;
     -- Those that another transaction is removing count too. Otherwise each publisher would remove the whole excess again.
     count := count + cardinality(doomed);
     bytes := bytes + doomed_bytes;
@@ -102,8 +107,9 @@ DECLARE
 BEGIN
   -- A message may have been removed before it was due.
   PERFORM forget_removed(topic_id)
-  FROM (SELECT seq FROM passed_messages WHERE topic = topic_id AND due_at <= (SELECT now_us()) ORDER BY due_at, seq LIMIT 1) p
-  WHERE NOT EXISTS (SELECT FROM messages WHERE topic = topic_id AND seq = p.seq OFFSET 0);
+  FROM ((SELECT seq FROM passed_messages WHERE topic = topic_id AND due_at <= (SELECT now_us()) ORDER BY due_at, seq LIMIT 1)
+    UNION ALL (SELECT seq FROM passed_messages WHERE topic = topic_id AND due_at <= (SELECT now_us()) ORDER BY due_at DESC, seq DESC LIMIT 1)) p
+  WHERE NOT EXISTS (SELECT FROM messages WHERE topic = topic_id AND seq = p.seq OFFSET 0) LIMIT 1;
   IF total.last_seq - total.search_from >= 1000 OR total.count > 1000 THEN
     group_ids := ARRAY(SELECT id FROM groups WHERE topic = topic_id);
     FOR m IN
