@@ -30,10 +30,17 @@ pub(crate) fn turn() -> Duration {
     Duration::from_millis(setting("MILLIS_PER_TURN", 10_000))
 }
 
+/// Random bytes, which no store can compress.
+pub(crate) fn value(seed: u64) -> [u8; VALUE_BYTES] {
+    let (mut value, mut rng) = ([0; VALUE_BYTES], Rng::from_seed(seed));
+    value.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&rng.next_u64().to_le_bytes()));
+    value
+}
+
 pub(crate) async fn fill(clients: &[impl Client]) {
     let tasks = clients.iter().cloned().zip(0..).map(|(mut client, first)| async move {
         for key in (first..KEYS).step_by(CLIENTS) {
-            client.put(&key.to_be_bytes(), &VALUE).await;
+            client.put(&key.to_be_bytes(), &value(key)).await;
         }
     });
     JoinSet::from_iter(tasks).join_all().await;
@@ -48,8 +55,8 @@ pub(crate) async fn throughput(clients: &[impl Client], operation: Operation) ->
         while Instant::now() < end {
             let key = (rng.next_u64() % KEYS).to_be_bytes();
             match operation {
-                Operation::Put => client.put(&key, &VALUE).await,
-                Operation::Get => assert_eq!(client.get(&key).await, VALUE.len()),
+                Operation::Put => client.put(&key, &value(rng.next_u64())).await,
+                Operation::Get => assert_eq!(client.get(&key).await, VALUE_BYTES),
             }
             count += 1.0;
         }
@@ -77,7 +84,7 @@ pub(crate) async fn delivery(connections: &[impl Client]) -> f64 {
     let mut writer = connections[0].clone();
     for number in 0..puts {
         sleep_until(start + number * PUT_INTERVAL).await;
-        writer.put(WATCHED, &[&number.to_be_bytes(), &VALUE[4..]].concat()).await;
+        writer.put(WATCHED, &[&number.to_be_bytes(), &value(number.into())[4..]].concat()).await;
     }
     let millis = watchers.join_all().await.concat();
     assert_eq!(millis.len(), WATCHERS * puts as usize);
@@ -86,7 +93,7 @@ pub(crate) async fn delivery(connections: &[impl Client]) -> f64 {
 
 pub(crate) const CLIENTS: usize = 64;
 pub(crate) const KEYS: u64 = 50_000;
-pub(crate) const VALUE: [u8; 256] = [7; 256];
+const VALUE_BYTES: usize = 256;
 const WATCHERS: usize = 1000;
 const WATCHED: &[u8] = b"watched";
 /// Slow enough that neither store falls behind on two cores.

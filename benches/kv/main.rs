@@ -2,7 +2,9 @@
 //!
 //! | Filter | Measures |
 //! |---|---|
-//! | `kv/put`, `kv/get` | writes and linearizable reads of 256-byte values, by 64 remote clients on one connection |
+//! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection |
+//! | `kv/put_in_memory` | the same writes, with our store in memory |
+//! | `kv/connections` | the same writes and reads, with a connection for each client |
 //! | `kv/watch` | the time from the start of a put to its arrival, at 1,000 watchers of the key on ten connections |
 //! | `kv/integrity` | the CPU time of checksums and the scrub; needs Linux and `perf`, and runs only if the filter names it |
 //! | `kv/failover` | delivery times, server memory, lost leases, and missed or repeated events, as 500 clients with 100 watches and a lease each go through three leader kills; needs Linux, and runs only if the filter names it |
@@ -27,13 +29,14 @@ mod ours;
 mod process;
 mod scale;
 
+use futures::future::join_all;
 use quorate_benches::{Better, Row, medians, selected, versus};
 use tokio::runtime::{Builder, Runtime};
 
 use self::etcd::Etcd;
 use self::hiqlite::Hiqlite;
-use self::load::{CLIENTS, Operation, delivery, fill, throughput};
-use self::ours::Cluster;
+use self::load::{CLIENTS, Client, Operation, delivery, fill, throughput};
+use self::ours::{Cluster, Storage};
 
 fn main() {
     match quorate_benches::role() {
@@ -41,6 +44,8 @@ fn main() {
         None => {
             let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
             compare(&runtime);
+            compare_in_memory(&runtime);
+            compare_connections(&runtime);
             integrity::run(&runtime);
             failover::run();
             scale::run();
@@ -81,14 +86,46 @@ fn compare(runtime: &Runtime) {
     if selected(names[2]) {
         let ours =
             runtime.block_on(async { Vec::from_iter((0..WATCH_CONNECTIONS).map(|_| cluster.connect())) });
-        let peers = runtime
-            .block_on(futures::future::join_all((0..WATCH_CONNECTIONS).map(|_| etcd.clients(1))))
-            .concat();
+        let peers = runtime.block_on(join_all((0..WATCH_CONNECTIONS).map(|_| etcd.clients(1)))).concat();
         let [ours, etcd] = medians(
             5,
             [&mut || runtime.block_on(delivery(&ours)), &mut || runtime.block_on(delivery(&peers))],
         );
         versus(&format!("{}/p99", names[2]), ours, etcd, etcd_name, "ms");
+    }
+}
+
+fn compare_in_memory(runtime: &Runtime) {
+    let name = "kv/put_in_memory/clients=64";
+    if selected(name) {
+        let (cluster, etcd) = (Cluster::start_on(Storage::Memory), runtime.block_on(Etcd::start()));
+        let (ours, peers) =
+            runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
+        beside_etcd(runtime, &ours, &peers, &[(name, Operation::Put)]);
+    }
+}
+
+fn compare_connections(runtime: &Runtime) {
+    let rows = [("kv/connections=64/put", Operation::Put), ("kv/connections=64/get", Operation::Get)];
+    if rows.iter().any(|(name, _)| selected(name)) {
+        let (cluster, etcd) = (Cluster::start(), runtime.block_on(Etcd::start()));
+        let ours = runtime.block_on(async { Vec::from_iter((0..CLIENTS).map(|_| cluster.connect())) });
+        let peers = runtime.block_on(join_all((0..CLIENTS).map(|_| etcd.clients(1)))).concat();
+        beside_etcd(runtime, &ours, &peers, &rows);
+    }
+}
+
+fn beside_etcd(runtime: &Runtime, ours: &[impl Client], peers: &[impl Client], rows: &[(&str, Operation)]) {
+    runtime.block_on(async { (fill(ours).await, fill(peers).await) });
+    for &(name, operation) in rows.iter().filter(|(name, _)| selected(name)) {
+        let [ours, peer] = medians(
+            5,
+            [&mut || runtime.block_on(throughput(ours, operation)), &mut || {
+                runtime.block_on(throughput(peers, operation))
+            }],
+        );
+        let peer_name = &Etcd::name();
+        println!("{}", Row { name, ours, peer, peer_name, unit: "ops/s", better: Better::Higher });
     }
 }
 

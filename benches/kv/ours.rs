@@ -15,8 +15,16 @@ use crate::process::{self, Process};
 
 pub(crate) struct Cluster {
     seed: String,
+    storage: Storage,
     members: Vec<Process>,
     directory: TempDir,
+}
+
+/// The members' store. Their logs are on disk in both cases.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Storage {
+    Redb,
+    Memory,
 }
 
 /// When a member first scrubs its log.
@@ -29,9 +37,13 @@ pub(crate) enum Scrub {
 
 impl Cluster {
     pub(crate) fn start() -> Self {
+        Self::start_on(Storage::Redb)
+    }
+
+    pub(crate) fn start_on(storage: Storage) -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let seed = process::free_addresses::<3>().map(|address| address.to_string()).join(",");
-        let mut cluster = Self { members: Vec::new(), seed, directory };
+        let mut cluster = Self { members: Vec::new(), seed, storage, directory };
         cluster.restart(Scrub::Default);
         cluster
     }
@@ -50,7 +62,8 @@ impl Cluster {
 
     fn start_member(&self, at: usize, scrub: Scrub) -> Process {
         let mut command = this_program(&format!("{} {}", at + 1, self.seed));
-        Process::start(command.env("SCRUB", format!("{scrub:?}")).current_dir(&self.directory))
+        command.env("SCRUB", format!("{scrub:?}")).env("STORAGE", format!("{:?}", self.storage));
+        Process::start(command.current_dir(&self.directory))
     }
 
     pub(crate) fn pids(&self) -> [u32; 3] {
@@ -68,8 +81,11 @@ impl Cluster {
 pub(crate) fn member(role: &str) {
     let (id, addresses) = role.split_once(' ').expect("the role has two parts");
     let (id, addresses) = (id.parse().expect("an ID"), Vec::from_iter(addresses.split(',')));
+    let storage =
+        if std::env::var("STORAGE").as_deref() == Ok("Memory") { Storage::Memory } else { Storage::Redb };
     quorate_benches::runtime().block_on(async {
-        let member = start(id, &addresses, Path::new(&id.to_string())).await.expect("the member starts");
+        let member =
+            start(id, &addresses, Path::new(&id.to_string()), storage).await.expect("the member starts");
         panic!("{}", member.stopped().await);
     });
 }
@@ -78,10 +94,14 @@ pub(crate) async fn start(
     id: u64,
     addresses: &[&str],
     directory: &Path,
+    storage: Storage,
 ) -> Result<Member, Box<dyn std::error::Error>> {
     let transport = Arc::new(Endpoint::builder(1.into(), id.into()).bind(addresses[id as usize - 1]).await?);
-    let (log, store) =
-        (Log::open(directory.join("log"))?, Store::open(directory.join("store.redb"), CACHE_BYTES)?);
+    let log = Log::open(directory.join("log"))?;
+    let store = match storage {
+        Storage::Redb => Store::open(directory.join("store.redb"), CACHE_BYTES)?,
+        Storage::Memory => Store::in_memory(),
+    };
     let mut config = Config::new(id).members((1u64..).zip(addresses));
     match std::env::var("SCRUB").as_deref() {
         Ok("AtOnce") => config.scrub_interval = Some(Duration::from_secs(1)),

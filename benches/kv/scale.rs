@@ -8,8 +8,8 @@ use quorate_core::Rng;
 use quorate_kv::{Keys, Kv, Limits, Op, Txn};
 use tokio::time::Instant;
 
-use crate::load::{CLIENTS, VALUE};
-use crate::ours::{self, CACHE_BYTES};
+use crate::load::{CLIENTS, value};
+use crate::ours::{self, CACHE_BYTES, Storage};
 
 pub(crate) fn run() {
     if !std::env::args().any(|argument| argument.contains("scale")) || !selected("kv/scale") {
@@ -17,19 +17,24 @@ pub(crate) fn run() {
     }
     runtime().block_on(async {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let member = ours::start(1, &["127.0.0.1:0"], directory.path()).await.expect("the member starts");
+        let member = ours::start(1, &["127.0.0.1:0"], directory.path(), Storage::Redb)
+            .await
+            .expect("the member starts");
         member.set_limits(Limits::default().with_bytes_max(u64::MAX)).await.expect("the limit is set");
         for (from, keys) in [(0, 1_000_000), (1_000_000, 10_000_000)] {
             let name = |what| format!("kv/scale/keys={keys}/{what}");
             let start = Instant::now();
             fill(&member, from, keys).await;
             measure(&name("load"), start.elapsed().as_secs_f64() * 1e6 / (keys - from) as f64, "us/op");
+            let file = std::fs::metadata(directory.path().join("store.redb")).expect("the file exists");
+            measure(&name("file"), file.len() as f64 / 1e9, "GB");
             let get = async |key: [u8; 8]| assert!(member.get(key).await.expect("it reads").is_some());
             let scan = async |key: [u8; 8]| {
                 let page = member.scan(Keys::starting_at(key)).page_size(100).next_page().await;
                 assert!(page.expect("it reads").is_some());
             };
-            let put = async |key: [u8; 8]| assert!(member.put(key, VALUE).await.is_ok());
+            let put =
+                async |key: [u8; 8]| assert!(member.put(key, value(!u64::from_be_bytes(key))).await.is_ok());
             measure(&name("get"), micros(keys, get).await, "us/op");
             measure(&name("scan_100"), micros(keys, scan).await, "us/op");
             measure(&name("put"), micros(keys, put).await, "us/op");
@@ -43,8 +48,8 @@ pub(crate) fn run() {
 async fn fill(kv: &Kv, from: u64, to: u64) {
     let write = async |writer: u64| {
         for first in (from + 100 * writer..to).step_by(100 * 8) {
-            let txn =
-                (first..first + 100).fold(Txn::new(), |txn, key| txn.then(Op::put(key.to_be_bytes(), VALUE)));
+            let txn = (first..first + 100)
+                .fold(Txn::new(), |txn, key| txn.then(Op::put(key.to_be_bytes(), value(key))));
             kv.txn(txn).await.expect("the write commits");
         }
     };

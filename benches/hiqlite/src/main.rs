@@ -81,9 +81,8 @@ async fn load(
                         client.query_consistent("SELECT value FROM kv WHERE key = $1", vec![key]).await?;
                     assert_eq!(rows.len(), 1);
                 } else {
-                    client
-                        .execute("REPLACE INTO kv VALUES ($1, $2)", vec![key, Param::from(vec![7u8; 256])])
-                        .await?;
+                    let value = Param::from(random_value(number));
+                    client.execute("REPLACE INTO kv VALUES ($1, $2)", vec![key, value]).await?;
                 }
                 count += 1;
             }
@@ -93,6 +92,19 @@ async fn load(
     let count = JoinSet::from_iter(tasks).join_all().await.into_iter().sum::<Result<u32, _>>()?;
     println!("{}", f64::from(count) / start.elapsed().as_secs_f64());
     Ok(())
+}
+
+/// 256 bytes from a xorshift generator.
+fn random_value(seed: u64) -> Vec<u8> {
+    let next = |state: &u64| {
+        let state = state ^ state << 13;
+        let state = state ^ state >> 7;
+        Some(state ^ state << 17)
+    };
+    std::iter::successors(Some(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1), next)
+        .take(32)
+        .flat_map(u64::to_le_bytes)
+        .collect()
 }
 
 const SECRET: &str = "the secret of a benchmark";

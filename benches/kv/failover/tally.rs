@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use super::Versions;
-use crate::load::VALUE;
+use crate::load::value;
 
 pub(super) struct Tally {
     origin: Instant,
@@ -50,7 +50,8 @@ impl Tally {
             return None;
         }
         state.arrivals.insert(due, None);
-        Some([&(due.as_nanos() as u64).to_be_bytes(), &VALUE[8..]].concat())
+        let nanos = due.as_nanos() as u64;
+        Some([&nanos.to_be_bytes(), &value(nanos)[8..]].concat())
     }
 
     /// Puts that are already due are still made.

@@ -5,7 +5,8 @@
 //! Our nodes have the default config, and openraft's have that of its `benchmarks/minimal`.
 //!
 //! The `empty` rows write empty commands. The `typed` rows write 256-byte structs: we encode them for a
-//! `SerdeStateMachine`, while openraft clones them and encodes nothing.
+//! `SerdeStateMachine`, while openraft clones them and encodes nothing. In the `encoded` rows it also encodes each with
+//! bincode for its log and its links, and decodes what arrives. With several groups, each client keeps to one.
 //!
 //! | Variable | Sets | Default |
 //! |---|---|---|
@@ -21,6 +22,7 @@ mod workload;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use quorate_benches::{Micros, alternate, median, peak_mib, role, selected, setting, this_program, versus};
 use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RoleKind};
 use tokio::runtime::{Builder, Runtime};
@@ -38,15 +40,16 @@ trait Leader: Clone + Send + 'static {
     fn write_batch(&self, count: usize) -> impl Future<Output = ()> + Send;
 }
 
-/// Clients, commands in a batch, and writes in a turn. Each turn includes a snapshot on both sides.
-const LOADS: [[usize; 3]; 7] = [
-    [1, 1, 40_000],
-    [64, 1, 256_000],
-    [256, 1, 512_000],
-    [1024, 1, 512_000],
-    [4096, 1, 512_000],
-    [256, 4, 512_000],
-    [4096, 4, 512_000],
+/// Groups, clients, commands in a batch, and writes in a turn. Each turn of one group includes a snapshot on both sides.
+const LOADS: [[usize; 4]; 8] = [
+    [1, 1, 1, 40_000],
+    [1, 64, 1, 256_000],
+    [1, 256, 1, 512_000],
+    [1, 1024, 1, 512_000],
+    [1, 4096, 1, 512_000],
+    [1, 256, 4, 512_000],
+    [1, 4096, 4, 512_000],
+    [100, 256, 1, 256_000],
 ];
 const WARM_UP_WRITES: usize = 1024;
 /// What a child prints.
@@ -55,11 +58,12 @@ const FIGURES: [(&str, &str); 3] = [("cpu", "us_cpu/op"), ("wall", "us/op"), ("p
 fn main() {
     match role().as_deref() {
         Some("empty") => child::<Empty>(),
-        Some("typed") => child::<Puts>(),
+        Some("typed") => child::<Puts<false>>(),
+        Some("encoded") => child::<Puts<true>>(),
         Some(role) => panic!("unknown role {role:?}"),
         None => {
             print_snapshot_intervals();
-            for workload in ["empty", "typed"] {
+            for workload in ["empty", "typed", "encoded"] {
                 LOADS.into_iter().for_each(|load| compare(workload, load));
             }
         }
@@ -78,12 +82,13 @@ fn print_snapshot_intervals() {
     println!("setting raft/memory/kept_after_snapshot ours={our_kept} peer={peer_kept} unit=entries");
 }
 
-fn compare(workload: &str, [clients, batch, writes]: [usize; 3]) {
-    let name = format!("raft/memory/workers={}/{workload}/clients={clients}/batch={batch}", server_workers());
+fn compare(workload: &str, [groups, clients, batch, writes]: [usize; 4]) {
+    let load = format!("{workload}/groups={groups}/clients={clients}/batch={batch}");
+    let name = format!("raft/memory/workers={}/{load}", server_workers());
     if !selected(&name) {
         return;
     }
-    let turn = |side| run_child(workload, side, [clients, batch, setting("WRITES", writes)]);
+    let turn = |side| run_child(workload, side, [groups, clients, batch, setting("WRITES", writes)]);
     let turns = alternate(5, [&mut || turn("quorate"), &mut || turn("openraft")]);
     for (column, (figure, unit)) in FIGURES.into_iter().enumerate() {
         let [ours, peer] = turns.each_ref().map(|turns| median(turns.iter().map(|turn| turn[column])));
@@ -91,7 +96,7 @@ fn compare(workload: &str, [clients, batch, writes]: [usize; 3]) {
     }
 }
 
-fn run_child(workload: &str, side: &str, load: [usize; 3]) -> Vec<f64> {
+fn run_child(workload: &str, side: &str, load: [usize; 4]) -> Vec<f64> {
     let output = this_program(workload).arg(side).args(load.map(|number| number.to_string())).output();
     let output = output.expect("this program starts");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -102,23 +107,25 @@ fn run_child(workload: &str, side: &str, load: [usize; 3]) -> Vec<f64> {
 /// Runs one turn. The arguments are the side and a row of [`LOADS`].
 fn child<W: Workload>() {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    let load = [1, 2, 3].map(|at| arguments[at].parse().expect("a number"));
+    let [groups, load @ ..] = [1, 2, 3, 4].map(|at| arguments[at].parse().expect("a number"));
     let servers = runtime(server_workers());
     let time = if arguments[0] == "openraft" {
-        run(&servers.block_on(openraft_peer::start::<W>()), load)
+        run(&servers.block_on(join_all((0..groups).map(|_| openraft_peer::start::<W>()))), load)
     } else {
-        let nodes = servers.block_on(start::<W>());
-        let leader = nodes.iter().find(|node| node.0.status().role == RoleKind::Leader);
-        run(leader.expect("a node leads"), load)
+        let groups = servers.block_on(join_all((0..groups).map(|_| start::<W>())));
+        let leaders = groups.iter().map(|nodes| {
+            nodes.iter().find(|node| node.0.status().role == RoleKind::Leader).expect("a node leads").clone()
+        });
+        run(&Vec::from_iter(leaders), load)
     };
     println!("{} {} {}", time.process, time.wall, peak_mib(std::process::id()));
 }
 
-fn run(leader: &impl Leader, [clients, batch, writes]: [usize; 3]) -> Micros {
+fn run(leaders: &[impl Leader], [clients, batch, writes]: [usize; 3]) -> Micros {
     let runtime = runtime(1);
     let run = |clients: usize, calls: usize| {
-        let client = |_| {
-            let leader = leader.clone();
+        let client = |number: usize| {
+            let leader = leaders[number % leaders.len()].clone();
             async move {
                 for _ in 0..calls {
                     if batch == 1 { leader.write().await } else { leader.write_batch(batch).await }
@@ -127,7 +134,7 @@ fn run(leader: &impl Leader, [clients, batch, writes]: [usize; 3]) -> Micros {
         };
         runtime.block_on(async { JoinSet::from_iter((0..clients).map(client)).join_all().await });
     };
-    run(1, WARM_UP_WRITES / batch);
+    run(leaders.len(), WARM_UP_WRITES.div_ceil(leaders.len() * batch));
     let calls = writes.div_ceil(clients * batch);
     Micros::per_operation(clients * calls * batch, || run(clients, calls))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
+use std::hint::black_box;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -116,9 +117,14 @@ impl<W: Workload> RaftNetworkV2<Types<W>> for Link<W> {
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<Types<W>>,
+        mut request: AppendEntriesRequest<Types<W>>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<W>>, RPCError<Types<W>>> {
+        for entry in &mut request.entries {
+            if let EntryPayload::Normal(command) = &mut entry.payload {
+                W::transmit(command);
+            }
+        }
         Ok(self.0.append_entries(request).await.map_err(Unreachable::from_string)?)
     }
 
@@ -148,6 +154,7 @@ struct Log<W: Workload>(Arc<Mutex<LogContents<W>>>);
 struct LogContents<W: Workload> {
     vote: Option<VoteOf<Types<W>>>,
     purged: Option<LogIdOf<Types<W>>>,
+    /// They stay decoded, as in a cache that never misses.
     entries: VecDeque<EntryOf<Types<W>>>,
 }
 
@@ -206,7 +213,12 @@ impl<W: Workload> RaftLogStorage<Types<W>> for Log<W> {
         entries: I,
         flushed: IOFlushed<Types<W>>,
     ) -> io::Result<()> {
-        lock(&self.0).entries.extend(entries);
+        let write = |entry: &EntryOf<Types<W>>| {
+            if let EntryPayload::Normal(command) = &entry.payload {
+                black_box(W::encode(command));
+            }
+        };
+        lock(&self.0).entries.extend(entries.into_iter().inspect(write));
         flushed.io_completed(Ok(()));
         Ok(())
     }

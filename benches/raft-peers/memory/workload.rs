@@ -5,11 +5,12 @@ use std::fmt::{self, Debug, Display};
 use quorate_benches::Sink;
 use quorate_raft::state_machine::Typed;
 use quorate_raft::{ApplyContext, Bytes, SerdeStateMachine, StateMachine};
+use quorate_transport::{Bincode, Codec};
 use serde::{Deserialize, Serialize};
 
 /// A kind of command. openraft's type config needs the supertraits.
 pub(crate) trait Workload: Copy + Debug + Default + Ord + Send + Sync + 'static {
-    /// The command as openraft carries it, without encoding.
+    /// The command as openraft carries it.
     type Command: Clone + Debug + Display + Send + Sync;
     type Response: Default + Send + Sync;
     /// Our state machine.
@@ -18,6 +19,14 @@ pub(crate) trait Workload: Copy + Debug + Default + Ord + Send + Sync + 'static 
     fn command() -> Self::Command;
 
     fn apply(state: &mut u64, command: Self::Command) -> Self::Response;
+
+    /// What openraft's log and links make of a command. `None` if they pass it along as it is.
+    fn encode(_: &Self::Command) -> Option<Bytes> {
+        None
+    }
+
+    /// Takes a command through one of openraft's links.
+    fn transmit(_: &mut Self::Command) {}
 
     fn our_machine() -> Self::Machine;
 
@@ -56,7 +65,7 @@ impl Display for Empty {
 
 /// [`Put`] commands. The state is only a sum, so that the figures show the cost of Raft and not of a map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Puts;
+pub(crate) struct Puts<const PEER_ENCODES: bool>;
 
 /// 256 bytes of data: an 8-byte key and a newly allocated 248-byte value.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,7 +74,7 @@ pub(crate) struct Put {
     value: String,
 }
 
-impl Workload for Puts {
+impl<const PEER_ENCODES: bool> Workload for Puts<PEER_ENCODES> {
     type Command = Put;
     type Response = u64;
     type Machine = Sum;
@@ -81,6 +90,16 @@ impl Workload for Puts {
     fn apply(sum: &mut u64, Put { key, value }: Put) -> u64 {
         *sum = sum.wrapping_add(key).wrapping_add(value.len() as u64);
         *sum
+    }
+
+    fn encode(command: &Put) -> Option<Bytes> {
+        PEER_ENCODES.then(|| Bincode::default().encode(command).expect("it encodes"))
+    }
+
+    fn transmit(command: &mut Put) {
+        if let Some(sent) = Self::encode(command) {
+            *command = Bincode::default().decode(&sent).expect("it decodes");
+        }
     }
 
     fn our_machine() -> Sum {
@@ -106,6 +125,6 @@ impl SerdeStateMachine for Sum {
     type Response = u64;
 
     fn apply(&mut self, command: Put, _: &ApplyContext) -> u64 {
-        Puts::apply(&mut self.0, command)
+        Puts::<false>::apply(&mut self.0, command)
     }
 }
