@@ -110,6 +110,14 @@ impl Error {
         }
     }
 
+    /// The same failure, in a transaction whose commit makes no difference to the caller.
+    pub(crate) fn without_effect(self) -> Self {
+        match self {
+            Self::Unavailable { source, .. } => Self::Unavailable { outcome: Outcome::NotDone, source },
+            error => error,
+        }
+    }
+
     /// Whether it gave up waiting for another transaction.
     pub(crate) fn is_lock_conflict(&self) -> bool {
         matches!(self, Self::Unavailable { source, .. } if is_lock_conflict(source))

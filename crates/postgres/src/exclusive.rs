@@ -68,7 +68,7 @@ impl Database {
                     async move { Ok::<_, Abort<Error>>(query.fetch_one(scope.sql()).await?.try_get(0)?) },
                 )
             });
-            holders = Some(left.await??);
+            holders = Some(left.await.map_err(Error::without_effect)??);
             sleep(POLL_INTERVAL).await;
             if Instant::now() + POLL_INTERVAL >= deadline {
                 return Err(Error::timed_out(Outcome::NotDone, "waiting for other open transactions"));

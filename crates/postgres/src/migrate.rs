@@ -33,11 +33,8 @@ pub(crate) async fn migrate(database: &Database) -> Result<(), Error> {
         Err(error) if error.outcome() == Outcome::Unknown => migrate_once(database).await,
         result => result,
     };
-    migrated.map_err(|error| match error {
-        // Opening again is safe either way.
-        Error::Unavailable { source, .. } => Error::Unavailable { outcome: Outcome::NotDone, source },
-        error => error,
-    })
+    // Opening again is safe either way.
+    migrated.map_err(Error::without_effect)
 }
 
 async fn migrate_once(database: &Database) -> Result<(), Error> {
