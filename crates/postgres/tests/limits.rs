@@ -264,10 +264,11 @@ async fn the_rows_of_passed_messages_that_are_removed_early_go_when_due_or_with_
 #[ignore = "needs PostgreSQL"]
 async fn an_old_snapshot_gives_a_full_topic_no_credit() {
     let (_server, pool, postgres) = start().await;
-    let topic = Topic::<u32>::open_with(postgres.broker(), "log", limited(100)).await.unwrap();
+    let topic = Topic::<u32>::open_with(postgres.broker(), "log", limited(4_096)).await.unwrap();
     topic.attach_group("readers").await.unwrap();
     let mut old = backup(&pool).await;
-    try_join_all((0..100).map(|body| topic.publish(Message::new(body)))).await.unwrap();
+    fill(&pool, 4_096, 1, true).await;
+    sqlx::query("SELECT pg_sleep(0.1)").execute(&mut *old).await.unwrap();
     postgres.publish(&mut old, &topic, Message::new(1)).await.unwrap();
     old.rollback().await.unwrap();
     assert!(matches!(topic.publish(Message::new(1)).await, Err(Error::Full { .. })));

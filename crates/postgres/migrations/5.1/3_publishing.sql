@@ -276,8 +276,9 @@ BEGIN
     END IF;
     -- A rollback would not take the credit back, so it covers no room whose removals have yet to commit.
     room := greatest(least(t.messages_max - used_count, (t.bytes_max - used_bytes) / 1024) - uncommitted_room(), 0);
-    -- A transaction's single snapshot can be of any age.
-    PERFORM setval(credit, CASE WHEN has_one_snapshot() THEN least(room / 1024, 100) ELSE room END);
+    -- A transaction's single snapshot misses what others have published since it began.
+    PERFORM setval(credit, CASE WHEN has_one_snapshot() THEN least(room / 1024, 100) ELSE room END)
+    WHERE NOT has_one_snapshot() OR clock_timestamp() < transaction_timestamp() + interval '100 ms';
   END IF;
   PERFORM confirm() WHERE 0 > ANY (seqs);
   PERFORM pg_notify(channel, topic_id::text) WHERE channel IS NOT NULL AND 0 < ANY (seqs);
