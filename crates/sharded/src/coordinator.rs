@@ -107,7 +107,8 @@ async fn rebalance<S: Shard>(
     if !catalog.accepts_plans() {
         return Ok(());
     }
-    if let Some(range) = view.doomed_range() {
+    // Release 0.1.2 lacks the command.
+    if let Some(range) = view.doomed_range().filter(|_| server.metadata.status().application_version >= 1) {
         return Ok(server.propose(Command::Recovery(metadata::recovery::Command::KeepLast(range))).await??);
     }
     // Only stuck steps are left, so this rolls back no sound copy.

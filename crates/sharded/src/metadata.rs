@@ -1,6 +1,7 @@
 //! The state machine of the metadata group: the partition map, the nodes, and the Raft group of each range.
 
 pub(crate) mod recovery;
+mod votes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,12 +59,15 @@ pub(crate) struct Member {
     pub(crate) without_vote: BTreeSet<u64>,
     /// Whether it takes no replica after its last one is gone. A drain in release 0.1.1 did not ensure that.
     pub(crate) is_closing: bool,
-    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the next field, so `apply` must not read them.
+    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the later fields, so `apply` must not read them.
     #[serde(default)]
     pub(crate) silence: Duration,
     /// Whether it has joined a running cluster, and waits for repairs before it is healthy.
     #[serde(default)]
     pub(crate) is_new: bool,
+    /// The voters of each group that it leads, although the listed nodes have no majority. The map can list a node that never got a vote.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) voters: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 /// What the operator wants of a node, in the order in which the node passes through it.
@@ -150,6 +154,9 @@ pub(crate) struct Replicas {
     pub(crate) without_vote: BTreeSet<u64>,
     /// The highest application version that one of their groups has committed.
     pub(crate) version: u32,
+    /// As in [`Member`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) voters: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 /// Why a command had no effect.
@@ -179,7 +186,7 @@ pub(crate) enum Rejection {
 
 impl Member {
     pub(crate) fn new(address: String, boot: u64, state: State) -> Self {
-        let (zone, version, without_vote, is_closing, silence, is_new) = Default::default();
+        let (zone, version, without_vote, is_closing, silence, is_new, voters) = Default::default();
         Self {
             address,
             zone,
@@ -191,6 +198,7 @@ impl Member {
             is_closing,
             silence,
             is_new,
+            voters,
         }
     }
 
@@ -218,7 +226,8 @@ impl SerdeStateMachine for Metadata {
                 self.join(node, member, replicas)?;
             }
             Command::Report { node, replicas } => {
-                self.member(node)?.without_vote = replicas.without_vote;
+                let member = self.member(node)?;
+                (member.without_vote, member.voters) = (replicas.without_vote, replicas.voters);
                 self.version = self.version.max(replicas.version);
             }
             Command::Observe { node, health, silence } => {
@@ -282,29 +291,6 @@ impl Metadata {
     /// The lowest application version among the programs of a group's nodes.
     pub(crate) fn lowest_version(&self, group: &Group) -> u32 {
         group.replicas.keys().map(|node| self.nodes[node].version).min().unwrap_or(0)
-    }
-
-    pub(crate) fn has_majority(&self, partition: &Partition) -> bool {
-        self.spare_votes(partition).is_some()
-    }
-
-    /// How many votes a range has beyond a majority, if it has one.
-    pub(crate) fn spare_votes(&self, partition: &Partition) -> Option<usize> {
-        let (group, nodes) = (self.groups[&partition.id()].id, self.voters(partition));
-        let votes = |node: &u64| self.answers(*node) && !self.nodes[node].without_vote.contains(&group);
-        nodes.clone().filter(votes).count().checked_sub(nodes.count() / 2 + 1)
-    }
-
-    /// The nodes that count towards a range's majority. One whose removal is stuck may still be a voter.
-    pub(crate) fn voters<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = u64> + Clone {
-        let is_stuck = self.catalog.iter().flat_map(Catalog::stuck).any(|id| id == partition.id());
-        let leaving = self.steps().take_while(|_| is_stuck).find_map(|step| match step {
-            Step::RemoveReplica { partition: other, node } if other.id() == partition.id() => Some(node),
-            _ => None,
-        });
-        let leaving = leaving.filter(|node| !partition.replicas().contains(node));
-        let nodes = partition.replicas().iter().chain(leaving).map(|node| node.get());
-        nodes.filter(|node| !self.recoveries.is_excused(partition.id(), *node))
     }
 
     /// The restore that has begun and is not finished.

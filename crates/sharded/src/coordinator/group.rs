@@ -51,7 +51,11 @@ impl<'a, S: Shard> Group<'a, S> {
             group.reconfigure(&Vec::from_iter(group.initial_voters.iter().copied().map(NodeId::new))).await?;
             server.propose(Command::Ready { group: group.id }).await??;
         }
-        group.nodes = found.replicas.into_keys().map(NodeId::new).collect();
+        let view = server.view();
+        let counts = |node: &u64| {
+            view.answers(*node) || view.reported_voters(range).is_none_or(|it| it.contains(node))
+        };
+        group.nodes = found.replicas.into_keys().filter(counts).map(NodeId::new).collect();
         group.nodes.make_contiguous().sort_by_key(|node| node.get() != server.id);
         if let Some(assumption) = assumption {
             Box::pin(group.settle(range, assumption)).await?;

@@ -96,7 +96,10 @@ impl Monitor {
             lock(&self.reports).insert(node, led.unwrap_or_default());
             let view = server.view();
             let is_news = |it: &Replicas| {
-                it.version > view.version || it.without_vote != view.nodes[&node].without_vote
+                let member = &view.nodes[&node];
+                it.version > view.version
+                    || it.without_vote != member.without_vote
+                    || it.voters != member.voters
             };
             if let Some(replicas) = replicas.filter(is_news) {
                 // The next poll repeats it.

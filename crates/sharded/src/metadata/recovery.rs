@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_partition::{NodeId, Partition, PartitionId, Step};
+use quorate_partition::{Partition, PartitionId, Step};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, Health, Metadata, Rejection};
@@ -81,7 +81,7 @@ pub(crate) enum Command {
         group: u64,
         node: u64,
     },
-    /// Gives up the removal of a range's last replica.
+    /// Gives up the stuck removal of a replica that its range cannot do without. A late one is harmless, because the removal is planned again.
     KeepLast(PartitionId),
 }
 
@@ -167,18 +167,6 @@ impl Metadata {
         Some((Bytes::copy_from_slice(start), holders))
     }
 
-    /// A recovered range whose only voter is being removed, although none of the nodes that would remain answers.
-    pub(crate) fn doomed_range(&self) -> Option<PartitionId> {
-        self.steps().find_map(|step| {
-            let Step::RemoveReplica { partition, node } = step else { return None };
-            let is_gone = |other: &NodeId| {
-                self.recoveries.is_excused(partition.id(), other.get()) && !self.answers(*other)
-            };
-            let is_listed = self.map()?.get(partition.id())?.replicas().contains(node);
-            (is_listed && partition.replicas().iter().all(is_gone)).then_some(partition.id())
-        })
-    }
-
     pub(super) fn recover(&mut self, command: Command) -> Result<(), Rejection> {
         match command {
             Command::Metadata(id) if self.recoveries.metadata == Some(id) => {}
@@ -200,8 +188,7 @@ impl Metadata {
                 self.recoveries.excused.entry(range).or_default().remove(&node);
             }
             Command::KeepLast(range) => {
-                let is_due = self.doomed_range() == Some(range);
-                let is_done = is_due && self.catalog.as_mut().is_some_and(|it| it.abandon_removal(range));
+                let is_done = self.catalog.as_mut().is_some_and(|it| it.abandon_removal(range));
                 is_done.then_some(()).ok_or(Rejection::Stale)?;
             }
             Command::Discarded(range) => _ = self.recoveries.salvaged.remove(&range),

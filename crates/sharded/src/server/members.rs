@@ -187,7 +187,8 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
     // Its node would recover it again at a restart.
     metadata.recoveries.source(id).is_none().then_some(())?;
     let is_dead = |node| !metadata.stays(node) && !metadata.answers(node);
-    Some(match replica_step(metadata, id) {
+    let step = replica_step(metadata, id);
+    let change = match step {
         // A recovery has left only the replica that is to go.
         Some(Step::RemoveReplica { node, .. }) if members.voters().eq([*node]) => {
             remove(missing(metadata, group, members).filter(|it| it != node).fold(Change::new(), add), *node)
@@ -205,7 +206,14 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
             let change = missing(metadata, group, members).fold(Change::new(), add);
             blocking_voters(metadata, id, group).into_iter().fold(change, remove)
         }
-    })
+    };
+    // A removal that the metadata has given up still waits in the group.
+    let is_removed = |node| matches!(step, Some(Step::RemoveReplica { node: other, .. }) if *other == node);
+    let leaving =
+        members.nodes.iter().filter(|it| it.role == MemberRole::Voter && it.changing).map(|it| it.id);
+    let kept = leaving
+        .filter(|it| group.replicas.contains_key(&it.get()) && metadata.answers(*it) && !is_removed(*it));
+    Some(kept.fold(change, add))
 }
 
 /// The dead nodes of a range that is to receive keys, if the others are a majority. They would keep it from committing the application

@@ -1,20 +1,21 @@
 //! Measures this node's replicas, for the coordinator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use quorate_partition::hot_spots::Advice;
-use quorate_partition::{BoxError, PartitionId};
+use quorate_partition::{BoxError, NodeId, PartitionId};
 use quorate_raft::storage::Index;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Shared;
 use super::replicas::RangeNode;
 use super::trial::try_split;
 use crate::blocking::blocking;
 use crate::client::lock;
-use crate::metadata::Replicas;
+use crate::metadata::{Metadata, Replicas};
 use crate::protocol::{Activity, Report, Reports, encode};
 use crate::shard::catch_panic;
 use crate::{Event, Shard};
@@ -78,6 +79,7 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
             latest.insert(id, (applied, report));
         }
         previous.into_keys().for_each(|id| lock(&server.detector).forget(id));
+        let voters = server.unlisted_majorities(&view).await;
         let since = |group| waiting.get(&group).copied().unwrap_or_else(Instant::now);
         waiting = server.without_vote(&server.view()).map(|(_, group)| (group, since(group))).collect();
         let overdue = waiting.iter().filter(|(_, since)| since.elapsed() >= server.config.down_after);
@@ -85,6 +87,7 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
         let replicas = Replicas {
             without_vote: overdue.map(|(group, _)| *group).collect(),
             version: version.unwrap_or(0),
+            voters,
         };
         *lock(&server.reports) =
             Reports { led: latest.values().map(|(_, report)| report.clone()).collect(), replicas };
@@ -92,6 +95,19 @@ pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, 
 }
 
 impl<S: Shard> Shared<S> {
+    /// The voters of each group that has confirmed this node as its leader, although the map shows no majority.
+    async fn unlisted_majorities(&self, view: &Metadata) -> BTreeMap<u64, BTreeSet<u64>> {
+        let ask = async |(range, _)| {
+            view.map()?.get(range).filter(|partition| view.needs_reported_voters(partition))?;
+            let group = view.groups[&range].id;
+            let node = self.replica(range, group)?;
+            timeout(self.config.call_timeout, node.read(|_| ())).await.ok()?.ok()?;
+            let members = node.local_members().await.ok()?;
+            Some((group, members.voters().map(NodeId::get).collect()))
+        };
+        join_all(self.led_replicas().into_iter().map(ask)).await.into_iter().flatten().collect()
+    }
+
     /// Whether the trial has passed. `None` if the replica cannot be read now, or has no key to try.
     async fn try_split(&self, range: PartitionId, node: &RangeNode<S>, at: Option<Bytes>) -> Option<bool> {
         let state =
