@@ -1,12 +1,15 @@
 //! The commands for a sharded cluster.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_kv::sharded::{Config, Server, ShardedKv};
-use quorate_kv::{Log, Seed};
+use quorate_kv::{Handle, Log, Seed};
 use quorate_net::Endpoint;
+use quorate_raft::seed::Autopilot;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 async fn start(directory: &std::path::Path) -> (Server, String) {
     let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
@@ -52,4 +55,53 @@ async fn a_cluster_is_described_backed_up_and_restored() {
         assert_eq!(status, code, "{command}: {output}");
     }
     assert_eq!(ShardedKv::from(new.client()).get("a").await.unwrap().unwrap().value, "1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_drained_and_a_range_is_recovered() {
+    let (directory, mut endpoints) = (tempfile::tempdir().unwrap(), Vec::new());
+    for node in 1..=5 {
+        endpoints.push(Endpoint::builder(1.into(), node.into()).bind("127.0.0.1:0").await.unwrap());
+    }
+    let seed = Vec::from_iter(endpoints.iter().map(|it| it.local_addr().to_owned())).join(",");
+    let starts = (1..).zip(endpoints).map(|(node, endpoint): (u64, _)| {
+        let mut config =
+            Config::new(node, Seed::new(&seed, 5).with_autopilot(Autopilot::default().with_voters(5)));
+        (config.replicas, config.remote_admin, config.raft.bootstrap_wait) =
+            (2, true, Duration::from_millis(1));
+        (config.interval, config.down_after) = (Duration::from_millis(50), Duration::from_secs(1));
+        let log = Log::open(directory.path().join(node.to_string())).unwrap();
+        tokio::spawn(async move {
+            let server = Server::start(config, log, Arc::new(endpoint)).await.unwrap();
+            timeout(Duration::from_secs(60), server.ready()).await.unwrap().unwrap();
+            (node, server)
+        })
+    });
+    let mut servers = BTreeMap::new();
+    for start in Vec::from_iter(starts) {
+        servers.extend([start.await.unwrap()]);
+    }
+    let run = async |command: String| {
+        let line = format!("sharded {command} --seed {seed} --timeout 1m --json");
+        let (status, output, _) = crate::run(directory.path(), &line).await;
+        assert_eq!(status, 0, "{command}: {output}");
+        serde_json::from_str::<Value>(&output).unwrap()
+    };
+    let holders = async || {
+        let nodes = run("status".into()).await["ranges"][0]["nodes"].as_array().unwrap().clone();
+        Vec::from_iter(nodes.iter().map(|node| node.as_str().unwrap().parse::<u64>().unwrap()))
+    };
+    ShardedKv::from(servers[&1].client()).put("a", "1").await.unwrap();
+
+    let drained = holders().await[0];
+    run(format!("drain {drained}")).await;
+    assert!(!holders().await.contains(&drained));
+    assert_eq!(run(format!("safe-to-stop {drained}")).await["safe"], true);
+    servers.remove(&drained);
+
+    let lost = holders().await[1];
+    let _ = servers.remove(&lost).unwrap().shutdown().await;
+    run("recover p1 --yes".into()).await;
+    let store = ShardedKv::from(servers.values().next().unwrap().client());
+    assert_eq!(store.get("a").await.unwrap().unwrap().value, "1");
 }
