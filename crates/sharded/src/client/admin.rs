@@ -110,7 +110,7 @@ impl<S: Shard> Client<S> {
     }
 
     /// Asks a node whether the cluster can do without it, as [`Replicated::reserve_stop`](crate::handle::Replicated::reserve_stop) does.
-    /// After a yes, the others count it as stopped for `time`, which may be zero.
+    /// After a yes, the others count it as stopped for `time`, which may be zero. A drained node may always stop.
     ///
     /// # Errors
     ///
@@ -138,6 +138,16 @@ impl Shared {
         // This needs no majority of the metadata group.
         let Whole { nodes, .. } = self.ask(&Request::Map).await?;
         self.nodes.learn(&nodes);
+        if !nodes.contains_key(&node.get()) {
+            match (Status::of(&self.metadata().await?).node(node).map(|it| it.state), &request) {
+                (Some(NodeState::Removed), Admin::ReserveStop(_)) => return Ok(()),
+                (Some(NodeState::Removed), _) => {
+                    return Err(Error::Rejected(format!("node {node} is drained")));
+                }
+                (None, _) => return Err(Error::Unavailable(format!("node {node} is not in the cluster"))),
+                _ => {}
+            }
+        }
         let mut peers = self.nodes.peers.clone();
         peers.timeout = limit;
         let answer = peers.call(node, &Request::Admin(request)).await;
