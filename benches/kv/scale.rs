@@ -1,5 +1,6 @@
 //! One member on redb, in this process, as it grows from 1 to 10 million keys with 256-byte values.
 
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -28,6 +29,7 @@ pub(crate) fn run() {
             measure(&name("load"), start.elapsed().as_secs_f64() * 1e6 / (keys - from) as f64, "us/op");
             let file = std::fs::metadata(directory.path().join("store.redb")).expect("the file exists");
             measure(&name("file"), file.len() as f64 / 1e9, "GB");
+            measure(&name("file_on_disk"), file.blocks() as f64 * 512.0 / 1e9, "GB");
             let get = async |key: [u8; 8]| assert!(member.get(key).await.expect("it reads").is_some());
             let scan = async |key: [u8; 8]| {
                 let page = member.scan(Keys::starting_at(key)).page_size(100).next_page().await;

@@ -10,6 +10,7 @@ use quorate_transport::Transport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::batch::{Batcher, Kind};
 use crate::error::Size;
 use crate::member::Services;
 use crate::message::{Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, StoreReply};
@@ -36,6 +37,8 @@ use crate::{
 pub struct Kv {
     pub(crate) client: Client<Store>,
     pub(crate) consistency: Consistency,
+    gets: Arc<Batcher>,
+    puts: Arc<Batcher>,
     /// A member's handles keep all of it running.
     _services: Option<Arc<Services>>,
 }
@@ -52,7 +55,8 @@ impl Kv {
     }
 
     pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
-        Self { client, consistency: Consistency::Linearizable, _services: services }
+        let (gets, puts) = (Batcher::new(Kind::Gets), Batcher::new(Kind::Puts));
+        Self { client, consistency: Consistency::Linearizable, gets, puts, _services: services }
     }
 
     /// A handle whose gets, scans and usage have another consistency level. [`Consistency::Sequential`] and
@@ -66,7 +70,13 @@ impl Kv {
     /// Reads a key.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         Size::Key.check(key.as_ref().len() as u64)?;
-        match self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key.as_ref()))).await? {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        let call = self.gets.enter(self.consistency == Consistency::Linearizable);
+        let reply = match call.join(&self.client, &key).await {
+            Some(reply) => reply,
+            None => Box::pin(self.query(self.consistency, Query::Get(key))).await,
+        };
+        match reply? {
             Reply::Entry(entry) => Ok(entry),
             other => Err(unexpected(&other)),
         }
@@ -179,7 +189,12 @@ impl Kv {
     /// Runs a transaction. If any operation fails, none takes effect.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
-        match self.propose(Command::Txn(txn)).await? {
+        let call = self.puts.enter(txn.small_put().is_some());
+        let reply = match call.join(&self.client, &txn).await {
+            Some(reply) => reply,
+            None => Box::pin(self.propose(Command::Txn(txn))).await,
+        };
+        match reply? {
             Reply::Txn(result) => Ok(result),
             other => Err(unexpected(&other)),
         }

@@ -23,6 +23,7 @@ pub mod offline {
     pub use crate::store::disk::offline::{Summary, examine};
 }
 
+mod batch;
 mod entry;
 mod kv;
 mod lease;

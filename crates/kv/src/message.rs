@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::error::Refusal;
 use crate::txn::TxnResult;
-use crate::wire::{self, Reader, Wire, wire_enum, wire_struct};
+use crate::wire::{self, Packed, Reader, Wire, wire_enum, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 #[derive(Clone, PartialEq, Debug)]
@@ -34,12 +34,14 @@ pub(crate) enum Command {
         bytes_max: Option<u64>,
         history_bytes_max: Option<u64>,
     },
+    /// Transactions that [put one small value](Txn::small_put), each in a revision of its own.
+    Batch(Packed),
 }
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
     6 => Tick, 7 => Compact(before), 8 => Advance { recovery, keeps_leases },
-    9 => ChangeLimits { bytes_max, history_bytes_max },
+    9 => ChangeLimits { bytes_max, history_bytes_max }, 10 => Batch(txns),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -77,12 +79,14 @@ pub(crate) enum Query {
         revision: Revision,
         has_values: bool,
     },
+    /// A `Get` of each of these keys.
+    Batch(Packed),
 }
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
     4 => Scan { keys, revision, limit, has_values, put_by }, 5 => Replacements { keys, from },
-    6 => Originals { keys, from, revision, has_values },
+    6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -153,6 +157,8 @@ pub(crate) enum Reply {
     Usage(Usage),
     Scan(ScanPage),
     Replacements(HistoryPage),
+    /// The replies to the first calls of a batch. The others were not done.
+    Batch(Packed),
 }
 
 wire_enum!(Reply {
@@ -166,6 +172,7 @@ wire_enum!(Reply {
     7 => Usage(usage),
     8 => Scan(page),
     9 => Replacements(page),
+    10 => Batch(replies),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -267,6 +274,7 @@ mod tests {
         fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..11u8, any::<u8>()], 0..40)) {
             let bytes = Bytes::from([&[1][..], &rest].concat());
             let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
+            prop_assert!(Packed(bytes.clone()).items().map(|item| 1 + item.len()).sum::<usize>() <= bytes.len());
             let _ = (wire::decode::<Reply>(bytes.clone()), wire::decode::<Event>(bytes));
         }
     }
@@ -298,6 +306,12 @@ mod tests {
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
         frozen(Reply::Entry(None), b"\x01\x04\0");
+        let mut items = Vec::new();
+        Packed::push(&key(), &mut items);
+        let packed = Packed(items.into());
+        frozen(Query::Batch(packed.clone()), b"\x01\x07\x04\x03\x01\x01k");
+        frozen(Reply::Batch(packed.clone()), b"\x01\x0a\x04\x03\x01\x01k");
+        frozen(Command::Batch(packed), b"\x01\x0a\x04\x03\x01\x01k");
         frozen(
             Query::Scan { keys: keys(), revision: None, limit: 9, has_values: true, put_by: 7 },
             b"\x01\x04\x01p\x01\x01q\0\x09\x01\x07",

@@ -186,6 +186,7 @@ impl Machine {
         state.advance(context)?;
         match command {
             Command::Txn(txn) => state.transact(txn).map(Reply::Txn),
+            Command::Batch(txns) => state.transact_each(txns).map(Reply::Batch),
             Command::Grant(ttl) => state.grant(ttl, context),
             Command::Renew(lease) => state.renew(lease),
             Command::Inspect(lease) => state.inspect(lease),
@@ -331,7 +332,11 @@ impl StateMachine for Store {
     }
 
     fn required_version(StoreCommand(command): &StoreCommand) -> u32 {
-        matches!(command, Command::Compact(_) | Command::Advance { .. } | Command::ChangeLimits { .. }).into()
+        matches!(
+            command,
+            Command::Compact(_) | Command::Advance { .. } | Command::ChangeLimits { .. } | Command::Batch(_)
+        )
+        .into()
     }
 
     fn try_migrate(&self, _: RangeInclusive<u32>, _: &ApplyContext) -> Option<Result<(), String>> {
@@ -403,7 +408,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// Adds `Command::Compact`, `Command::Advance` and `Command::ChangeLimits`.
+/// Adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
 pub(crate) const APPLICATION_VERSION: u32 = 1;
 
 #[cfg(test)]

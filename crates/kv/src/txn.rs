@@ -102,6 +102,18 @@ impl Txn {
         }
         Size::Transaction.check(bytes)
     }
+
+    /// The key, if it puts one small value and so may be part of a batch. Replicas replay their logs with this rule, so it cannot change.
+    pub(crate) fn small_put(&self) -> Option<&[u8]> {
+        let ([Op { kind: Kind::Put { key, value, .. } }], []) = (&self.then[..], &self.otherwise[..]) else {
+            return None;
+        };
+        let compared = self.conditions.iter().map(|Condition { key, target, .. }| match target {
+            Target::Value(value) => key.len() + value.len(),
+            _ => key.len(),
+        });
+        (key.len() + value.len() + compared.sum::<usize>() <= SMALL_PUT_BYTES).then_some(key)
+    }
 }
 
 /// A test of one key, in a [`Txn`]. An absent key has version, revisions and lease 0, and fails each test of its value.
@@ -285,3 +297,5 @@ wire_struct!(OpResult { entries, count });
 fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }
+
+const SMALL_PUT_BYTES: usize = 4 << 10;

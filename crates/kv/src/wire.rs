@@ -89,6 +89,39 @@ macro_rules! wire_enum {
 
 pub(crate) use {wire_enum, wire_struct};
 
+/// Encoded values, each after its length. They are decoded only where they are used.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(crate) struct Packed(pub(crate) Bytes);
+
+impl Packed {
+    /// It ends before an item that is cut short.
+    pub(crate) fn items(self) -> impl Iterator<Item = Bytes> {
+        let mut reader = Reader::new(self.0);
+        std::iter::from_fn(move || Bytes::read(&mut reader).ok()).fuse()
+    }
+
+    /// Up to `count_max` values, until one does not decode or is not valid.
+    pub(crate) fn decode<T: Wire>(self, count_max: usize, is_valid: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut values = Vec::with_capacity(count_max);
+        values.extend(self.items().take(count_max).map_while(|item| decode(item).ok().filter(&is_valid)));
+        values
+    }
+
+    pub(crate) fn push(value: &impl Wire, out: &mut Vec<u8>) {
+        write_bytes(&encode_with(|out| value.write(out)), out);
+    }
+}
+
+impl Wire for Packed {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, Error> {
+        Bytes::read(reader).map(Self)
+    }
+}
+
 impl Wire for u64 {
     fn write(&self, out: &mut Vec<u8>) {
         let mut rest = *self;
@@ -197,7 +230,7 @@ impl<A: Wire, B: Wire> Wire for (A, B) {
     }
 }
 
-fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     (bytes.len() as u64).write(out);
     out.extend_from_slice(bytes);
 }

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
 mod api;
+mod batches;
 mod clients;
 mod cluster;
 mod credentials;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_check::txn::{self, Access, Isolation, Status, Transaction};
 use quorate_check::{Budget, Value};
 use quorate_core::Rng;
@@ -121,7 +122,12 @@ async fn transact(
         let read = |key: &str, entry: Option<&Entry>| Access::Read { key: key.into(), value: number(entry) };
         let values = [1, 2].map(|at| 2 * invoked as i64 + at);
         let mut accesses = Vec::new();
-        let result = match rng.index(8) {
+        let result = match rng.index(9) {
+            8 => {
+                let calls = Vec::from_iter((0..rng.range(3..7)).map(|_| single(&kv, &shared, rng.fork())));
+                history.extend(join_all(calls).await);
+                continue;
+            }
             0 => {
                 churn(&kv, &mut rng).await;
                 continue;
@@ -155,18 +161,42 @@ async fn transact(
                 })
             }
         };
-        let status = match result {
-            Ok(()) => {
-                shared.acknowledged.send_modify(|count| *count += 1);
-                Status::Committed { at: shared.clock.fetch_add(1, SeqCst) }
-            }
-            Err(error) if !error.is_transient() => panic!("{error}"),
-            Err(error) if error.outcome() == Outcome::NotDone => Status::Aborted,
-            Err(_) => Status::Unknown,
-        };
-        history.push(Transaction { process, accesses, invoked, status });
+        history.push(Transaction { process, accesses, invoked, status: status(&shared, result) });
     }
     history
+}
+
+/// A get or a put, which shares a batch with concurrent ones. Some are cancelled.
+async fn single(kv: &Kv, shared: &Shared, mut rng: Rng) -> Transaction {
+    let (invoked, key, mut accesses) =
+        (shared.clock.fetch_add(1, SeqCst), format!("r/{}", rng.range(0..4)), Vec::new());
+    let (is_put, patience) = (rng.index(2) == 0, [SECOND / 10, 60 * SECOND, 60 * SECOND][rng.index(3)]);
+    let call = async {
+        if is_put {
+            let value = 2 * invoked as i64 + 1;
+            accesses.push(Access::Write { key: key.as_str().into(), value: value.into() });
+            let revision = kv.put(&key, value.to_string()).await?;
+            shared.revisions.lock().unwrap().insert(value, revision);
+        } else {
+            let value = number(kv.get(&key).await?.as_ref());
+            accesses.push(Access::Read { key: key.as_str().into(), value });
+        }
+        Ok(())
+    };
+    let status = timeout(patience, call).await.map_or(Status::Unknown, |result| status(shared, result));
+    Transaction { process: 100 + invoked, accesses, invoked, status }
+}
+
+fn status(shared: &Shared, result: Result<(), Error>) -> Status {
+    match result {
+        Ok(()) => {
+            shared.acknowledged.send_modify(|count| *count += 1);
+            Status::Committed { at: shared.clock.fetch_add(1, SeqCst) }
+        }
+        Err(error) if !error.is_transient() => panic!("{error}"),
+        Err(error) if error.outcome() == Outcome::NotDone => Status::Aborted,
+        Err(_) => Status::Unknown,
+    }
 }
 
 /// Deletions and expiries, outside the registers. Some calls are cancelled.

@@ -1,5 +1,6 @@
 //! Sorted rows in memory, which replace or hide those of a database.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 
@@ -55,6 +56,11 @@ impl Buffer {
         debug_assert!(value.is_some() && self.history.back().is_none_or(|(last, _)| *last < key));
         self.history.push_back((key, value));
         None
+    }
+
+    /// The place of a row that is not of the history.
+    pub(super) fn entry(&mut self, key: RowKey) -> Entry<'_, RowKey, Option<Bytes>> {
+        self.others.entry(key)
     }
 
     /// Forgets a row that is not of the history, and hides nothing.

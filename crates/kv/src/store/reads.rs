@@ -6,14 +6,17 @@ use super::history::{self, HistoryRow};
 use super::rows::{self, HISTORY, Record, numbered_row};
 use super::state::State;
 use super::tables::View;
+use crate::batch::CALLS_MAX;
 use crate::error::Refusal;
 use crate::message::{HistoryPage, Query, Reply, ScanPage};
+use crate::wire::Packed;
 use crate::{Change, Keys, Revision, Usage};
 
 impl State {
     pub(super) fn answer(&self, query: Query) -> Result<Reply, Refusal> {
         match query {
             Query::Get(key) => Ok(Reply::Entry(self.entry(&key)?)),
+            Query::Batch(keys) => self.get_each(keys).map(Reply::Batch),
             Query::Range { keys, revision, limit } => {
                 let ScanPage { current, entries, next } =
                     self.scan(&keys, revision, limit, true, Revision::MAX)?;
@@ -36,6 +39,19 @@ impl State {
 
     pub(super) fn visible_usage(&self) -> Usage {
         Usage { oldest_revision: self.usage.oldest_revision.max(self.advanced.revision), ..self.usage }
+    }
+
+    fn get_each(&self, keys: Packed) -> Result<Packed, Refusal> {
+        let (keys, mut replies) =
+            (keys.decode::<Bytes>(CALLS_MAX, |_| true), Vec::with_capacity(REPLIES_BYTES));
+        self.tables.prefetch(&mut keys.iter().map(|key| rows::key_row(key)));
+        for key in keys {
+            if replies.len() as u64 >= BYTES_MAX {
+                break;
+            }
+            Packed::push(&Reply::Entry(self.entry(&key)?), &mut replies);
+        }
+        Ok(Packed(replies.into()))
     }
 
     fn scan(
@@ -173,5 +189,7 @@ impl Page {
 }
 
 const BYTES_MAX: u64 = 256 << 10;
+/// Room for a usual batch of replies.
+const REPLIES_BYTES: usize = 12 << 10;
 /// A scan follows all writes to the store with `originals`, so one query must pass many rows.
 const SKIPPED_MAX: usize = 16 << 10;

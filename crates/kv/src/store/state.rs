@@ -5,15 +5,18 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_transport::Scratch;
 
 use super::history::HistoryRecord;
 use super::rows::{
     self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, RecordHead, key_row, numbered_row,
 };
 use super::tables::{Tables, View};
+use crate::batch::CALLS_MAX;
 use crate::error::{Refusal, Size};
+use crate::message::Reply;
 use crate::txn::{Kind, OpResult, TxnResult};
-use crate::wire::{self, Wire};
+use crate::wire::{self, Packed, Wire};
 use crate::{Change, Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 pub(super) struct State {
@@ -130,6 +133,20 @@ impl State {
         Ok(TxnResult { succeeded, revision: self.usage.revision, results })
     }
 
+    /// Stops before a transaction that no client puts in a batch, which keeps the replies small.
+    pub(super) fn transact_each(&mut self, txns: Packed) -> Result<Packed, Refusal> {
+        let mut replies = Scratch::default();
+        let txns = txns.decode(CALLS_MAX, |txn: &Txn| txn.small_put().is_some());
+        self.tables.prefetch(&mut txns.iter().map(|txn| key_row(txn.small_put().unwrap_or_default())));
+        for txn in txns {
+            match self.transact(txn) {
+                Err(failure @ Refusal::Storage(_)) => return Err(failure),
+                result => Packed::push(&result.map_or_else(Reply::Refused, Reply::Txn), &mut replies),
+            }
+        }
+        Ok(Packed(replies.into_bytes()))
+    }
+
     fn holds(&self, condition: &Condition) -> io::Result<bool> {
         let entry = self.entry(&condition.key)?;
         let is_restored =
@@ -152,23 +169,23 @@ impl State {
 
     /// Puts a key or deletes an existing one, in the next revision.
     pub(super) fn write(&mut self, key: Bytes, put: Option<(Bytes, Option<LeaseId>)>) -> Result<(), Refusal> {
-        let (row, revision) = (key_row(&key), self.usage.revision + 1);
-        let stored = self.tables.borrow(&row)?;
-        let stored_bytes = stored.as_deref().map(|stored| &stored[..]);
-        let old =
-            stored_bytes.map(|stored| RecordHead::decode(&key, stored)).transpose()?.unwrap_or_default();
-        let new = match put {
-            Some((value, lease)) => {
-                let create_revision = if old.version > 0 { old.create_revision } else { revision };
-                Record { mod_revision: revision, create_revision, version: old.version + 1, lease, value }
-            }
-            None => Record { mod_revision: revision, ..Record::default() },
-        };
-        let (change_row, encoded) = (numbered_row(HISTORY, revision, &key), wire::encode(&new));
-        // In a snapshot, the option's flag takes the place of the second record's version byte.
-        let change = HistoryRecord::new(encoded.len() + stored_bytes.map_or(1, <[u8]>::len), &new, None);
-        let (replaced, old_hash) =
-            (change.encode_replacing(stored_bytes), stored_bytes.map(|stored| rows::hash(&row, stored)));
+        let revision = self.usage.revision + 1;
+        let (old, new, change, replaced) = self.tables.update(key_row(&key), |stored| {
+            let old = stored.map(|stored| RecordHead::decode(&key, stored)).transpose()?.unwrap_or_default();
+            let new = match put {
+                Some((value, lease)) => {
+                    let create_revision = if old.version > 0 { old.create_revision } else { revision };
+                    Record { mod_revision: revision, create_revision, version: old.version + 1, lease, value }
+                }
+                None => Record { mod_revision: revision, ..Record::default() },
+            };
+            let encoded = wire::encode(&new);
+            // In a snapshot, the option's flag takes the place of the second record's version byte.
+            let change = HistoryRecord::new(encoded.len() + stored.map_or(1, <[u8]>::len), &new, None);
+            let replaced = change.encode_replacing(stored);
+            Ok((encoded, (old, new, change, replaced)))
+        })?;
+        let change_row = numbered_row(HISTORY, revision, &key);
         self.detach(&key, &old)?;
         self.attach(&key, &new)?;
         let usage = &mut self.usage;
@@ -176,7 +193,6 @@ impl State {
         usage.bytes = usage.bytes + new.cost(&key) - old.cost;
         usage.history_bytes += change.cost(&change_row);
         self.tables.append_history(change_row, replaced);
-        self.tables.replace(row, old_hash, Some(encoded));
         self.changes.push(new.change(key));
         Ok(())
     }

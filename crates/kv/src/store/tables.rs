@@ -1,6 +1,6 @@
 //! One ordered map of bytes: in memory, or a write buffer in front of a database.
 
-use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::io::{self, Read};
 use std::sync::Arc;
 
@@ -18,6 +18,8 @@ pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> 
 pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
+    /// Reads rows on several threads, if recent lookups have waited for the file. It only fills caches.
+    fn prefetch(&self, keys: &mut dyn ExactSizeIterator<Item = RowKey>);
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
     /// Stores the changes with their digest and checkpoint, atomically. It waits for the previous write, and with `sync`
     /// for this one.
@@ -95,33 +97,70 @@ impl Tables {
         self.digest
     }
 
-    /// Like [`get`](View::get), without a clone of a buffered value. The first clone allocates.
-    pub(super) fn borrow(&self, key: &RowKey) -> io::Result<Option<Cow<'_, Bytes>>> {
-        match (self.buffer.get(key), self.view()) {
-            (None, Some(view)) => Ok(view.get(key)?.map(Cow::Owned)),
-            (buffered, _) => Ok(buffered.flatten().map(Cow::Borrowed)),
-        }
+    /// Loads rows into the database's cache, if that is faster than reading them in turn.
+    pub(super) fn prefetch(&self, keys: &mut dyn ExactSizeIterator<Item = RowKey>) {
+        self.database.iter().for_each(|database| database.prefetch(keys));
     }
 
     pub(super) fn set(&mut self, key: RowKey, value: Option<Bytes>) -> io::Result<()> {
-        let old = self.borrow(&key)?.map(|old| rows::hash(&key, &old));
-        self.replace(key, old, value);
+        if let Some(value) = value {
+            return self.update(key, |_| Ok((value, ())));
+        }
+        let old = self.get(&key)?.map(|old| rows::hash(&key, &old));
+        self.replace(key, old, None);
         Ok(())
+    }
+
+    /// Derives a row from its current value, with one search of the buffer. It must not be of the history.
+    pub(super) fn update<T>(
+        &mut self,
+        key: RowKey,
+        derive: impl FnOnce(Option<&[u8]>) -> io::Result<(Bytes, T)>,
+    ) -> io::Result<T> {
+        let (entry, stored) = (self.buffer.entry(key.clone()), self.database.as_ref());
+        let stored = match (&entry, stored) {
+            (Entry::Vacant(_), Some(database)) => database.view().get(&key)?,
+            _ => None,
+        };
+        let old = if let Entry::Occupied(entry) = &entry { entry.get() } else { &stored };
+        let (value, result) = derive(old.as_deref())?;
+        let (old, new) =
+            (old.as_ref().map(|old| rows::hash(&key, old)), (rows::hash(&key, &value), value.len()));
+        let replaced = match entry {
+            Entry::Occupied(mut entry) => Some(entry.insert(Some(value))),
+            Entry::Vacant(entry) => {
+                entry.insert(Some(value));
+                None
+            }
+        };
+        self.record(key, old, new, replaced);
+        Ok(result)
     }
 
     /// Sets a row without a lookup. `old` must be its current [hash](rows::hash).
     pub(super) fn replace(&mut self, key: RowKey, old: Option<u64>, value: Option<Bytes>) {
-        let added = value.as_ref().map_or(0, |value| rows::hash(&key, value)).wrapping_sub(old.unwrap_or(0));
-        self.add_to_digest(&key, added);
-        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len);
-        if old.is_none() && key.first() == self.scrub.next.first() && *key >= *self.scrub.next {
-            self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
-        }
-        self.buffered = self.buffered.saturating_add(bytes + ROW_BYTES);
+        let new = value.as_ref().map_or((0, 0), |value| (rows::hash(&key, value), value.len()));
         let replaced = match (value, &self.database) {
             (None, None) => self.buffer.remove(&key),
             (value, _) => self.buffer.insert(key.clone(), value),
         };
+        self.record(key, old, new, replaced);
+    }
+
+    /// Accounts for a change of the buffer, from the row's old hash, and the hash and length of its new value.
+    fn record(
+        &mut self,
+        key: RowKey,
+        old: Option<u64>,
+        (hash, length): (u64, usize),
+        replaced: Option<Option<Bytes>>,
+    ) {
+        let (added, bytes) = (hash.wrapping_sub(old.unwrap_or(0)), key.len() + length);
+        self.add_to_digest(&key, added);
+        if old.is_none() && key.first() == self.scrub.next.first() && *key >= *self.scrub.next {
+            self.scrub.inserted = BUFFER_BYTES.min(self.scrub.inserted + bytes);
+        }
+        self.buffered = self.buffered.saturating_add(bytes + ROW_BYTES);
         self.undo.push((key, replaced, added));
     }
 

@@ -65,6 +65,8 @@ pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) ->
         // Valgrind slows the members down.
         (config.election_timeout_min, config.election_timeout_max) = (3 * SECOND, 6 * SECOND);
         (config.heartbeat_interval, config.disk_stall_max) = (SECOND / 2, 30 * SECOND);
+        // The scrub's work grows with the time, not with the calls.
+        config.scrub_interval = None;
         let log = Log::open(directory.path().join(format!("log-{id}"))).expect("a log");
         let store = match work {
             Work::TypedWrite => {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use redb::StorageBackend;
@@ -43,6 +44,8 @@ struct State {
     groups: BTreeMap<u64, Box<Group>>,
     next_to_scrub: u64,
     has_bad_page: bool,
+    /// How long redb has waited for pages since this was last taken.
+    read_time: Duration,
 }
 
 #[derive(Debug)]
@@ -120,6 +123,10 @@ impl Blocks {
         std::mem::take(&mut self.state().has_bad_page)
     }
 
+    pub(super) fn take_read_time(&self) -> Duration {
+        std::mem::take(&mut self.state().read_time)
+    }
+
     fn mend(&self, offset: u64, expected: &[u8]) -> io::Result<()> {
         let mut block = [0; BLOCK];
         self.file.evict(offset, BLOCK as u64);
@@ -182,6 +189,7 @@ impl StorageBackend for Blocks {
             out.copy_from_slice(&self.state().header[offset as usize..][..out.len()]);
             return Ok(());
         }
+        let start = Instant::now();
         for (first, run) in runs(offset, out.len())? {
             self.read_at(page_offset(first), &mut out[run.clone()])?;
             for (page, block) in (first..).zip(out[run].chunks(BLOCK)) {
@@ -191,6 +199,8 @@ impl StorageBackend for Blocks {
                 })??;
             }
         }
+        let time = start.elapsed();
+        self.state().read_time += time;
         Ok(())
     }
 
