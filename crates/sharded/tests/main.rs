@@ -11,6 +11,7 @@ mod migrations;
 mod mistakes;
 mod poison;
 mod recovery;
+mod repairs;
 mod replacements;
 mod service;
 mod simulation;

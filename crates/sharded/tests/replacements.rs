@@ -1,7 +1,7 @@
 //! Hosts that are replaced, and what the operator sees meanwhile.
 
 use quorate_sharded::partition::Step;
-use quorate_sharded::{Config, Handle, NodeState, Status};
+use quorate_sharded::{Handle, NodeState};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, scan};
@@ -31,96 +31,6 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
     let client = cluster.servers[&5].client();
     for key in ["00", "01", "02", "03"] {
         assert_eq!(client.propose(key, Command::Append(1)).await, Ok(1));
-    }
-}
-
-/// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes are the first holder and
-/// that successor.
-async fn repairing(delay: u64) -> (Cluster, u64, u64) {
-    let (cluster, holders, successor) = repairing_with(3, |_| {}, delay).await;
-    (cluster, holders[0], successor)
-}
-
-async fn repairing_with(replicas: u64, adjust: fn(&mut Config), delay: u64) -> (Cluster, Vec<u64>, u64) {
-    let mut cluster = Cluster::new(replicas as usize, adjust).await;
-    for node in replicas + 1..=replicas + 4 {
-        cluster.start(node).await;
-    }
-    sleep(ms(6000)).await;
-    let holders = cluster.until(|_| true).await.ranges[0].partition.replicas().to_vec();
-    cluster.set_faults(|faults| faults.delay = ms(10));
-    cluster.kill(holders[holders.len() - 1].get()).await;
-    let listed = async {
-        loop {
-            let status = cluster.servers[&holders[0].get()].status();
-            match status.ranges[0].partition.replicas().iter().find(|node| !holders.contains(node)) {
-                Some(node) => return node.get(),
-                None => sleep(ms(1)).await,
-            }
-        }
-    };
-    let successor = timeout(ms(60_000), listed).await.unwrap();
-    sleep(ms(delay)).await;
-    (cluster, holders.iter().map(|node| node.get()).collect(), successor)
-}
-
-fn is_repaired(cluster: &Cluster, status: &Status) -> bool {
-    status.ranges[0].partition.replicas().iter().all(|node| cluster.servers.contains_key(&node.get()))
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_range_keeps_its_majority_if_the_new_replica_fails_during_a_repair() {
-    for delay in [0, 60, 120] {
-        let (mut cluster, holder, successor) = repairing(delay).await;
-        cluster.kill(successor).await;
-        assert_eq!(cluster.servers[&holder].client().propose("key", Command::Append(1)).await, Ok(1));
-        cluster.until(|status| is_repaired(&cluster, status)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_range_is_repaired_if_the_old_replica_returns_while_a_holder_and_the_new_one_die() {
-    let (mut cluster, holders, successor) = repairing_with(3, |_| {}, 0).await;
-    cluster.network.crash(successor.into());
-    cluster.kill(holders[0]).await;
-    cluster.kill(successor).await;
-    cluster.start(holders[2]).await;
-    assert_repaired(cluster, holders[1]).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_range_is_repaired_if_its_voters_have_a_majority_and_its_listed_nodes_have_none() {
-    let (mut cluster, holders, successor) = repairing_with(4, |config| config.replicas = 4, 0).await;
-    cluster.network.crash(successor.into());
-    cluster.kill(successor).await;
-    sleep(ms(2000)).await;
-    cluster.kill(holders[2]).await;
-    assert_repaired(cluster, holders[0]).await;
-}
-
-/// Without a recovery, and so that it survives the loss of `holder`.
-async fn assert_repaired(mut cluster: Cluster, holder: u64) {
-    cluster.client = cluster.servers[cluster.servers.keys().rfind(|node| **node != holder).unwrap()].client();
-    sleep(ms(4000)).await;
-    let status = cluster.client.status().await.unwrap();
-    assert!(status.ranges[0].has_majority, "{status:?}");
-    assert_eq!(cluster.client.propose("key", Command::Append(1)).await, Ok(1));
-    cluster.until(|status| is_repaired(&cluster, status) && status.fault_tolerance == 1).await;
-    cluster.kill(holder).await;
-    assert_eq!(cluster.client.propose("key", Command::Append(2)).await, Ok(2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_range_that_loses_a_second_holder_during_a_repair_can_be_recovered() {
-    for delay in [0, 120, 240] {
-        let (mut cluster, holder, successor) = repairing(delay).await;
-        cluster.kill(holder).await;
-        sleep(ms(4000)).await;
-        let client = cluster.servers[&successor].client();
-        client.recover_range(client.status().await.unwrap().ranges[0].partition.id()).await.unwrap();
-        assert_eq!(client.propose("key", Command::Append(1)).await, Ok(1));
-        cluster.client = client;
-        cluster.until(|status| is_repaired(&cluster, status)).await;
     }
 }
 

@@ -37,8 +37,12 @@ impl<S: Shard> Client<S> {
                 return Ok(());
             }
             let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
-            if let Some(first) = left.clone().next().filter(|_| left.all(|range| !range.has_majority)) {
-                return Err(Error::DrainBlocked { node, range: first.partition.id() });
+            let first = left.clone().next().map(|range| range.partition.id());
+            // The status is late to show a majority of other voters than the map's.
+            if let Some(range) = first.filter(|_| left.all(|range| !range.has_majority))
+                && !self.0.has_leader(&metadata, range).await
+            {
+                return Err(Error::DrainBlocked { node, range });
             }
             let is_short = |range: &RangeStatus| {
                 let holds = |other: &NodeId| range.partition.replicas().contains(other);

@@ -233,10 +233,22 @@ impl Shared {
         let Some((leader, _)) = states.iter().find(|(node, it)| it.leader == Some(*node)) else {
             return Ok(false);
         };
-        // An idle leader notices that it has no majority only at a call, such as this linearizable read.
+        // An idle leader notices that it has no majority only at a call.
+        self.read_through(*leader, group).await.map(|()| true)
+    }
+
+    /// Whether a linearizable read of the range succeeds on one of its nodes.
+    pub(super) async fn has_leader(&self, metadata: &Metadata, range: PartitionId) -> bool {
+        self.nodes.learn(&metadata.directory());
+        let group = &metadata.groups[&range];
+        let nodes = Vec::from_iter(group.replicas.keys().copied().filter(|node| metadata.answers(*node)));
+        join_all(nodes.into_iter().map(|node| self.read_through(node, group))).await.iter().any(Result::is_ok)
+    }
+
+    async fn read_through(&self, node: u64, group: &Group) -> Result<(), Error> {
         let read = Request::Act(group.id, Action::Salvage { start: Bytes::new(), offset: 0, bytes_max: 0 });
-        let confirmed = self.nodes.peers.call::<Acted>((*leader).into(), &read).await;
-        confirmed.map(|_| true).map_err(|error| Error::Unavailable(error.to_string()))
+        let answer = self.nodes.peers.call::<Acted>(node.into(), &read).await;
+        answer.map(drop).map_err(|error| Error::Unavailable(error.to_string()))
     }
 }
 

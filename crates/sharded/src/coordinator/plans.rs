@@ -33,7 +33,9 @@ pub(super) fn next(
         let is_down =
             partition.replicas().iter().any(|node| metadata.stays(*node) && !metadata.answers(*node));
         let is_sound = metadata.has_majority(partition) && !metadata.recoveries.involves(partition.id());
-        is_sound && !is_down && !stuck.contains(&partition.id())
+        // A split's new group would have all the listed nodes as voters.
+        let has_listed_majority = !metadata.needs_reported_voters(partition);
+        is_sound && has_listed_majority && !is_down && !stuck.contains(&partition.id())
     };
     let hot = loads.iter().filter(|(_, load)| **load > config.hot_spots.merge_load);
     let hot = Vec::from_iter(hot.filter_map(|(id, load)| Some((map.get(*id)?, *load))));

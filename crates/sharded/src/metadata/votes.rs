@@ -39,8 +39,10 @@ impl Metadata {
             let Step::RemoveReplica { partition, node } = step else { return None };
             let current = self.map()?.get(partition.id()).filter(|it| it.replicas().contains(node))?;
             let (voters, others) = (self.voters(current), partition.replicas().iter().map(|it| it.get()));
-            // A node that answers can get its vote with the removal.
-            let rest = BTreeSet::from_iter(others.filter(|it| voters.contains(it) || self.answers(*it)));
+            // A node that answers can get its vote with the removal, unless that is overdue.
+            let group = self.groups[&partition.id()].id;
+            let may_join = |it: &u64| self.answers(*it) && !self.nodes[it].without_vote.contains(&group);
+            let rest = BTreeSet::from_iter(others.filter(|it| voters.contains(it) || may_join(it)));
             let is_lost = 2 * rest.iter().filter(|it| self.answers(**it)).count() <= rest.len();
             (is_lost && (rest.is_empty() || self.has_majority(current))).then_some(partition.id())
         })

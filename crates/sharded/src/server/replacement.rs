@@ -57,7 +57,7 @@ async fn outstanding_repair<S: Shard>(server: &Shared<S>, asks_nodes: bool) -> O
 fn may_repair(view: &Metadata, range: &Partition, node: u64) -> bool {
     let (group, nodes) = (view.groups[&range.id()].id, range.replicas());
     let voters = view.voters(range);
-    let members = voters.iter().map(|node| &view.nodes[node]);
+    let members = voters.iter().filter_map(|node| view.nodes.get(node));
     let votes = members.filter(|it| it.health != Health::Dead && !it.without_vote.contains(&group)).count();
     2 * votes > voters.len() && (!nodes.contains(&node.into()) || nodes.len() > view.replicas)
 }

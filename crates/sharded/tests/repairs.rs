@@ -1,0 +1,160 @@
+//! Further faults while a dead node's replica is being replaced.
+
+use quorate_sharded::{Config, Handle, Status};
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::Cluster;
+use crate::store::{Command, ms};
+
+/// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes are the holders and that
+/// successor.
+async fn repairing(replicas: u64, spares: u64, delay: u64) -> (Cluster, Vec<u64>, u64) {
+    let (mut cluster, holders) = formed(replicas, spares).await;
+    cluster.kill(holders[holders.len() - 1]).await;
+    let successor = successor(&cluster, &holders).await;
+    sleep(ms(delay)).await;
+    (cluster, holders, successor)
+}
+
+async fn formed(replicas: u64, spares: u64) -> (Cluster, Vec<u64>) {
+    let adjust: fn(&mut Config) = if replicas == 4 { |config| config.replicas = 4 } else { |_| {} };
+    let mut cluster = Cluster::new(replicas as usize, adjust).await;
+    for node in replicas + 1..=replicas + spares {
+        cluster.start(node).await;
+    }
+    sleep(ms(6000)).await;
+    let status = cluster.until(|_| true).await;
+    cluster.set_faults(|faults| faults.delay = ms(10));
+    (cluster, status.ranges[0].partition.replicas().iter().map(|node| node.get()).collect())
+}
+
+async fn successor(cluster: &Cluster, holders: &[u64]) -> u64 {
+    let listed = async {
+        loop {
+            let status = cluster.servers[&holders[0]].status();
+            match status.ranges[0].partition.replicas().iter().find(|node| !holders.contains(&node.get())) {
+                Some(node) => return node.get(),
+                None => sleep(ms(1)).await,
+            }
+        }
+    };
+    timeout(ms(60_000), listed).await.unwrap()
+}
+
+fn is_repaired(cluster: &Cluster, status: &Status) -> bool {
+    status
+        .ranges
+        .iter()
+        .flat_map(|it| it.partition.replicas())
+        .all(|node| cluster.servers.contains_key(&node.get()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_keeps_its_majority_if_the_new_replica_fails_during_a_repair() {
+    for delay in [0, 60, 120] {
+        let (mut cluster, holders, successor) = repairing(3, 3, delay).await;
+        cluster.kill(successor).await;
+        assert_eq!(cluster.servers[&holders[0]].client().propose("key", Command::Append(1)).await, Ok(1));
+        cluster.until(|status| is_repaired(&cluster, status)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_repaired_if_the_old_replica_returns_while_a_holder_and_the_new_one_die() {
+    let (mut cluster, holders, successor) = repairing(3, 4, 0).await;
+    cluster.network.crash(successor.into());
+    cluster.kill(holders[0]).await;
+    cluster.kill(successor).await;
+    cluster.start(holders[2]).await;
+    assert_repaired(cluster, holders[1]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_is_repaired_if_its_voters_have_a_majority_and_its_listed_nodes_have_none() {
+    let (mut cluster, holders, successor) = repairing(4, 4, 0).await;
+    cluster.kill(successor).await;
+    sleep(ms(2000)).await;
+    cluster.kill(holders[2]).await;
+    assert_repaired(cluster, holders[0]).await;
+}
+
+/// Without a recovery, and so that it survives the loss of `holder`.
+async fn assert_repaired(mut cluster: Cluster, holder: u64) {
+    cluster.client = cluster.servers[cluster.servers.keys().rfind(|node| **node != holder).unwrap()].client();
+    sleep(ms(4000)).await;
+    let status = cluster.client.status().await.unwrap();
+    assert!(status.ranges[0].has_majority, "{status:?}");
+    assert_eq!(cluster.client.propose("key", Command::Append(1)).await, Ok(1));
+    cluster.until(|status| is_repaired(&cluster, status) && status.fault_tolerance == 1).await;
+    cluster.kill(holder).await;
+    assert_eq!(cluster.client.propose("key", Command::Append(2)).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_loses_a_second_holder_during_a_repair_can_be_recovered() {
+    for delay in [0, 120, 240] {
+        let (mut cluster, holders, successor) = repairing(3, 3, delay).await;
+        cluster.kill(holders[0]).await;
+        sleep(ms(4000)).await;
+        let client = cluster.servers[&successor].client();
+        client.recover_range(client.status().await.unwrap().ranges[0].partition.id()).await.unwrap();
+        assert_eq!(client.propose("key", Command::Append(1)).await, Ok(1));
+        cluster.client = client;
+        cluster.until(|status| is_repaired(&cluster, status)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_does_not_split_while_its_listed_nodes_have_no_majority() {
+    let (mut cluster, holders, successor) = repairing(4, 1, 0).await;
+    cluster.kill(successor).await;
+    sleep(ms(6000)).await;
+    cluster.kill(holders[2]).await;
+    sleep(ms(5000)).await;
+    cluster.client = cluster.servers[&holders[0]].client();
+    for key in ["a", "z"] {
+        cluster.client.propose(key, Command::Resize(400)).await.unwrap();
+    }
+    sleep(ms(3000)).await;
+    for node in [6, 7] {
+        cluster.start(node).await;
+    }
+    cluster.until(|status| is_repaired(&cluster, status) && status.ranges.len() == 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_goes_on_while_its_node_is_needed_for_a_majority() {
+    let (mut cluster, holders) = formed(3, 4).await;
+    let (client, drained) = (cluster.servers[&holders[1]].client(), holders[2]);
+    cluster.kill(drained).await;
+    sleep(ms(2000)).await;
+    let drain = tokio::spawn(async move { client.drain(drained).await });
+    let successor = successor(&cluster, &holders).await;
+    cluster.network.crash(successor.into());
+    cluster.kill(holders[0]).await;
+    cluster.kill(successor).await;
+    cluster.start(drained).await;
+    assert_eq!(timeout(ms(60_000), drain).await.unwrap().unwrap(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_holder_is_replaced_although_the_new_replica_cannot_get_its_vote() {
+    let (mut cluster, holders) = formed(3, 4).await;
+    // The coordinator must be on another node, which still reaches the new replica.
+    for node in [&holders[..], &[4]].concat().repeat(3) {
+        cluster.kill(node).await;
+        sleep(ms(700)).await;
+        cluster.start(node).await;
+        sleep(ms(1000)).await;
+    }
+    cluster.set_faults(|faults| faults.delay = ms(10));
+    cluster.kill(holders[2]).await;
+    let successor = successor(&cluster, &holders).await;
+    for node in [holders[0], holders[2]] {
+        cluster.network.cut(node.into(), successor.into());
+    }
+    cluster.kill(holders[1]).await;
+    cluster.start(holders[2]).await;
+    sleep(ms(15_000)).await;
+    assert!(is_repaired(&cluster, &cluster.servers[&holders[0]].status()));
+}
