@@ -1,6 +1,6 @@
 //! Further faults while a dead node's replica is being replaced.
 
-use quorate_sharded::{Config, Handle, Status};
+use quorate_sharded::{Config, Error, Handle, Status};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
@@ -140,14 +140,7 @@ async fn a_drain_goes_on_while_its_node_is_needed_for_a_majority() {
 #[tokio::test(start_paused = true)]
 async fn a_dead_holder_is_replaced_although_the_new_replica_cannot_get_its_vote() {
     let (mut cluster, holders) = formed(3, 4).await;
-    // The coordinator must be on another node, which still reaches the new replica.
-    for node in [&holders[..], &[4]].concat().repeat(3) {
-        cluster.kill(node).await;
-        sleep(ms(700)).await;
-        cluster.start(node).await;
-        sleep(ms(1000)).await;
-    }
-    cluster.set_faults(|faults| faults.delay = ms(10));
+    move_coordinator_off(&mut cluster, &holders).await;
     cluster.kill(holders[2]).await;
     let successor = successor(&cluster, &holders).await;
     for node in [holders[0], holders[2]] {
@@ -157,4 +150,28 @@ async fn a_dead_holder_is_replaced_although_the_new_replica_cannot_get_its_vote(
     cluster.start(holders[2]).await;
     sleep(ms(15_000)).await;
     assert!(is_repaired(&cluster, &cluster.servers[&holders[0]].status()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_is_blocked_if_the_majority_needs_a_node_that_the_coordinator_does_not_hear() {
+    let (mut cluster, holders) = formed(3, 4).await;
+    move_coordinator_off(&mut cluster, &holders).await;
+    for node in (1..=7).filter(|node| !holders[..2].contains(node)) {
+        cluster.network.cut(holders[1].into(), node.into());
+    }
+    cluster.kill(holders[2]).await;
+    sleep(ms(5000)).await;
+    let result = timeout(ms(60_000), cluster.servers[&holders[0]].client().drain(holders[2])).await;
+    assert!(matches!(result, Ok(Err(Error::DrainBlocked { .. }))), "{result:?}");
+}
+
+/// Restarts the holders and the first successor, until another node leads the metadata group.
+async fn move_coordinator_off(cluster: &mut Cluster, holders: &[u64]) {
+    for node in [holders, &[4]].concat().repeat(3) {
+        cluster.kill(node).await;
+        sleep(ms(700)).await;
+        cluster.start(node).await;
+        sleep(ms(1000)).await;
+    }
+    cluster.set_faults(|faults| faults.delay = ms(10));
 }

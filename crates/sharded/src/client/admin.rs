@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Client, Shared};
 use crate::metadata::{Metadata, Rejection};
@@ -30,6 +30,7 @@ impl<S: Shard> Client<S> {
         let answer: Result<(), Rejection> =
             self.0.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;
         answer.map_err(|rejection| Error::Rejected(rejection.to_string()))?;
+        let mut unblocked_at = Instant::now();
         loop {
             let metadata: Metadata = self.0.ask(&Request::Metadata).await.map_err(in_doubt)?;
             let status = Status::of(&metadata);
@@ -39,10 +40,13 @@ impl<S: Shard> Client<S> {
             let mut left = status.ranges.iter().filter(|range| range.partition.replicas().contains(&node));
             let first = left.clone().next().map(|range| range.partition.id());
             // The status is late to show a majority of other voters than the map's.
-            if let Some(range) = first.filter(|_| left.all(|range| !range.has_majority))
-                && !self.0.has_leader(&metadata, range).await
-            {
-                return Err(Error::DrainBlocked { node, range });
+            if let Some(range) = first.filter(|_| left.all(|range| !range.has_majority)) {
+                // It never shows one that needs a node which the coordinator does not hear.
+                if unblocked_at.elapsed() >= self.0.timeout || !self.0.has_leader(&metadata, range).await {
+                    return Err(Error::DrainBlocked { node, range });
+                }
+            } else {
+                unblocked_at = Instant::now();
             }
             let is_short = |range: &RangeStatus| {
                 let holds = |other: &NodeId| range.partition.replicas().contains(other);
