@@ -1,6 +1,6 @@
 //! Further faults while a dead node's replica is being replaced.
 
-use quorate_sharded::{Config, Error, Handle, Status};
+use quorate_sharded::{Config, Error, Handle, NodeState, Status};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::Cluster;
@@ -165,13 +165,22 @@ async fn a_drain_is_blocked_if_the_majority_needs_a_node_that_the_coordinator_do
     assert!(matches!(result, Ok(Err(Error::DrainBlocked { .. }))), "{result:?}");
 }
 
-/// Restarts the holders and the first successor, until another node leads the metadata group.
+/// Restarts the holders and the first successor in turn, until the coordinator hears a node that they do not.
 async fn move_coordinator_off(cluster: &mut Cluster, holders: &[u64]) {
-    for node in [holders, &[4]].concat().repeat(3) {
+    let nodes = [holders, &[4]].concat();
+    for node in nodes.repeat(10) {
+        nodes.iter().for_each(|node| cluster.network.cut((*node).into(), 7.into()));
+        sleep(ms(2000)).await;
+        let state = cluster.servers[&node].status().node(7).unwrap().state;
+        cluster.network.mend_all();
+        sleep(ms(1000)).await;
+        if state == NodeState::Up {
+            return cluster.set_faults(|faults| faults.delay = ms(10));
+        }
         cluster.kill(node).await;
         sleep(ms(700)).await;
         cluster.start(node).await;
         sleep(ms(1000)).await;
     }
-    cluster.set_faults(|faults| faults.delay = ms(10));
+    panic!("the coordinator stays on one of {nodes:?}");
 }
