@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::kv::{accepted, unexpected};
 use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
-use crate::wire::{self, Packed, Wire};
+use crate::wire::{self, Packed};
 use crate::{Error, Store};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -41,7 +41,6 @@ struct Batch {
     calls: Mutex<Option<Calls>>,
 }
 
-#[derive(Default)]
 struct Calls {
     requests: Vec<u8>,
     callers: Vec<oneshot::Sender<Answer>>,
@@ -76,7 +75,9 @@ impl Batcher {
         {
             return calls.push(request, caller);
         }
-        let mut calls = Calls::default();
+        // Later calls are often alike.
+        let requests = Vec::with_capacity((request.len() + 2) * CALLS_MAX);
+        let mut calls = Calls { requests, callers: Vec::with_capacity(CALLS_MAX) };
         calls.push(request, caller);
         let batch = Arc::new(Batch { runtime, calls: Mutex::new(Some(calls)) });
         *open = Arc::downgrade(&batch);
@@ -142,7 +143,7 @@ impl InFlight<'_> {
     pub(crate) async fn join(
         &self,
         client: &Client<Store>,
-        request: &impl Wire,
+        write_request: impl FnOnce(&mut Vec<u8>),
     ) -> Option<Result<Reply, Error>> {
         let batcher = self.batcher;
         if !self.may_join
@@ -151,7 +152,7 @@ impl InFlight<'_> {
             return None;
         }
         let (caller, answer) = oneshot::channel();
-        batcher.push(client, &wire::encode_with(|out| request.write(out)), caller);
+        batcher.push(client, &wire::encode_with(write_request), caller);
         let failed = |cause: String| match batcher.kind {
             Kind::Gets => Error::from(ClientError::Unavailable(cause)),
             Kind::Puts => Error::from(ClientError::Indeterminate(cause)),

@@ -15,6 +15,7 @@ use crate::error::Size;
 use crate::member::Services;
 use crate::message::{Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 use crate::txn::{Compare, TxnResult};
+use crate::wire::{self, Wire};
 use crate::{
     Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch, scan,
 };
@@ -69,12 +70,12 @@ impl Kv {
 
     /// Reads a key.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
-        Size::Key.check(key.as_ref().len() as u64)?;
-        let key = Bytes::copy_from_slice(key.as_ref());
+        let key = key.as_ref();
+        Size::Key.check(key.len() as u64)?;
         let call = self.gets.enter(self.consistency == Consistency::Linearizable);
-        let reply = match call.join(&self.client, &key).await {
+        let reply = match call.join(&self.client, |out| wire::write_bytes(key, out)).await {
             Some(reply) => reply,
-            None => Box::pin(self.query(self.consistency, Query::Get(key))).await,
+            None => Box::pin(self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key)))).await,
         };
         match reply? {
             Reply::Entry(entry) => Ok(entry),
@@ -190,7 +191,7 @@ impl Kv {
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
         let call = self.puts.enter(txn.small_put().is_some());
-        let reply = match call.join(&self.client, &txn).await {
+        let reply = match call.join(&self.client, |out| txn.write(out)).await {
             Some(reply) => reply,
             None => Box::pin(self.propose(Command::Txn(txn))).await,
         };

@@ -35,6 +35,7 @@ use self::damage::Damage;
 use self::state::State;
 use self::tables::{Tables, View};
 use crate::Usage;
+use crate::batch::CALLS_MAX;
 use crate::error::Refusal;
 use crate::message::{Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
 
@@ -256,7 +257,7 @@ impl DiskStateMachine for Machine {
         if let Some(context) = context.last().filter(|_| revision > before) {
             Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
         }
-        self.state.changes.shrink_to(16);
+        self.state.changes.shrink_to(CALLS_MAX);
         self.state.save()?;
         self.publish();
         Ok(replies)

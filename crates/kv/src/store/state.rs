@@ -243,23 +243,22 @@ impl State {
         let (start, end) = (numbered_row(HISTORY, oldest_revision, &[]), numbered_row(HISTORY, before, &[]));
         let (mut dropped, mut deletions, mut freed, mut oldest) =
             (Vec::new(), Vec::new(), 0, oldest_revision);
-        for row in self.tables.range(&start, &end)? {
-            let (row, value) = row?;
-            let (changed, key) = rows::split_numbered(&row)?;
+        self.tables.visit_history((&start, &end), |row, value| {
+            let (changed, key) = rows::split_numbered(row)?;
             if freed >= wanted && changed >= oldest {
-                break;
+                return Ok(false);
             }
-            let change = HistoryRecord::decode_head(&value)?;
-            (freed, oldest) = (freed + change.cost(&row), changed + 1);
+            let change = HistoryRecord::decode_head(value)?;
+            (freed, oldest) = (freed + change.cost(row), changed + 1);
             if change.put_bytes.is_none() {
                 let latest = key_row(key);
                 let deletion = self.get::<Record>(&latest)?.filter(|record| record.mod_revision == changed);
                 deletions
                     .extend(deletion.map(|record| (rows::hash(&latest, &wire::encode(&record)), latest)));
             }
-            let hash = rows::hash(&row, &value);
-            dropped.push((row, hash));
-        }
+            dropped.push((row.clone(), rows::hash(row, value)));
+            Ok(true)
+        })?;
         self.tables.drop_history(dropped);
         deletions.into_iter().for_each(|(hash, row)| self.tables.replace(row, Some(hash), None));
         (self.usage.history_bytes, self.usage.oldest_revision) = (history_bytes - freed, oldest);

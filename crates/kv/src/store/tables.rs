@@ -169,6 +169,28 @@ impl Tables {
         self.appended.push((key, value));
     }
 
+    /// Calls `visit` with the history's rows in `start..end`, until it returns false. Unlike [`range`](View::range) it clones no
+    /// buffered value, whose first clone allocates.
+    pub(super) fn visit_history(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        mut visit: impl FnMut(&RowKey, &[u8]) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        let end = end.max(start);
+        for row in self.view().map(|view| view.range(start, end)).transpose()?.into_iter().flatten() {
+            let (key, value) = row?;
+            if !self.buffer.has_dropped(&key) && !visit(&key, &value)? {
+                return Ok(());
+            }
+        }
+        for (key, value) in self.buffer.range(start, end) {
+            if !visit(key, value.as_deref().unwrap_or_default())? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Drops the oldest rows of the history, given in order with their hashes. It cannot be undone.
     pub(super) fn drop_history(&mut self, mut dropped: Vec<(RowKey, u64)>) {
         for (key, hash) in &dropped {
