@@ -190,7 +190,7 @@ impl Kv {
     /// Runs a transaction. If any operation fails, none takes effect.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
-        let call = self.puts.enter(txn.small_put().is_some());
+        let call = self.puts.enter(txn.is_small_put());
         let reply = match call.join(&self.client, |out| txn.write(out)).await {
             Some(reply) => reply,
             None => Box::pin(self.propose(Command::Txn(txn))).await,

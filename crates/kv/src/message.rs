@@ -34,7 +34,7 @@ pub(crate) enum Command {
         bytes_max: Option<u64>,
         history_bytes_max: Option<u64>,
     },
-    /// Transactions that [put one small value](Txn::small_put), each in a revision of its own.
+    /// Transactions that [put one small value](Txn::is_small_put), each in a revision of its own.
     Batch(Packed),
 }
 

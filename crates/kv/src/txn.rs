@@ -103,16 +103,16 @@ impl Txn {
         Size::Transaction.check(bytes)
     }
 
-    /// The key, if it puts one small value and so may be part of a batch. Replicas replay their logs with this rule, so it cannot change.
-    pub(crate) fn small_put(&self) -> Option<&[u8]> {
+    /// Whether it may be part of a batch. Replicas replay their logs with this rule, so it cannot change.
+    pub(crate) fn is_small_put(&self) -> bool {
         let ([Op { kind: Kind::Put { key, value, .. } }], []) = (&self.then[..], &self.otherwise[..]) else {
-            return None;
+            return false;
         };
         let compared = self.conditions.iter().map(|Condition { key, target, .. }| match target {
             Target::Value(value) => key.len() + value.len(),
             _ => key.len(),
         });
-        (key.len() + value.len() + compared.sum::<usize>() <= SMALL_PUT_BYTES).then_some(key)
+        key.len() + value.len() + compared.sum::<usize>() <= SMALL_PUT_BYTES
     }
 }
 

@@ -100,11 +100,9 @@ impl Packed {
         std::iter::from_fn(move || Bytes::read(&mut reader).ok()).fuse()
     }
 
-    /// Up to `count_max` values, until one does not decode or is not valid.
-    pub(crate) fn decode<T: Wire>(self, count_max: usize, is_valid: impl Fn(&T) -> bool) -> Vec<T> {
-        let mut values = Vec::with_capacity(count_max);
-        values.extend(self.items().take(count_max).map_while(|item| decode(item).ok().filter(&is_valid)));
-        values
+    /// It ends before an item that does not decode.
+    pub(crate) fn values<T: Wire>(self) -> impl Iterator<Item = T> {
+        self.items().map_while(|item| decode(item).ok())
     }
 
     pub(crate) fn push(value: &impl Wire, out: &mut Vec<u8>) {

@@ -14,7 +14,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_raft::state_machine::Checkpoint;
@@ -25,7 +24,6 @@ use self::layout::Redb;
 use self::overlay::Overlay;
 use super::buffer::Buffer;
 use super::damage::Damage;
-use super::row_key::RowKey;
 use super::rows::END;
 use super::tables::{BUFFER_BYTES, Database, Layer, Rows, View, WRONG_DIGEST};
 
@@ -137,25 +135,6 @@ impl Database for Disk {
         &self.view
     }
 
-    fn prefetch(&self, keys: &mut dyn ExactSizeIterator<Item = RowKey>) {
-        let waited = self.current.as_ref().map(|file| file.blocks.take_read_time()).unwrap_or_default();
-        if waited < PREFETCH_AFTER || keys.len() < 2 * READERS {
-            return;
-        }
-        // The lookups that follow report any error.
-        let read = |keys: &[RowKey]| keys.iter().for_each(|key| drop(self.view.get(key)));
-        let keys = Vec::from_iter(keys);
-        let mut shares = keys.chunks(keys.len().div_ceil(READERS));
-        thread::scope(|scope| {
-            let own = shares.next();
-            for share in shares {
-                let _ =
-                    thread::Builder::new().name("kv-reader".to_owned()).spawn_scoped(scope, || read(share));
-            }
-            own.into_iter().for_each(read);
-        });
-    }
-
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
         self.current()?.head()?.1.map(|stored| Checkpoint::from_bytes(&stored)).transpose()
     }
@@ -247,8 +226,5 @@ const FOREIGN: &str = "the file belongs to another program, or to a newer releas
 /// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc, the cache
 /// was measured to hold about three times its size.
 const CACHE_SHARE: usize = 4;
-/// The wait for the file, since the previous batch, that pays for starting threads.
-const PREFETCH_AFTER: Duration = Duration::from_micros(300);
-const READERS: usize = 4;
 /// The cache for reading a file once, in order.
 const SCAN_CACHE_BYTES: usize = 4 << 20;

@@ -42,10 +42,8 @@ impl State {
     }
 
     fn get_each(&self, keys: Packed) -> Result<Packed, Refusal> {
-        let (keys, mut replies) =
-            (keys.decode::<Bytes>(CALLS_MAX, |_| true), Vec::with_capacity(REPLIES_BYTES));
-        self.tables.prefetch(&mut keys.iter().map(|key| rows::key_row(key)));
-        for key in keys {
+        let mut replies = Vec::with_capacity(REPLIES_BYTES);
+        for key in keys.values().take(CALLS_MAX) {
             if replies.len() as u64 >= BYTES_MAX {
                 break;
             }

@@ -136,9 +136,7 @@ impl State {
     /// Stops before a transaction that no client puts in a batch, which keeps the replies small.
     pub(super) fn transact_each(&mut self, txns: Packed) -> Result<Packed, Refusal> {
         let mut replies = Scratch::default();
-        let txns = txns.decode(CALLS_MAX, |txn: &Txn| txn.small_put().is_some());
-        self.tables.prefetch(&mut txns.iter().map(|txn| key_row(txn.small_put().unwrap_or_default())));
-        for txn in txns {
+        for txn in txns.values().take(CALLS_MAX).take_while(Txn::is_small_put) {
             match self.transact(txn) {
                 Err(failure @ Refusal::Storage(_)) => return Err(failure),
                 result => Packed::push(&result.map_or_else(Reply::Refused, Reply::Txn), &mut replies),

@@ -18,8 +18,6 @@ pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> 
 pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
-    /// Reads rows on several threads, if recent lookups have waited for the file. It only fills caches.
-    fn prefetch(&self, keys: &mut dyn ExactSizeIterator<Item = RowKey>);
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
     /// Stores the changes with their digest and checkpoint, atomically. It waits for the previous write, and with `sync`
     /// for this one.
@@ -95,11 +93,6 @@ impl Tables {
 
     pub(super) fn digest(&self) -> u64 {
         self.digest
-    }
-
-    /// Loads rows into the database's cache, if that is faster than reading them in turn.
-    pub(super) fn prefetch(&self, keys: &mut dyn ExactSizeIterator<Item = RowKey>) {
-        self.database.iter().for_each(|database| database.prefetch(keys));
     }
 
     pub(super) fn set(&mut self, key: RowKey, value: Option<Bytes>) -> io::Result<()> {

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 use bytes::Buf;
 use redb::StorageBackend;
@@ -44,8 +43,6 @@ struct State {
     groups: BTreeMap<u64, Box<Group>>,
     next_to_scrub: u64,
     has_bad_page: bool,
-    /// How long redb has waited for pages since this was last taken.
-    read_time: Duration,
 }
 
 #[derive(Debug)]
@@ -123,10 +120,6 @@ impl Blocks {
         std::mem::take(&mut self.state().has_bad_page)
     }
 
-    pub(super) fn take_read_time(&self) -> Duration {
-        std::mem::take(&mut self.state().read_time)
-    }
-
     fn mend(&self, offset: u64, expected: &[u8]) -> io::Result<()> {
         let mut block = [0; BLOCK];
         self.file.evict(offset, BLOCK as u64);
@@ -189,7 +182,6 @@ impl StorageBackend for Blocks {
             out.copy_from_slice(&self.state().header[offset as usize..][..out.len()]);
             return Ok(());
         }
-        let start = Instant::now();
         for (first, run) in runs(offset, out.len())? {
             self.read_at(page_offset(first), &mut out[run.clone()])?;
             for (page, block) in (first..).zip(out[run].chunks(BLOCK)) {
@@ -199,8 +191,6 @@ impl StorageBackend for Blocks {
                 })??;
             }
         }
-        let time = start.elapsed();
-        self.state().read_time += time;
         Ok(())
     }
 
