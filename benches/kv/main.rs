@@ -11,7 +11,8 @@
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
 //! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_HIQLITE` names the program in
-//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000.
+//! `benches/hiqlite`; without it, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000. Our members and
+//! both stores' clients use mimalloc, or with `--no-default-features` the system's allocator.
 //!
 //! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at least 1) and
 //! `ETCD_ATTEMPT_MILLIS` (250), after which a put to etcd is retried. A turn takes about 25 s for each store, plus setup.
@@ -37,6 +38,10 @@ use self::etcd::Etcd;
 use self::hiqlite::Hiqlite;
 use self::load::{CLIENTS, Client, Operation, delivery, fill, throughput};
 use self::ours::{Cluster, Storage};
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     match quorate_benches::role() {

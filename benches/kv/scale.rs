@@ -1,5 +1,6 @@
 //! One member on redb, in this process, as it grows from 1 to 10 million keys with 256-byte values.
 
+use std::cell::RefCell;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -48,8 +49,10 @@ pub(crate) fn run() {
 
 /// Writes the keys in ascending order, in transactions of 100.
 async fn fill(kv: &Kv, from: u64, to: u64) {
-    let write = async |writer: u64| {
-        for first in (from + 100 * writer..to).step_by(100 * 8) {
+    // Writers with keys of their own would drift apart.
+    let firsts = RefCell::new((from..to).step_by(100));
+    let write = async |_| {
+        for first in std::iter::from_fn(|| firsts.borrow_mut().next()) {
             let txn = (first..first + 100)
                 .fold(Txn::new(), |txn, key| txn.then(Op::put(key.to_be_bytes(), value(key))));
             kv.txn(txn).await.expect("the write commits");
