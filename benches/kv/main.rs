@@ -2,8 +2,8 @@
 //!
 //! | Filter | Measures |
 //! |---|---|
-//! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection |
-//! | `kv/put_in_memory` | the same writes, with our store in memory |
+//! | `kv/put`, `kv/get` | writes and linearizable reads of random 256-byte values, by 64 remote clients on one connection, with and without batching |
+//! | `kv/put_in_memory` | the same writes in batches, with our store in memory |
 //! | `kv/connections` | the same writes and reads, with a connection for each client |
 //! | `kv/watch` | the time from the start of a put to its arrival, at 1,000 watchers of the key on ten connections |
 //! | `kv/integrity` | the CPU time of checksums and the scrub; needs Linux and `perf`, and runs only if the filter names it |
@@ -32,6 +32,7 @@ mod scale;
 
 use futures::future::join_all;
 use quorate_benches::{Better, Row, medians, selected, versus};
+use quorate_kv::Kv;
 use tokio::runtime::{Builder, Runtime};
 
 use self::etcd::Etcd;
@@ -67,14 +68,16 @@ fn compare(runtime: &Runtime) {
     let (cluster, etcd) = runtime.block_on(async { (Cluster::start(), Etcd::start().await) });
     let (ours, peers) =
         runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
-    runtime.block_on(async { (fill(&ours).await, fill(&peers).await) });
+    let batching = runtime.block_on(batching(&cluster));
+    runtime.block_on(async { (fill(&batching).await, fill(&peers).await) });
     for (name, operation) in
         names.into_iter().zip([Operation::Put, Operation::Get]).filter(|(name, _)| selected(name))
     {
-        let [ours, etcd, embedded] = medians(
+        let [ours, batched, etcd, embedded] = medians(
             5,
             [
                 &mut || runtime.block_on(throughput(&ours, operation)),
+                &mut || runtime.block_on(throughput(&batching, operation)),
                 &mut || runtime.block_on(throughput(&peers, operation)),
                 &mut || hiqlite.as_ref().map_or(0.0, |hiqlite| hiqlite.throughput(operation)),
             ],
@@ -82,6 +85,7 @@ fn compare(runtime: &Runtime) {
         let row =
             |peer, peer_name| Row { name, ours, peer, peer_name, unit: "ops/s", better: Better::Higher };
         println!("{}", row(etcd, etcd_name));
+        println!("{}", Row { name: &format!("{name}/batching"), ours: batched, ..row(etcd, etcd_name) });
         match hiqlite {
             Some(_) => println!("{}", row(embedded, hiqlite::NAME)),
             None => println!("skipped: {name} beside hiqlite: QUORATE_HIQLITE is not set"),
@@ -101,11 +105,11 @@ fn compare(runtime: &Runtime) {
 }
 
 fn compare_in_memory(runtime: &Runtime) {
-    let name = "kv/put_in_memory/clients=64";
+    let name = "kv/put_in_memory/clients=64/batching";
     if selected(name) {
         let (cluster, etcd) = (Cluster::start_on(Storage::Memory), runtime.block_on(Etcd::start()));
         let (ours, peers) =
-            runtime.block_on(async { (vec![cluster.connect(); CLIENTS], etcd.clients(CLIENTS).await) });
+            runtime.block_on(async { (batching(&cluster).await, etcd.clients(CLIENTS).await) });
         beside_etcd(runtime, &ours, &peers, &[(name, Operation::Put)]);
     }
 }
@@ -118,6 +122,10 @@ fn compare_connections(runtime: &Runtime) {
         let peers = runtime.block_on(join_all((0..CLIENTS).map(|_| etcd.clients(1)))).concat();
         beside_etcd(runtime, &ours, &peers, &rows);
     }
+}
+
+async fn batching(cluster: &Cluster) -> Vec<Kv> {
+    vec![cluster.connect().with_batching().await.expect("a new cluster takes batches"); CLIENTS]
 }
 
 fn beside_etcd(runtime: &Runtime, ours: &[impl Client], peers: &[impl Client], rows: &[(&str, Operation)]) {

@@ -1,17 +1,15 @@
 //! Sends a client's concurrent gets as one query, and its concurrent puts as one command.
 //!
-//! No call waits for an earlier one. A batch holds the calls that are made before its task runs, so it grows with the load.
+//! A batch holds the calls that are made while its first one yields, so it grows with the load. It has no task: any of its callers
+//! drives it, and it ends when the last is dropped.
 
 use std::fmt;
-use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
-use futures_util::future::{Either, select};
-use quorate_raft::client::{Client, ClientError, runtime_id};
-use tokio::runtime::Id;
-use tokio::sync::oneshot;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use quorate_raft::client::{Client, ClientError};
 
 use crate::kv::{accepted, unexpected};
 use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
@@ -27,156 +25,174 @@ pub(crate) enum Kind {
 /// The calls of one kind that a client's clones make.
 pub(crate) struct Batcher {
     kind: Kind,
-    in_flight: AtomicUsize,
-    /// How many further calls go alone, because a batch was refused or answered in part.
-    skipped: AtomicUsize,
-    /// The batch that still takes calls. Its task owns it, so its callers learn if that is dropped.
-    open: Mutex<Weak<Batch>>,
+    state: Mutex<State>,
 }
 
-struct Batch {
-    /// Another runtime may be idle, so a caller must not wait for its tasks.
-    runtime: Id,
-    /// `None` once it is sent.
-    calls: Mutex<Option<Calls>>,
+#[derive(Default)]
+struct State {
+    in_flight: usize,
+    /// How many of those are in batches.
+    batched: usize,
+    /// How many further calls go alone, because a batch was answered in part.
+    skipped: usize,
+    /// The latest batch. It takes calls until it is sent.
+    open: Option<(Weak<Mutex<Option<Requests>>>, WeakShared<Sending>)>,
+    /// The batches that may still apply a cancelled put.
+    abandoned: Vec<WeakShared<Sending>>,
 }
 
-struct Calls {
-    requests: Vec<u8>,
-    callers: Vec<oneshot::Sender<Answer>>,
+struct Requests {
+    bytes: Vec<u8>,
+    count: usize,
 }
 
-/// An encoded reply, or `None` if the call was not done and must be made alone.
-type Answer = Option<Result<Bytes, Error>>;
+/// Gives the encoded replies. The calls after the last were not done.
+type Sending = BoxFuture<'static, Result<Arc<Vec<Bytes>>, Error>>;
 
 /// Counts a call until it is dropped.
-pub(crate) struct InFlight<'a> {
-    batcher: &'a Arc<Batcher>,
-    may_join: bool,
+pub(crate) struct Call<'a> {
+    batcher: &'a Batcher,
+    /// Its batch and its position there, until it has the reply.
+    place: Option<(Shared<Sending>, usize)>,
 }
 
 impl Batcher {
     pub(crate) fn new(kind: Kind) -> Arc<Self> {
-        Arc::new(Self { kind, in_flight: 0.into(), skipped: 0.into(), open: Mutex::default() })
+        Arc::new(Self { kind, state: Mutex::default() })
     }
 
-    /// A call goes alone if no other is in flight, which saves it a task.
-    pub(crate) fn enter(self: &Arc<Self>, may_join: bool) -> InFlight<'_> {
-        let has_company = self.in_flight.fetch_add(1, Relaxed) > 0;
-        InFlight { batcher: self, may_join: may_join && has_company }
+    /// Adds a call to a batch, unless no other is in flight or too many are.
+    pub(crate) fn enter(&self, client: &Client<Store>, write_request: impl FnOnce(&mut Vec<u8>)) -> Call<'_> {
+        let mut state = lock(&self.state);
+        let may_join = state.in_flight > 0 && state.batched < BATCHED_MAX && state.skipped == 0;
+        (state.in_flight, state.skipped) = (state.in_flight + 1, state.skipped.saturating_sub(1));
+        state.batched += usize::from(may_join);
+        let place = may_join.then(|| {
+            let request = wire::encode_with(write_request);
+            state.join(&request).unwrap_or_else(|| state.open(self.kind, client.clone(), &request))
+        });
+        Call { batcher: self, place }
     }
 
-    fn push(self: &Arc<Self>, client: &Client<Store>, request: &[u8], caller: oneshot::Sender<Answer>) {
-        // Without a runtime, the closed channel fails the call.
-        let Some(runtime) = runtime_id() else { return };
-        let mut open = lock(&self.open);
-        if let Some(batch) = open.upgrade().filter(|batch| batch.runtime == runtime)
-            && let Some(calls) = lock(&batch.calls).as_mut().filter(|it| it.callers.len() < CALLS_MAX)
-        {
-            return calls.push(request, caller);
+    /// Waits for the batches that have a cancelled put. Their retries could otherwise apply it after the caller's next write.
+    pub(crate) async fn settle(&self) {
+        let batches = {
+            let abandoned = &mut lock(&self.state).abandoned;
+            abandoned.retain(|batch| batch.upgrade().is_some_and(|batch| batch.peek().is_none()));
+            Vec::from_iter(abandoned.iter().filter_map(WeakShared::upgrade))
+        };
+        if !batches.is_empty() {
+            futures_util::future::join_all(batches).await;
         }
+    }
+}
+
+impl State {
+    fn join(&self, request: &[u8]) -> Option<(Shared<Sending>, usize)> {
+        let (requests, batch) = self.open.as_ref()?;
+        let (requests, batch) = (requests.upgrade()?, batch.upgrade()?);
+        let position = lock(&requests).as_mut()?.push(request)?;
+        Some((batch, position))
+    }
+
+    fn open(&mut self, kind: Kind, client: Client<Store>, request: &[u8]) -> (Shared<Sending>, usize) {
         // Later calls are often alike.
-        let requests = Vec::with_capacity((request.len() + 2) * CALLS_MAX);
-        let mut calls = Calls { requests, callers: Vec::with_capacity(CALLS_MAX) };
-        calls.push(request, caller);
-        let batch = Arc::new(Batch { runtime, calls: Mutex::new(Some(calls)) });
-        *open = Arc::downgrade(&batch);
-        drop(open);
-        tokio::spawn(Arc::clone(self).send(client.clone(), batch));
-    }
-
-    async fn send(self: Arc<Self>, client: Client<Store>, batch: Arc<Batch>) {
-        // The callers that were woken together with the first run before this goes on.
-        tokio::task::yield_now().await;
-        let Some(Calls { requests, mut callers }) = lock(&batch.calls).take() else { return };
-        let result = {
-            let abandoned = async {
-                for caller in &mut callers {
-                    caller.closed().await;
-                }
-            };
-            match select(pin!(abandoned), Box::pin(self.call(&client, Packed(requests.into())))).await {
-                Either::Left(_) => return,
-                Either::Right((result, _)) => result,
-            }
+        let mut bytes = Vec::with_capacity(BYTES_MAX.min((request.len() + 2) * CALLS_MAX));
+        wire::write_bytes(request, &mut bytes);
+        let requests = Arc::new(Mutex::new(Some(Requests { bytes, count: 1 })));
+        let open = Arc::downgrade(&requests);
+        let sending = async move {
+            let bytes = lock(&requests).take().map(|requests| requests.bytes).unwrap_or_default();
+            Ok(Arc::new(send(kind, &client, Packed(bytes.into())).await?.items().collect()))
         };
-        let mut replies = result.map(Packed::items);
-        for caller in callers {
-            let answer = replies.as_mut().map(Iterator::next).map_err(|error| error.clone()).transpose();
-            if answer.is_none() {
-                self.skipped.store(SKIPPED_CALLS, Relaxed);
-            }
-            let _ = caller.send(answer);
-        }
-    }
-
-    /// The calls after the last reply were not done.
-    async fn call(&self, client: &Client<Store>, requests: Packed) -> Result<Packed, Error> {
-        let result = match self.kind {
-            Kind::Gets => client.query(StoreQuery(Query::Batch(requests))).await,
-            Kind::Puts => client.propose(StoreCommand(Command::Batch(requests))).await,
-        };
-        match result {
-            Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
-            // The cluster may go back to release 0.1.2, or has a low limit for commands.
-            Ok(StoreReply(Reply::Refused(_)))
-            | Err(ClientError::VersionRequired(_) | ClientError::Codec(_) | ClientError::TooLarge(_)) => {
-                Ok(Packed::default())
-            }
-            Ok(StoreReply(other)) => Err(unexpected(&other)),
-            // The store may have refused any of its puts.
-            Err(ClientError::ResponseLost(cause)) => Err(ClientError::Indeterminate(cause).into()),
-            Err(error) => Err(error.into()),
-        }
+        let batch = sending.boxed().shared();
+        self.open = batch.downgrade().map(|batch| (open, batch));
+        (batch, 0)
     }
 }
 
-impl Calls {
-    fn push(&mut self, request: &[u8], caller: oneshot::Sender<Answer>) {
-        wire::write_bytes(request, &mut self.requests);
-        self.callers.push(caller);
+impl Requests {
+    /// Returns its position, if it fits.
+    fn push(&mut self, request: &[u8]) -> Option<usize> {
+        (self.count < CALLS_MAX && self.bytes.len() + 2 + request.len() <= BYTES_MAX).then(|| {
+            wire::write_bytes(request, &mut self.bytes);
+            self.count += 1;
+            self.count - 1
+        })
     }
 }
 
-impl InFlight<'_> {
+impl Call<'_> {
     /// Returns `None` if the call was not done, and must be made alone.
-    pub(crate) async fn join(
-        &self,
-        client: &Client<Store>,
-        write_request: impl FnOnce(&mut Vec<u8>),
-    ) -> Option<Result<Reply, Error>> {
-        let batcher = self.batcher;
-        if !self.may_join
-            || batcher.skipped.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
-        {
-            return None;
+    pub(crate) async fn reply(&mut self) -> Option<Result<Reply, Error>> {
+        let (batch, position) = self.place.as_mut()?;
+        // The callers that were woken together with this one join first.
+        tokio::task::yield_now().await;
+        let reply = batch.await.map(|replies| replies.get(*position).cloned()).transpose();
+        let mut state = lock(&self.batcher.state);
+        state.batched -= 1;
+        if reply.is_none() {
+            state.skipped = SKIPPED_CALLS;
         }
-        let (caller, answer) = oneshot::channel();
-        batcher.push(client, &wire::encode_with(write_request), caller);
-        let failed = |cause: String| match batcher.kind {
-            Kind::Gets => Error::from(ClientError::Unavailable(cause)),
-            Kind::Puts => Error::from(ClientError::Indeterminate(cause)),
+        drop(state);
+        self.place = None;
+        Some(reply?.and_then(|reply| self.decode(reply)))
+    }
+
+    fn decode(&self, reply: Bytes) -> Result<Reply, Error> {
+        let (reply, failure): (_, fn(String) -> ClientError) = match self.batcher.kind {
+            // A value that the caller keeps must not keep the other replies.
+            Kind::Gets => (Bytes::copy_from_slice(&reply), ClientError::Codec),
+            Kind::Puts => (reply, ClientError::Indeterminate),
         };
-        let reply =
-            answer.await.unwrap_or_else(|_| Some(Err(failed("the runtime has shut down".to_owned()))))?;
-        // A value that the caller keeps must not keep the other replies.
-        let own =
-            |reply: Bytes| if batcher.kind == Kind::Gets { Bytes::copy_from_slice(&reply) } else { reply };
-        let reply =
-            reply.and_then(|it| wire::decode(own(it)).map_err(|error| failed(format!("the reply: {error}"))));
-        Some(reply.map(StoreReply).and_then(accepted))
+        accepted(StoreReply(wire::decode(reply).map_err(|error| failure(format!("the reply: {error}")))?))
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for Call<'_> {
     fn drop(&mut self) {
-        self.batcher.in_flight.fetch_sub(1, Relaxed);
+        let mut state = lock(&self.batcher.state);
+        state.in_flight -= 1;
+        if let Some((batch, _)) = &self.place {
+            state.batched -= 1;
+            state.abandoned.extend(batch.downgrade().filter(|_| self.batcher.kind == Kind::Puts));
+        }
     }
 }
 
 impl fmt::Debug for Batcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Batcher").field("in_flight", &self.in_flight).finish_non_exhaustive()
+        f.debug_tuple("Batcher").field(&self.kind).finish()
+    }
+}
+
+/// Proves that the cluster takes the largest batch of puts. After an attempt with an unknown outcome, its refusal would fail them all.
+pub(crate) async fn probe(client: &Client<Store>) -> Result<(), Error> {
+    match client.propose(StoreCommand(Command::Batch(Packed(vec![0; BYTES_MAX].into())))).await {
+        // It will not put either.
+        Ok(_) | Err(ClientError::Denied(_)) => Ok(()),
+        // The probe changes nothing.
+        Err(ClientError::Indeterminate(cause)) => Err(ClientError::Unavailable(cause).into()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn send(kind: Kind, client: &Client<Store>, requests: Packed) -> Result<Packed, Error> {
+    let result = match kind {
+        Kind::Gets => client.query(StoreQuery(Query::Batch(requests))).await,
+        Kind::Puts => client.propose(StoreCommand(Command::Batch(requests))).await,
+    };
+    match result {
+        Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
+        // This server is damaged, has a lower limit, or is of a cluster that was restored from an older backup.
+        Ok(StoreReply(Reply::Refused(_)))
+        | Err(ClientError::VersionRequired(_) | ClientError::TooLarge(_) | ClientError::Codec(_)) => {
+            Ok(Packed::default())
+        }
+        Ok(StoreReply(other)) => Err(unexpected(&other)),
+        // The store may have refused any of its puts.
+        Err(ClientError::ResponseLost(cause)) => Err(ClientError::Indeterminate(cause).into()),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -186,4 +202,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// The replies to this many puts fit the 512 bytes that a session never drops. Replicas replay their logs with it, so it cannot change.
 pub(crate) const CALLS_MAX: usize = 32;
+/// Of the requests. The replies to gets end soon after twice as many.
+pub(crate) const BYTES_MAX: usize = 16 << 10;
+/// A batch takes one place of `calls_max`, so this bounds what batches add to a slow link's queue.
+const BATCHED_MAX: usize = 256;
 const SKIPPED_CALLS: usize = 4096;

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use quorate_raft::client::{Admin, Client, ClientError, Consistency};
 use quorate_raft::feed::Subscription;
 use quorate_raft::session::ReadToken;
@@ -10,7 +11,7 @@ use quorate_transport::Transport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::batch::{Batcher, Kind};
+use crate::batch::{self, Batcher, Call, Kind};
 use crate::error::Size;
 use crate::member::Services;
 use crate::message::{Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, StoreReply};
@@ -38,6 +39,7 @@ use crate::{
 pub struct Kv {
     pub(crate) client: Client<Store>,
     pub(crate) consistency: Consistency,
+    is_batching: bool,
     gets: Arc<Batcher>,
     puts: Arc<Batcher>,
     /// A member's handles keep all of it running.
@@ -57,7 +59,14 @@ impl Kv {
 
     pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
         let (gets, puts) = (Batcher::new(Kind::Gets), Batcher::new(Kind::Puts));
-        Self { client, consistency: Consistency::Linearizable, gets, puts, _services: services }
+        Self {
+            client,
+            consistency: Consistency::Linearizable,
+            is_batching: false,
+            gets,
+            puts,
+            _services: services,
+        }
     }
 
     /// A handle whose gets, scans and usage have another consistency level. [`Consistency::Sequential`] and
@@ -68,12 +77,27 @@ impl Kv {
         Self { consistency, ..self.clone() }
     }
 
+    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which about doubles their throughput. Clone
+    /// it for the tasks that share the connection.
+    ///
+    /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster takes batches.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not committed the
+    /// store's version 1, and [`ClientError::TooLarge`] if the members' `command_bytes_max` is below 17 KiB.
+    #[doc(alias("pipelining", "coalesce", "group commit"))]
+    pub async fn with_batching(&self) -> Result<Self, Error> {
+        batch::probe(&self.client).await.map(|()| Self { is_batching: true, ..self.clone() })
+    }
+
     /// Reads a key.
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         let key = key.as_ref();
         Size::Key.check(key.len() as u64)?;
-        let call = self.gets.enter(self.consistency == Consistency::Linearizable);
-        let reply = match call.join(&self.client, |out| wire::write_bytes(key, out)).await {
+        let may_join = self.is_batching && self.consistency == Consistency::Linearizable;
+        let mut call = may_join.then(|| self.gets.enter(&self.client, |out| wire::write_bytes(key, out)));
+        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
             Some(reply) => reply,
             None => Box::pin(self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key)))).await,
         };
@@ -190,8 +214,10 @@ impl Kv {
     /// Runs a transaction. If any operation fails, none takes effect.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
-        let call = self.puts.enter(txn.is_small_put());
-        let reply = match call.join(&self.client, |out| txn.write(out)).await {
+        self.puts.settle().await;
+        let may_join = self.is_batching && txn.is_small_put();
+        let mut call = may_join.then(|| self.puts.enter(&self.client, |out| txn.write(out)));
+        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
             Some(reply) => reply,
             None => Box::pin(self.propose(Command::Txn(txn))).await,
         };

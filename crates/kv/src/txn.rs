@@ -298,4 +298,4 @@ fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }
 
-const SMALL_PUT_BYTES: usize = 4 << 10;
+const SMALL_PUT_BYTES: usize = 1 << 10;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use quorate_kv::error::Outcome;
+use quorate_kv::error::{ClientError, Outcome};
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Handle, Keys, Member};
+use quorate_kv::{Config, Error, Handle, Keys, Kv, Member};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
@@ -15,7 +15,8 @@ use crate::cluster::{Cluster, SECOND};
 #[tokio::test(start_paused = true)]
 async fn concurrent_puts_share_entries_and_each_has_its_own_revision_and_result() {
     let mut cluster = Cluster::formed().await;
-    let (kv, leader) = (cluster.client(100), &cluster.members[&cluster.leader().unwrap()]);
+    let (kv, leader) =
+        (cluster.client(100).with_batching().await.unwrap(), &cluster.members[&cluster.leader().unwrap()]);
     let (mut watch, before) = (kv.watch(Keys::all()).await.unwrap(), leader.status().commit);
     let put = async |key: u8| match key {
         7 => kv.put_with_lease([key], "", 9.into()).await,
@@ -38,7 +39,7 @@ async fn concurrent_puts_share_entries_and_each_has_its_own_revision_and_result(
 #[tokio::test(start_paused = true)]
 async fn concurrent_gets_of_the_largest_values_succeed() {
     let mut cluster = Cluster::formed().await;
-    let kv = cluster.client(100);
+    let kv = cluster.client(100).with_batching().await.unwrap();
     kv.put("large", vec![1; 512 << 10]).await.unwrap();
     for entry in join_all((0..20).map(|_| kv.get("large"))).await {
         assert_eq!(entry.unwrap().unwrap().value.len(), 512 << 10);
@@ -46,19 +47,41 @@ async fn concurrent_gets_of_the_largest_values_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn puts_go_alone_if_their_batch_exceeds_the_limit_of_a_command() {
-    let mut config = Config::new(1).bootstrap([1]);
-    config.command_bytes_max = 4096;
-    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
-    let member = Member::start(config, Memory::new(1), transport).await.unwrap();
-    let revisions = join_all((0..40).map(|key| member.put([key], [0; 2000]))).await;
-    assert_eq!(revisions.into_iter().map(Result::unwrap).max(), Some(41));
+async fn batching_is_refused_if_a_batch_could_exceed_the_limit_of_a_command() {
+    for (limit, is_refused) in [(16 << 10, true), (17 << 10, false)] {
+        let mut config = Config::new(1).bootstrap([1]);
+        config.command_bytes_max = limit;
+        let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+        let member = Member::start(config, Memory::new(1), transport).await.unwrap();
+        let result = member.with_batching().await;
+        assert_eq!(matches!(result, Err(Error::Client(ClientError::TooLarge(_)))), is_refused);
+        let kv = result.unwrap_or(Kv::clone(&member));
+        let revisions = join_all((0..40).map(|key| kv.put([key], [0; 1000]))).await;
+        assert_eq!(revisions.into_iter().map(Result::unwrap).max(), Some(41));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_put_does_not_overwrite_the_next_write() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    for patience in [0, 100, 300] {
+        (1..=3).for_each(|id| cluster.network.cut(100.into(), id.into()));
+        let rewrite = async {
+            assert!(timeout(SECOND / 1000 * patience, kv.put("key", "old")).await.is_err());
+            cluster.heal();
+            kv.put("key", "new").await
+        };
+        let (first, second, rewritten) = tokio::join!(biased; kv.put("a", ""), kv.put("b", ""), rewrite);
+        first.and(second).and(rewritten).unwrap();
+        assert_eq!(kv.get("key").await.unwrap().unwrap().value, "new");
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
     let mut cluster = Cluster::formed().await;
-    let kv = cluster.client(100);
+    let kv = cluster.client(100).with_batching().await.unwrap();
     (1..=3).for_each(|id| cluster.crash(id));
     for result in join_all((0..5).map(|key| kv.put([key], ""))).await {
         assert_eq!(result.unwrap_err().outcome(), Outcome::NotDone);
@@ -70,12 +93,29 @@ async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
 }
 
 #[test]
-fn a_call_does_not_join_the_batch_of_an_idle_runtime() {
+fn a_batch_does_not_depend_on_the_runtime_that_began_it() {
     let runtime =
         || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let (active, idle) = (runtime(), runtime());
     let cluster = active.block_on(Cluster::formed());
-    let mut gets = Box::pin(join_all((0..3).map(|_| cluster.members[&1].get("a"))));
+    let kv = active.block_on(cluster.members[&1].with_batching()).unwrap();
+    let mut gets = Box::pin(join_all((0..3).map(|_| kv.get("a"))));
     idle.block_on(async { assert!((&mut gets).now_or_never().is_none()) });
-    assert_eq!(active.block_on(async { timeout(SECOND, cluster.members[&1].get("a")).await }), Ok(Ok(None)));
+    assert_eq!(active.block_on(async { timeout(SECOND, kv.get("a")).await }), Ok(Ok(None)));
+    assert_eq!(active.block_on(async { timeout(SECOND, gets).await }), Ok(vec![Ok(None); 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_that_are_not_polled_block_no_call() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    cluster.delay(100, SECOND / 25);
+    for (count, polls) in [(5, 1), (5, 2), (600, 2)] {
+        let mut puts = Vec::from_iter((0..count).map(|_| Box::pin(kv.put("b", ""))));
+        for _ in 0..polls {
+            puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
+        }
+        timeout(3 * SECOND, kv.put("a", "")).await.unwrap().unwrap();
+        assert!(join_all(puts).await.iter().all(Result::is_ok));
+    }
 }

@@ -12,11 +12,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, SECOND};
 
-fn write(may_join_batch: bool) -> Txn {
-    let put = Txn::new().then(Op::put("b", ""));
-    if may_join_batch { put } else { put.then(Op::get("b")) }
-}
-
 #[tokio::test(start_paused = true)]
 async fn futures_that_are_not_polled_block_no_call() {
     let mut cluster = Cluster::formed().await;
@@ -25,7 +20,7 @@ async fn futures_that_are_not_polled_block_no_call() {
     // The first one is in the middle of dialling, and the others exceed the calls in flight.
     let mut watch = kv.watch_from("a", 1);
     assert!(watch.next().now_or_never().is_none());
-    let mut puts = Vec::from_iter((0..1200).map(|at| Box::pin(kv.txn(write(at % 2 == 0)))));
+    let mut puts = Vec::from_iter((0..600).map(|_| Box::pin(kv.put("b", ""))));
     puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
     timeout(3 * SECOND, kv.put("a", "")).await.unwrap().unwrap();
     assert_eq!(watch.next().await.unwrap()[0].key, "a");
@@ -38,7 +33,7 @@ async fn renewals_go_before_queued_writes() {
     let kv = cluster.client(100);
     cluster.delay(100, SECOND / 2);
     let lease = kv.lease(5 * SECOND).await.unwrap();
-    let puts = pin!(join_all((0..2500).map(|_| kv.txn(write(false)))));
+    let puts = pin!(join_all((0..2500).map(|_| kv.put("a", ""))));
     tokio::select! {
         puts = puts => assert!(puts.iter().all(Result::is_ok)),
         () = lease.lost() => panic!("{:?}", lease.health()),

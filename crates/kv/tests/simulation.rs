@@ -52,7 +52,10 @@ async fn run(seed: u64, story: &mut Vec<String>) {
     let (_seeded, start) = (quorate_driver::simulation::enter(!seed), Instant::now());
     let mut rng = Rng::from_seed(seed);
     let mut cluster = Cluster::with(seed, [300, 3000, 1 << 20][rng.index(3)]).await;
-    let clients = [100, 101, 102].map(|id| cluster.client(id));
+    let mut clients = [100, 101, 102].map(|id| cluster.client(id));
+    for client in &mut clients[1..] {
+        *client = client.with_batching().await.unwrap();
+    }
     let workload = Workload::start(&clients, &mut rng, SECOND / 3);
     // The seed keeps the first three addresses, so the clients must learn of the others.
     let mut ids = [1, 2, 3];

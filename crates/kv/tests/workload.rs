@@ -166,7 +166,7 @@ async fn transact(
     history
 }
 
-/// A get or a put, which shares a batch with concurrent ones. Some are cancelled.
+/// A get or a put, which may share a batch with concurrent ones. Some are cancelled.
 async fn single(kv: &Kv, shared: &Shared, mut rng: Rng) -> Transaction {
     let (invoked, key, mut accesses) =
         (shared.clock.fetch_add(1, SeqCst), format!("r/{}", rng.range(0..4)), Vec::new());

@@ -50,13 +50,6 @@ async fn write(kv: &Kv, rng: &mut Rng) {
         };
         kv.txn(txn).await.unwrap();
     }
-    // Release 0.1.2 knows no batch of calls.
-    let mut calls = tokio::task::JoinSet::new();
-    for key in 20..24 {
-        let kv = kv.clone();
-        calls.spawn(async move { kv.put([key], [key]).await.and(kv.get([key]).await).unwrap().unwrap() });
-    }
-    assert!(calls.join_all().await.iter().all(|entry| entry.key == entry.value));
     // Without a lease, the clock stands still while the members are compared.
     kv.revoke(lease).await.unwrap();
 }
@@ -118,4 +111,6 @@ async fn members_of_both_releases_answer_alike_and_exchange_snapshots() {
         }
     }
     assert!(kv.usage().await.unwrap().oldest_revision > 300);
+    let refusal = kv.with_batching().await.unwrap_err();
+    assert!(matches!(refusal, kv::Error::Client(kv::error::ClientError::VersionRequired(_))), "{refusal}");
 }

@@ -6,7 +6,7 @@ use super::history::{self, HistoryRow};
 use super::rows::{self, HISTORY, Record, numbered_row};
 use super::state::State;
 use super::tables::View;
-use crate::batch::CALLS_MAX;
+use crate::batch::{self, CALLS_MAX};
 use crate::error::Refusal;
 use crate::message::{HistoryPage, Query, Reply, ScanPage};
 use crate::wire::Packed;
@@ -42,9 +42,9 @@ impl State {
     }
 
     fn get_each(&self, keys: Packed) -> Result<Packed, Refusal> {
-        let mut replies = Vec::with_capacity(REPLIES_BYTES);
+        let mut replies = Vec::with_capacity(batch::BYTES_MAX);
         for key in keys.values().take(CALLS_MAX) {
-            if replies.len() as u64 >= BYTES_MAX {
+            if replies.len() >= 2 * batch::BYTES_MAX {
                 break;
             }
             Packed::push(&Reply::Entry(self.entry(&key)?), &mut replies);
@@ -187,7 +187,5 @@ impl Page {
 }
 
 const BYTES_MAX: u64 = 256 << 10;
-/// Room for a usual batch of replies.
-const REPLIES_BYTES: usize = 12 << 10;
 /// A scan follows all writes to the store with `originals`, so one query must pass many rows.
 const SKIPPED_MAX: usize = 16 << 10;

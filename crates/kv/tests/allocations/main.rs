@@ -8,14 +8,16 @@ use self::workload::{Allocated, Size, Work, count};
 
 #[tokio::test]
 async fn calls_allocate_within_their_budgets() {
-    let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048 };
     let budgets = [
-        (Work::PutOnDisk, 58.0, 19_000.0),
-        (Work::PutInMemory, 56.0, 18_500.0),
-        (Work::Get, 25.0, 9_000.0),
-        (Work::TypedWrite, 29.0, 13_700.0),
+        (Work::PutOnDisk, false, 56.0, 19_900.0),
+        (Work::PutInMemory, false, 53.0, 19_500.0),
+        (Work::Get, false, 25.0, 10_600.0),
+        (Work::TypedWrite, false, 29.0, 13_700.0),
+        (Work::PutOnDisk, true, 58.0, 19_000.0),
+        (Work::Get, true, 25.0, 9_000.0),
     ];
-    for (work, count_max, bytes_max) in budgets {
+    for (work, is_batching, count_max, bytes_max) in budgets {
+        let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048, is_batching };
         let Allocated { count, bytes } = count(work, size, async |_| {}).await;
         println!("{work:?}: {count:.1} allocations of {bytes:.0} bytes");
         assert!(count <= count_max && bytes <= bytes_max, "{work:?} is over its budget");
