@@ -13,8 +13,8 @@ async fn calls_allocate_within_their_budgets() {
         (Work::PutInMemory, false, 53.0, 19_500.0),
         (Work::Get, false, 25.0, 10_600.0),
         (Work::TypedWrite, false, 29.0, 13_700.0),
-        (Work::PutOnDisk, true, 58.0, 19_000.0),
-        (Work::Get, true, 25.0, 9_000.0),
+        (Work::PutOnDisk, true, 35.0, 11_500.0),
+        (Work::Get, true, 8.5, 5_500.0),
     ];
     for (work, is_batching, count_max, bytes_max) in budgets {
         let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048, is_batching };
