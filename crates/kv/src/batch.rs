@@ -1,18 +1,20 @@
 //! Sends a client's concurrent gets as one query, and its concurrent puts as one command.
 //!
-//! A batch holds the calls that are made while its first one yields, so it grows with the load. It has no task: any of its callers
-//! drives it, and it ends when the last is dropped.
+//! A batch holds the calls that are made while its first one yields, so it grows with the load. It has no task, and ends when its last
+//! caller is dropped.
+
+mod shared;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, WeakShared};
-use quorate_raft::client::{Client, ClientError};
+use quorate_raft::client::{Client, ClientConfig, ClientError};
+use tokio::time::{Instant, timeout_at};
 
-use crate::kv::{accepted, unexpected};
-use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
+use self::shared::Batch;
+use crate::kv::accepted;
+use crate::message::{Command, Reply, StoreCommand, StoreReply};
 use crate::wire::{self, Packed};
 use crate::{Error, Store};
 
@@ -36,24 +38,16 @@ struct State {
     /// How many further calls go alone, because a batch was answered in part.
     skipped: usize,
     /// The latest batch. It takes calls until it is sent.
-    open: Option<(Weak<Mutex<Option<Requests>>>, WeakShared<Sending>)>,
+    open: Weak<Batch>,
     /// The batches that may still apply a cancelled put.
-    abandoned: Vec<WeakShared<Sending>>,
+    abandoned: Vec<Arc<Batch>>,
 }
-
-struct Requests {
-    bytes: Vec<u8>,
-    count: usize,
-}
-
-/// Gives the encoded replies. The calls after the last were not done.
-type Sending = BoxFuture<'static, Result<Arc<Vec<Bytes>>, Error>>;
 
 /// Counts a call until it is dropped.
 pub(crate) struct Call<'a> {
     batcher: &'a Batcher,
     /// Its batch and its position there, until it has the reply.
-    place: Option<(Shared<Sending>, usize)>,
+    place: Option<(Arc<Batch>, usize)>,
 }
 
 impl Batcher {
@@ -69,73 +63,50 @@ impl Batcher {
         state.batched += usize::from(may_join);
         let place = may_join.then(|| {
             let request = wire::encode_with(write_request);
-            state.join(&request).unwrap_or_else(|| state.open(self.kind, client.clone(), &request))
+            let joined =
+                state.open.upgrade().and_then(|batch| batch.join(&request).map(|position| (batch, position)));
+            joined.unwrap_or_else(|| {
+                let batch = Arc::new(Batch::new(self.kind, client.clone(), &request));
+                state.open = Arc::downgrade(&batch);
+                (batch, 0)
+            })
         });
         Call { batcher: self, place }
     }
 
-    /// Waits for the batches that have a cancelled put. Their retries could otherwise apply it after the caller's next write.
+    /// Waits for the batches that have a cancelled put, or stops them. Their retries could otherwise apply it after the caller's next write.
     pub(crate) async fn settle(&self) {
         let batches = {
             let abandoned = &mut lock(&self.state).abandoned;
-            abandoned.retain(|batch| batch.upgrade().is_some_and(|batch| batch.peek().is_none()));
-            Vec::from_iter(abandoned.iter().filter_map(WeakShared::upgrade))
+            abandoned.retain(|batch| !batch.is_done());
+            abandoned.clone()
         };
-        if !batches.is_empty() {
-            futures_util::future::join_all(batches).await;
+        if batches.is_empty() {
+            return;
         }
-    }
-}
-
-impl State {
-    fn join(&self, request: &[u8]) -> Option<(Shared<Sending>, usize)> {
-        let (requests, batch) = self.open.as_ref()?;
-        let (requests, batch) = (requests.upgrade()?, batch.upgrade()?);
-        let position = lock(&requests).as_mut()?.push(request)?;
-        Some((batch, position))
-    }
-
-    fn open(&mut self, kind: Kind, client: Client<Store>, request: &[u8]) -> (Shared<Sending>, usize) {
-        // Later calls are often alike.
-        let mut bytes = Vec::with_capacity(BYTES_MAX.min((request.len() + 2) * CALLS_MAX));
-        wire::write_bytes(request, &mut bytes);
-        let requests = Arc::new(Mutex::new(Some(Requests { bytes, count: 1 })));
-        let open = Arc::downgrade(&requests);
-        let sending = async move {
-            let bytes = lock(&requests).take().map(|requests| requests.bytes).unwrap_or_default();
-            Ok(Arc::new(send(kind, &client, Packed(bytes.into())).await?.items().collect()))
-        };
-        let batch = sending.boxed().shared();
-        self.open = batch.downgrade().map(|batch| (open, batch));
-        (batch, 0)
-    }
-}
-
-impl Requests {
-    /// Returns its position, if it fits.
-    fn push(&mut self, request: &[u8]) -> Option<usize> {
-        (self.count < CALLS_MAX && self.bytes.len() + 2 + request.len() <= BYTES_MAX).then(|| {
-            wire::write_bytes(request, &mut self.bytes);
-            self.count += 1;
-            self.count - 1
-        })
+        // Another runtime may be idle.
+        let deadline = Instant::now() + ClientConfig::default().timeout;
+        for batch in batches {
+            let _ = Box::pin(timeout_at(deadline, batch.reply(0, batch.is_local()))).await;
+            batch.stop();
+        }
     }
 }
 
 impl Call<'_> {
     /// Returns `None` if the call was not done, and must be made alone.
     pub(crate) async fn reply(&mut self) -> Option<Result<Reply, Error>> {
-        let (batch, position) = self.place.as_mut()?;
+        let (batch, position) = self.place.as_ref()?;
         // The callers that were woken together with this one join first.
         tokio::task::yield_now().await;
-        let reply = batch.await.map(|replies| replies.get(*position).cloned()).transpose();
+        let reply = batch.reply(*position, true).await;
+        self.place = None;
         let mut state = lock(&self.batcher.state);
         state.batched -= 1;
         if reply.is_none() {
             state.skipped = SKIPPED_CALLS;
         }
         drop(state);
-        self.place = None;
         Some(reply?.and_then(|reply| self.decode(reply)))
     }
 
@@ -153,9 +124,12 @@ impl Drop for Call<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.batcher.state);
         state.in_flight -= 1;
-        if let Some((batch, _)) = &self.place {
-            state.batched -= 1;
-            state.abandoned.extend(batch.downgrade().filter(|_| self.batcher.kind == Kind::Puts));
+        let Some((batch, _)) = self.place.take() else { return };
+        state.batched -= 1;
+        batch.leave();
+        if self.batcher.kind == Kind::Puts && !state.abandoned.iter().any(|other| Arc::ptr_eq(other, &batch))
+        {
+            state.abandoned.push(batch);
         }
     }
 }
@@ -173,25 +147,6 @@ pub(crate) async fn probe(client: &Client<Store>) -> Result<(), Error> {
         Ok(_) | Err(ClientError::Denied(_)) => Ok(()),
         // The probe changes nothing.
         Err(ClientError::Indeterminate(cause)) => Err(ClientError::Unavailable(cause).into()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-async fn send(kind: Kind, client: &Client<Store>, requests: Packed) -> Result<Packed, Error> {
-    let result = match kind {
-        Kind::Gets => client.query(StoreQuery(Query::Batch(requests))).await,
-        Kind::Puts => client.propose(StoreCommand(Command::Batch(requests))).await,
-    };
-    match result {
-        Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
-        // This server is damaged, has a lower limit, or is of a cluster that was restored from an older backup.
-        Ok(StoreReply(Reply::Refused(_)))
-        | Err(ClientError::VersionRequired(_) | ClientError::TooLarge(_) | ClientError::Codec(_)) => {
-            Ok(Packed::default())
-        }
-        Ok(StoreReply(other)) => Err(unexpected(&other)),
-        // The store may have refused any of its puts.
-        Err(ClientError::ResponseLost(cause)) => Err(ClientError::Indeterminate(cause).into()),
         Err(error) => Err(error.into()),
     }
 }

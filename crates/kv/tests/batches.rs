@@ -8,6 +8,7 @@ use quorate_kv::error::{ClientError, Outcome};
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Error, Handle, Keys, Kv, Member};
 use quorate_transport::MemoryNetwork;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, SECOND};
@@ -94,8 +95,6 @@ async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
 
 #[test]
 fn a_batch_does_not_depend_on_the_runtime_that_began_it() {
-    let runtime =
-        || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     let (active, idle) = (runtime(), runtime());
     let cluster = active.block_on(Cluster::formed());
     let kv = active.block_on(cluster.members[&1].with_batching()).unwrap();
@@ -118,4 +117,50 @@ async fn batches_that_are_not_polled_block_no_call() {
         timeout(3 * SECOND, kv.put("a", "")).await.unwrap().unwrap();
         assert!(join_all(puts).await.iter().all(Result::is_ok));
     }
+}
+
+#[test]
+fn calls_neither_join_nor_drive_the_batch_of_another_runtime() {
+    let (active, idle) = (runtime(), runtime());
+    let cluster = active.block_on(Cluster::formed());
+    let kv = active.block_on(cluster.members[&1].with_batching()).unwrap();
+    let mut puts = Vec::from_iter((0..3).map(|_| Box::pin(kv.put("key", "old"))));
+    idle.block_on(async { puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none())) });
+    assert!(active.block_on(async { timeout(SECOND, kv.put("other", "")).await }).unwrap().is_ok());
+    puts.pop();
+    assert!(active.block_on(async { timeout(16 * SECOND, kv.put("other", "")).await }).unwrap().is_ok());
+    assert!(active.block_on(join_all(puts)).iter().all(Result::is_ok));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_goes_on_without_the_caller_that_has_sent_it() {
+    let mut cluster = Cluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    let mut gets = Vec::from_iter((0..3).map(|_| Box::pin(kv.get("a"))));
+    for at in [0, 1, 2, 1] {
+        assert!((&mut gets[at]).now_or_never().is_none());
+    }
+    let last = gets.pop().unwrap();
+    drop(gets);
+    assert_eq!(timeout(SECOND / 10, last).await, Ok(Ok(None)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_caller_outside_the_workers_goes_on_after_its_budget_is_spent() {
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let member = Member::start(Config::new(1).bootstrap([1]), Memory::new(1), transport).await.unwrap();
+    let kv = member.with_batching().await.unwrap();
+    let spend = async {
+        loop {
+            tokio::task::coop::consume_budget().await;
+        }
+    };
+    let mut gets = Box::pin(async { tokio::join!(kv.get("a"), kv.get("b")) });
+    assert!((&mut gets).now_or_never().is_none());
+    assert!(async { tokio::join!(biased; spend, &mut gets) }.now_or_never().is_none());
+    assert_eq!(gets.await, (Ok(None), Ok(None)));
+}
+
+fn runtime() -> Runtime {
+    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
 }
