@@ -39,8 +39,8 @@ struct State {
     skipped: usize,
     /// The latest batch. It takes calls until it is sent.
     open: Weak<Batch>,
-    /// The batches that may still apply a cancelled put.
-    abandoned: Vec<Arc<Batch>>,
+    /// The batches that may still apply a cancelled put, and until when later writes wait for them.
+    abandoned: Vec<(Arc<Batch>, Instant)>,
 }
 
 /// Counts a call until it is dropped.
@@ -78,15 +78,11 @@ impl Batcher {
     pub(crate) async fn settle(&self) {
         let batches = {
             let abandoned = &mut lock(&self.state).abandoned;
-            abandoned.retain(|batch| !batch.is_done());
+            abandoned.retain(|(batch, _)| !batch.is_done());
             abandoned.clone()
         };
-        if batches.is_empty() {
-            return;
-        }
-        // Another runtime may be idle.
-        let deadline = Instant::now() + ClientConfig::default().timeout;
-        for batch in batches {
+        for (batch, deadline) in batches {
+            // Another runtime may have shut down.
             let _ = Box::pin(timeout_at(deadline, batch.reply(0, batch.is_local()))).await;
             batch.stop();
         }
@@ -126,11 +122,13 @@ impl Drop for Call<'_> {
         state.in_flight -= 1;
         let Some((batch, _)) = self.place.take() else { return };
         state.batched -= 1;
-        batch.leave();
-        if self.batcher.kind == Kind::Puts && !state.abandoned.iter().any(|other| Arc::ptr_eq(other, &batch))
+        if self.batcher.kind == Kind::Puts
+            && !state.abandoned.iter().any(|(other, _)| Arc::ptr_eq(other, &batch))
         {
-            state.abandoned.push(batch);
+            state.abandoned.push((Arc::clone(&batch), Instant::now() + ClientConfig::default().timeout));
         }
+        drop(state);
+        batch.leave();
     }
 }
 

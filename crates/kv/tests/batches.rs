@@ -128,7 +128,7 @@ fn calls_neither_join_nor_drive_the_batch_of_another_runtime() {
     idle.block_on(async { puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none())) });
     assert!(active.block_on(async { timeout(SECOND, kv.put("other", "")).await }).unwrap().is_ok());
     puts.pop();
-    assert!(active.block_on(async { timeout(16 * SECOND, kv.put("other", "")).await }).unwrap().is_ok());
+    assert!(active.block_on(async { timeout(SECOND, kv.put("other", "")).await }).unwrap().is_ok());
     assert!(active.block_on(join_all(puts)).iter().all(Result::is_ok));
 }
 

@@ -1,5 +1,6 @@
 //! One batch, which any of its callers drives. `futures::Shared` would lose a wake-up if the caller that is polling it is then dropped.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
@@ -8,9 +9,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_raft::client::{Client, ClientError, runtime_id};
-use tokio::runtime::Id;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::task::yield_now;
+use tokio::task::{unconstrained, yield_now};
 
 use super::{BYTES_MAX, CALLS_MAX, Kind, lock};
 use crate::kv::unexpected;
@@ -20,8 +21,8 @@ use crate::{Error, Store};
 
 pub(super) struct Batch {
     kind: Kind,
-    /// It has the batch's timers, so no caller on another one may join or drive it.
-    runtime: Option<Id>,
+    /// It has the batch's timers and tasks, so no caller on another one may join.
+    runtime: Option<Handle>,
     callers: AtomicUsize,
     stage: Mutex<Stage>,
     signal: Arc<Signal>,
@@ -65,7 +66,13 @@ impl Batch {
             Stage::Open { client, requests, count: 1 },
             Signal { needs_poll: true.into(), waiters: Notify::new() },
         );
-        Self { kind, runtime: runtime_id(), callers: 1.into(), stage: stage.into(), signal: signal.into() }
+        Self {
+            kind,
+            runtime: Handle::try_current().ok(),
+            callers: 1.into(),
+            stage: stage.into(),
+            signal: signal.into(),
+        }
     }
 
     /// Returns the caller's position, if the batch takes it.
@@ -88,7 +95,7 @@ impl Batch {
     }
 
     pub(super) fn is_local(&self) -> bool {
-        self.runtime == runtime_id()
+        self.runtime.as_ref().map(Handle::id) == runtime_id()
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -98,15 +105,14 @@ impl Batch {
     /// Ends its retries.
     pub(super) fn stop(&self) {
         let mut stage = lock(&self.stage);
-        *stage = Stage::Done(match *stage {
+        let replies = match *stage {
             Stage::Open { .. } => Ok(Vec::new()),
             Stage::Sending(_) => {
                 Err(ClientError::Indeterminate("its batch has held up later writes".to_owned()).into())
             }
             Stage::Done(_) => return,
-        });
-        drop(stage);
-        self.signal.waiters.notify_waiters();
+        };
+        self.finish(&mut stage, replies);
     }
 
     /// Waits for the end of the batch. Returns the reply at `position`, or `None` if that call was not done.
@@ -115,7 +121,10 @@ impl Batch {
             let woken = self.signal.waiters.notified();
             {
                 let mut stage = lock(&self.stage);
-                if drives && self.signal.needs_poll.swap(false, SeqCst) {
+                if matches!(*stage, Stage::Open { .. }) && !self.is_local() {
+                    // Its runtime may be idle, so all its calls go alone.
+                    self.finish(&mut stage, Ok(Vec::new()));
+                } else if drives && self.signal.needs_poll.swap(false, SeqCst) {
                     self.advance(&mut stage);
                 }
                 if let Stage::Done(replies) = &*stage {
@@ -126,24 +135,31 @@ impl Batch {
                         .transpose();
                 }
             }
-            // A task whose budget is spent wakes itself, and must return to its scheduler.
+            // A future that wakes itself expects a return to the scheduler.
             if drives && self.signal.needs_poll.load(SeqCst) { yield_now().await } else { woken.await }
         }
     }
 
     fn advance(&self, stage: &mut Stage) {
         if let Stage::Open { client, requests, .. } = stage {
-            *stage = Stage::Sending(
-                send(self.kind, client.clone(), Packed(std::mem::take(requests).into())).boxed(),
-            );
+            let sending = send(self.kind, client.clone(), Packed(std::mem::take(requests).into()));
+            let panicked =
+                |_| Err(ClientError::Indeterminate("sending its batch has panicked".to_owned()).into());
+            // Tokio defers the wake-up of a task whose budget is spent, and drops that if `block_on` returns.
+            let sending = AssertUnwindSafe(unconstrained(sending)).catch_unwind();
+            *stage = Stage::Sending(sending.map(move |result| result.unwrap_or_else(panicked)).boxed());
         }
-        let (Stage::Sending(sending), waker) = (&mut *stage, Waker::from(Arc::clone(&self.signal))) else {
-            return;
-        };
+        let Stage::Sending(sending) = stage else { return };
+        let (_entered, waker) =
+            (self.runtime.as_ref().map(Handle::enter), Waker::from(Arc::clone(&self.signal)));
         if let Poll::Ready(replies) = sending.poll_unpin(&mut Context::from_waker(&waker)) {
-            *stage = Stage::Done(replies.map(|replies| replies.items().collect()));
-            self.signal.waiters.notify_waiters();
+            self.finish(stage, replies.map(|replies| replies.items().collect()));
         }
+    }
+
+    fn finish(&self, stage: &mut Stage, replies: Result<Vec<Bytes>, Error>) {
+        *stage = Stage::Done(replies);
+        self.signal.waiters.notify_waiters();
     }
 }
 
