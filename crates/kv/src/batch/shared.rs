@@ -78,14 +78,13 @@ impl Batch {
     /// Returns the caller's position, if the batch takes it.
     pub(super) fn join(&self, request: &[u8]) -> Option<usize> {
         let Stage::Open { requests, count, .. } = &mut *lock(&self.stage) else { return None };
-        (*count < CALLS_MAX && requests.len() + 2 + request.len() <= BYTES_MAX && self.is_local()).then(
-            || {
-                wire::write_bytes(request, requests);
-                self.callers.fetch_add(1, SeqCst);
-                *count += 1;
-                *count - 1
-            },
-        )
+        let fits = *count < CALLS_MAX && requests.len() + 2 + request.len() <= BYTES_MAX;
+        // Its last caller may have left, and be about to stop it.
+        let add = |callers| (callers > 0 && fits && self.is_local()).then_some(callers + 1);
+        self.callers.fetch_update(SeqCst, SeqCst, add).ok()?;
+        wire::write_bytes(request, requests);
+        *count += 1;
+        Some(*count - 1)
     }
 
     pub(super) fn leave(&self) {
