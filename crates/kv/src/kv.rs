@@ -77,8 +77,8 @@ impl Kv {
         Self { consistency, ..self.clone() }
     }
 
-    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which about doubles their throughput. Clone
-    /// it for the tasks that share the connection.
+    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which raises their throughput. Clone it
+    /// for the tasks that share the connection.
     ///
     /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster takes batches.
     ///
