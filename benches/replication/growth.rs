@@ -104,6 +104,10 @@ struct Counted {
 
 #[async_trait]
 impl Transport for Counted {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&self.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
     }
@@ -123,13 +127,5 @@ impl Transport for Counted {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.inner.register(protocol, handler)
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.inner.events()
-    }
-
-    fn body_max(&self) -> usize {
-        self.inner.body_max()
     }
 }

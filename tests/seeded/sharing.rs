@@ -27,6 +27,10 @@ struct Wrapper(MemoryTransport);
 
 #[async_trait]
 impl Transport for Wrapper {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&self.0)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.0.local()
     }
@@ -45,22 +49,6 @@ impl Transport for Wrapper {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.0.register(protocol, handler)
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.0.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.0.set_peer_address(peer, address)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.0.remove_peer_address(peer);
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.0.dial(address).await
     }
 }
 

@@ -8,10 +8,10 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{ClusterId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 use quorate_transport::{
-    AddressError, Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
+    SendError, Status, Transport,
 };
 
 use crate::driver::Shared;
@@ -51,6 +51,10 @@ impl Observed {
 
 #[async_trait]
 impl Transport for Observed {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
     }
@@ -84,54 +88,6 @@ impl Transport for Observed {
     ) -> Result<Registration, RegisterError> {
         let shared = self.shared.clone();
         self.inner.register(protocol, Arc::new(ObservedHandler { handler, shared }))
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.inner.events()
-    }
-
-    fn adopted_cluster(&self) -> Option<ClusterId> {
-        self.inner.adopted_cluster()
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.inner.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.inner.set_peer_address(peer, address)
-    }
-
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.inner.duplicate_nodes()
-    }
-
-    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        self.inner.check_peer_address(address)
-    }
-
-    fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.inner.has_peer_address(peer)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.inner.remove_peer_address(peer);
-    }
-
-    fn suspend_peer(&self, peer: NodeId) -> bool {
-        self.inner.suspend_peer(peer)
-    }
-
-    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        self.inner.resolve_seed(seed).await
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.inner.dial(address).await
-    }
-
-    fn body_max(&self) -> usize {
-        self.inner.body_max()
     }
 }
 

@@ -28,6 +28,10 @@ thread_local! {
 
 #[async_trait]
 impl Transport for Restricted<MemoryTransport> {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&self.0)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.0.local()
     }
@@ -46,18 +50,6 @@ impl Transport for Restricted<MemoryTransport> {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.0.register(protocol, Arc::new(Restricted(handler)))
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.0.advertised_address()
-    }
-
-    fn body_max(&self) -> usize {
-        self.0.body_max()
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.0.dial(address).await
     }
 }
 

@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{ClusterId, NodeId};
+use quorate_core::NodeId;
 
 pub use self::faults::{Cut, FaultCounts, Faults, FaultyConfig, LinkQueue};
 use self::inbound::Inbound;
 use self::pump::Shared;
 use crate::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
-    Registration, SendError, Transport,
+    AddressError, CallError, Handler, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
+    SendError, Transport,
 };
 
 /// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and bandwidth
@@ -136,6 +136,10 @@ impl Faulty {
 
 #[async_trait]
 impl Transport for Faulty {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.shared.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.shared.inner.local()
     }
@@ -163,50 +167,6 @@ impl Transport for Faulty {
         // Use a weak reference, because the inner transport holds the handler.
         let shared = Arc::downgrade(&self.shared);
         self.shared.inner.register(protocol, Arc::new(Inbound::new(shared, handler)))
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.shared.inner.events()
-    }
-
-    fn body_max(&self) -> usize {
-        self.shared.inner.body_max()
-    }
-
-    fn adopted_cluster(&self) -> Option<ClusterId> {
-        self.shared.inner.adopted_cluster()
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.shared.inner.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.shared.inner.set_peer_address(peer, address)
-    }
-
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.shared.inner.duplicate_nodes()
-    }
-
-    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        self.shared.inner.check_peer_address(address)
-    }
-
-    fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.shared.inner.has_peer_address(peer)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.shared.inner.remove_peer_address(peer);
-    }
-
-    fn suspend_peer(&self, peer: NodeId) -> bool {
-        self.shared.inner.suspend_peer(peer)
-    }
-
-    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        self.shared.inner.resolve_seed(seed).await
     }
 
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {

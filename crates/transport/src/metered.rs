@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use async_trait::async_trait;
 use bytes::Bytes;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use quorate_core::{ClusterId, NodeId};
+use quorate_core::NodeId;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::{
-    AddressError, Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, PeerEvents,
-    ProtocolId, RegisterError, Registration, SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId,
+    RegisterError, Registration, SendError, Status, Transport,
 };
 
 /// Records metrics for any [`Transport`] through the `metrics` crate.
@@ -71,6 +71,10 @@ impl Metered {
 
 #[async_trait]
 impl Transport for Metered {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
     }
@@ -104,54 +108,6 @@ impl Transport for Metered {
     ) -> Result<Registration, RegisterError> {
         let meters = self.meters.clone();
         self.inner.register(protocol, Arc::new(MeteredHandler { handler, meters }))
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.inner.events()
-    }
-
-    fn body_max(&self) -> usize {
-        self.inner.body_max()
-    }
-
-    fn adopted_cluster(&self) -> Option<ClusterId> {
-        self.inner.adopted_cluster()
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.inner.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.inner.set_peer_address(peer, address)
-    }
-
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.inner.duplicate_nodes()
-    }
-
-    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        self.inner.check_peer_address(address)
-    }
-
-    fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.inner.has_peer_address(peer)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.inner.remove_peer_address(peer);
-    }
-
-    fn suspend_peer(&self, peer: NodeId) -> bool {
-        self.inner.suspend_peer(peer)
-    }
-
-    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        self.inner.resolve_seed(seed).await
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.inner.dial(address).await
     }
 }
 

@@ -3,12 +3,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{ClusterId, NodeId};
+use quorate_core::NodeId;
 use tracing::{Instrument, Span, debug, debug_span, field, trace};
 
 use crate::{
-    AddressError, Body, CallError, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
+    SendError, Status, Transport,
 };
 
 /// Adds `tracing` spans and events to any [`Transport`].
@@ -49,6 +49,10 @@ impl Traced {
 
 #[async_trait]
 impl Transport for Traced {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
     }
@@ -90,54 +94,6 @@ impl Transport for Traced {
     ) -> Result<Registration, RegisterError> {
         let node = self.inner.local().node;
         self.inner.register(protocol, Arc::new(TracedHandler { node, handler }))
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.inner.events()
-    }
-
-    fn body_max(&self) -> usize {
-        self.inner.body_max()
-    }
-
-    fn adopted_cluster(&self) -> Option<ClusterId> {
-        self.inner.adopted_cluster()
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.inner.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.inner.set_peer_address(peer, address)
-    }
-
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.inner.duplicate_nodes()
-    }
-
-    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        self.inner.check_peer_address(address)
-    }
-
-    fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.inner.has_peer_address(peer)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.inner.remove_peer_address(peer);
-    }
-
-    fn suspend_peer(&self, peer: NodeId) -> bool {
-        self.inner.suspend_peer(peer)
-    }
-
-    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        self.inner.resolve_seed(seed).await
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.inner.dial(address).await
     }
 }
 

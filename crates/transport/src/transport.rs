@@ -13,8 +13,8 @@ use crate::{
 ///
 /// The quorate protocols take an `Arc<dyn Transport>`. To run them over a message broker, use the `channel` feature. For
 /// a new kind of byte stream, implement `Connector` and `Acceptor` from `quorate-net`. The `conformance` feature tests
-/// an implementation against the contract and reports violations by clause number. A wrapper must
-/// forward the provided methods as well as the required ones.
+/// an implementation against the contract and reports violations by clause number. To add behaviour to another transport, see
+/// [`wrapped`](Self::wrapped).
 ///
 /// ```
 /// # #[cfg(not(feature = "memory"))]
@@ -189,33 +189,74 @@ pub trait Transport: Send + Sync + 'static {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError>;
 
+    /// Returns the transport that this one wraps. The provided methods below then forward to it instead of returning their defaults,
+    /// and so will those of later releases. The default is `None`.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use std::sync::atomic::{AtomicU64, Ordering};
+    /// use bytes::Bytes;
+    /// use quorate_transport::{CallError, Handler, Message, NodeId, NodeIdentity, ProtocolId};
+    /// use quorate_transport::{RegisterError, Registration, SendError, Transport};
+    ///
+    /// struct CountsCalls(Arc<dyn Transport>, AtomicU64);
+    ///
+    /// #[async_trait::async_trait]
+    /// impl Transport for CountsCalls {
+    ///     fn wrapped(&self) -> Option<&dyn Transport> {
+    ///         Some(&*self.0)
+    ///     }
+    ///
+    ///     fn local(&self) -> &NodeIdentity {
+    ///         self.0.local()
+    ///     }
+    ///
+    ///     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
+    ///         self.0.try_send(to, message)
+    ///     }
+    ///
+    ///     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
+    ///         self.1.fetch_add(1, Ordering::Relaxed);
+    ///         self.0.call(to, message).await
+    ///     }
+    ///
+    ///     fn register(&self, protocol: ProtocolId, handler: Arc<dyn Handler>) -> Result<Registration, RegisterError> {
+    ///         self.0.register(protocol, handler)
+    ///     }
+    /// }
+    /// ```
+    #[doc(alias("inner", "decorator", "middleware", "delegate"))]
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        None
+    }
+
     /// Subscribes to peer connectivity. The default implementation yields no events.
     fn events(&self) -> PeerEvents {
-        PeerEvents::none()
+        self.wrapped().map_or_else(PeerEvents::none, Transport::events)
     }
 
     /// Returns the node IDs that two running processes are using, as far as this transport has seen. They may include
     /// the local ID. The default returns none.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
-        Vec::new()
+        self.wrapped().map_or_else(Vec::new, Transport::duplicate_nodes)
     }
 
     /// Returns the maximum body size in bytes, which is at least [`BODY_MAX_LEAST`].
     #[doc(alias = "max_message_size")]
     fn body_max(&self) -> usize {
-        BODY_MAX_LEAST
+        self.wrapped().map_or(BODY_MAX_LEAST, Transport::body_max)
     }
 
     /// Returns the [named ID](ClusterId::is_named) under which this node also meets peers, while its cluster changes to that name.
     /// The default returns `None`.
     fn adopted_cluster(&self) -> Option<ClusterId> {
-        None
+        self.wrapped()?.adopted_cluster()
     }
 
     /// Returns the address at which peers can reach this node. It is `None` by default, and for a node without a
     /// listener.
     fn advertised_address(&self) -> Option<String> {
-        None
+        self.wrapped()?.advertised_address()
     }
 
     /// Adds a peer or updates its address, without blocking. The local node is ignored.
@@ -225,8 +266,7 @@ pub trait Transport: Send + Sync + 'static {
     /// [`AddressError::Invalid`] if the address is malformed; the peer keeps its old one. The default returns
     /// [`AddressError::Unsupported`].
     fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        let _ = (peer, address);
-        Err(AddressError::Unsupported)
+        self.wrapped().ok_or(AddressError::Unsupported)?.set_peer_address(peer, address)
     }
 
     /// Checks that a peer could be reached at an address of this form. It does no I/O and changes nothing.
@@ -235,19 +275,19 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// [`AddressError::Invalid`] if the address is malformed. The default accepts any text.
     fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        let _ = address;
-        Ok(())
+        self.wrapped().map_or(Ok(()), |inner| inner.check_peer_address(address))
     }
 
     /// Returns whether the transport was given an address for this peer. The default returns `false`.
     fn has_peer_address(&self, peer: NodeId) -> bool {
-        let _ = peer;
-        false
+        self.wrapped().is_some_and(|inner| inner.has_peer_address(peer))
     }
 
     /// Forgets a peer's address and stops connecting to it. The default does nothing.
     fn remove_peer_address(&self, peer: NodeId) {
-        let _ = peer;
+        if let Some(inner) = self.wrapped() {
+            inner.remove_peer_address(peer);
+        }
     }
 
     /// Stops reconnecting to a peer that seems to be gone, but keeps its address. A later message or call still makes
@@ -256,8 +296,7 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// Returns whether the transport supports this. The default does nothing and returns `false`.
     fn suspend_peer(&self, peer: NodeId) -> bool {
-        let _ = peer;
-        false
+        self.wrapped().is_some_and(|inner| inner.suspend_peer(peer))
     }
 
     /// Returns an address for each process behind a seed, such as the records of a DNS name, without connecting to any.
@@ -267,7 +306,10 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// An [`AddressError`] if the seed is malformed, or its name does not resolve now.
     async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        Ok(vec![seed.to_owned()])
+        match self.wrapped() {
+            Some(inner) => inner.resolve_seed(seed).await,
+            None => Ok(vec![seed.to_owned()]),
+        }
     }
 
     /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to contact a seed
@@ -290,8 +332,7 @@ pub trait Transport: Send + Sync + 'static {
     /// An [`AddressError`]. The default returns [`AddressError::Unsupported`].
     #[doc(alias = "connect", alias = "seed")]
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        let _ = address;
-        Err(AddressError::Unsupported)
+        self.wrapped().ok_or(AddressError::Unsupported)?.dial(address).await
     }
 }
 

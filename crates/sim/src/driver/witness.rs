@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_core::{BootId, ClusterId, Fingerprint, NodeId, Time};
+use quorate_core::{BootId, Fingerprint, NodeId, Time};
 use quorate_transport::{
-    AddressError, Body, CallError, Faulty, Handler, Incoming, Message, NodeIdentity, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Status, Transport,
+    Body, CallError, Faulty, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError,
+    Registration, SendError, Status, Transport,
 };
 use tokio::time::Instant;
 
@@ -199,48 +199,12 @@ impl Watched {
 
 #[async_trait]
 impl Transport for Watched {
+    fn wrapped(&self) -> Option<&dyn Transport> {
+        Some(&*self.inner)
+    }
+
     fn local(&self) -> &NodeIdentity {
         self.inner.local()
-    }
-
-    fn adopted_cluster(&self) -> Option<ClusterId> {
-        self.inner.adopted_cluster()
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.inner.advertised_address()
-    }
-
-    fn set_peer_address(&self, peer: NodeId, address: &str) -> Result<(), AddressError> {
-        self.inner.set_peer_address(peer, address)
-    }
-
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        self.inner.duplicate_nodes()
-    }
-
-    fn check_peer_address(&self, address: &str) -> Result<(), AddressError> {
-        self.inner.check_peer_address(address)
-    }
-
-    fn has_peer_address(&self, peer: NodeId) -> bool {
-        self.inner.has_peer_address(peer)
-    }
-
-    fn remove_peer_address(&self, peer: NodeId) {
-        self.inner.remove_peer_address(peer);
-    }
-
-    fn suspend_peer(&self, peer: NodeId) -> bool {
-        self.inner.suspend_peer(peer)
-    }
-
-    async fn resolve_seed(&self, seed: &str) -> Result<Vec<String>, AddressError> {
-        self.inner.resolve_seed(seed).await
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.inner.dial(address).await
     }
 
     fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
@@ -276,14 +240,6 @@ impl Transport for Watched {
         let here = self.local().node;
         let watched = WatchedHandler { inner: handler, wires: self.wires.clone(), here };
         self.inner.register(protocol, Arc::new(watched))
-    }
-
-    fn events(&self) -> PeerEvents {
-        self.inner.events()
-    }
-
-    fn body_max(&self) -> usize {
-        self.inner.body_max()
     }
 }
 
