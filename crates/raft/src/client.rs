@@ -7,6 +7,7 @@ mod admin;
 mod config;
 mod error;
 mod exchange;
+pub(crate) mod feed;
 mod link;
 mod polls;
 mod protocol;
@@ -28,6 +29,8 @@ use serde::de::DeserializeOwned;
 pub use self::admin::{Admin, MemberHealth};
 pub use self::config::{ClientConfig, ServerConfig};
 pub use self::error::ClientError;
+use self::feed::Subscription;
+use self::feed::streams::{Origin, Streams};
 pub(crate) use self::link::Link;
 use self::link::{Answer, Effect, Route};
 use self::protocol::Request;
@@ -39,13 +42,12 @@ pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;
 #[doc(hidden)]
 pub use self::task::{in_task, runtime_id};
-use crate::entry::Index;
-use crate::feed::streams::{Origin, Streams};
-use crate::feed::{Source, Subscription};
 use crate::node::Node;
-use crate::read_token::ReadToken;
-use crate::state_machine::{Command, DiskStateMachine, OnDisk, StateMachine};
-use crate::typed;
+use crate::node::feed::Source;
+use crate::types::entry::Index;
+use crate::types::read_token::ReadToken;
+use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, StateMachine};
+use crate::types::typed;
 
 /// The queries that a state machine answers for clients. If it has none, use `()` for both types.
 ///

@@ -31,10 +31,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::entry::{Entry, EntryId, EntryPayload, Index, Membership, Term};
 use crate::storage::{
     HardState, Recovered, Snapshot, SnapshotMeta, Standing, Storage, StorageError, TermRun, Write, WriteId,
 };
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership, Term};
 
 /// A test fixture that opens a storage and simulates crashes.
 #[doc(alias = "fixture")]

@@ -6,6 +6,7 @@ mod admission;
 mod applier;
 mod applying;
 mod command;
+mod compat;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;
 mod dispatch;
@@ -32,6 +33,7 @@ mod stamped;
 mod state;
 pub(crate) mod status;
 mod stop_checks;
+pub(crate) mod streams;
 pub(crate) mod tasks;
 mod transitions;
 mod trial;
@@ -44,7 +46,7 @@ use quorate_core::Fingerprint;
 #[doc(no_inline)]
 pub use quorate_core::{BootId, Core, Time};
 
-pub use self::applier::{Answer, Applier, ApplyError, Checkpoint, SnapshotView};
+pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
@@ -57,16 +59,17 @@ pub use self::stamped::Proposal;
 #[cfg(feature = "driver")]
 pub(crate) use self::stamped::without_command;
 pub(crate) use self::status::Status;
+pub use self::streams::{SnapshotReader, Snapshots};
 pub use self::tasks::{SnapshotDone, SnapshotTask};
-pub use crate::envelope::Envelope;
-pub use crate::storage::streams::{SnapshotReader, Snapshots};
+pub use crate::types::envelope::Envelope;
+pub use crate::types::state_machine::Checkpoint;
 
 use self::admin::Admin;
-use self::admission::Format1Rollback;
 use self::applying::Applying;
+use self::compat::format_1;
 use self::election::Election;
 use self::handshake::Handshake;
-use self::membership::{Membership, bootstrap};
+use self::membership::Membership;
 use self::proposals::Proposals;
 use self::readiness::Readiness;
 use self::reads::Reads;
@@ -80,15 +83,15 @@ use self::stop_checks::StopChecks;
 use self::tasks::{Completion, Task};
 use self::trial::Trial;
 use self::verification::Verification;
-use crate::config::Config;
-use crate::entry::{EntryId, Term};
-use crate::error::{ConfigError, Misconfiguration, StartError};
-use crate::identity::{Identity, Instance};
-use crate::membership::Members;
-use crate::read_token::ReadToken;
-use crate::state_machine::{Command, StateMachine};
 use crate::storage::streams::IN_DATABASE;
 use crate::storage::{Recovered, Storage};
+use crate::types::config::Config;
+use crate::types::entry::{EntryId, Term};
+use crate::types::error::{ConfigError, Misconfiguration, StartError};
+use crate::types::identity::{Identity, Instance};
+use crate::types::membership::Members;
+use crate::types::read_token::ReadToken;
+use crate::types::state_machine::{Command, StateMachine};
 
 /// One Raft node as a sans-IO state machine.
 ///
@@ -153,7 +156,7 @@ pub struct Engine {
     readiness: Readiness,
     verification: Verification,
     sleep: Sleep,
-    rollback: Format1Rollback,
+    rollback: format_1::Rollback,
     repairs: Option<Box<Repairs>>,
 }
 
@@ -213,7 +216,7 @@ impl Engine {
         let has_log = recovered.last > 0;
         let mut state = State::new(config, recovered, boot, seed, now)?;
         if state.config.format_version == 1 {
-            bootstrap::form_in_format_1(&mut state);
+            format_1::form_cluster(&mut state);
         }
         Ok(Self {
             election: Election::new(&mut state),
@@ -229,7 +232,7 @@ impl Engine {
             readiness: Readiness::default(),
             verification: Verification::default(),
             sleep: Sleep::default(),
-            rollback: Format1Rollback::default(),
+            rollback: format_1::Rollback::default(),
             repairs: None,
             state,
         })

@@ -2,24 +2,10 @@
 //!
 //! The [manual](crate::manual::change_feed) has an example, the guarantees and the limits.
 
-#[cfg_attr(not(feature = "typed"), allow(dead_code))]
-pub(crate) mod buffer;
-#[cfg_attr(not(feature = "typed"), allow(dead_code))]
-pub(crate) mod key_set;
-mod keys;
-#[cfg(feature = "typed")]
-mod queue;
-#[cfg(feature = "typed")]
-mod source;
-#[cfg(feature = "typed")]
-pub(crate) mod streams;
-#[cfg(feature = "typed")]
-mod subscription;
-
-pub use self::keys::Keys;
+pub use crate::node::feed::Keys;
 #[cfg(feature = "typed")]
 #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
-pub use self::{
-    source::Source,
-    subscription::{Batch, FeedError, Subscription},
+pub use crate::{
+    client::feed::{Batch, FeedError, Subscription},
+    node::feed::Source,
 };

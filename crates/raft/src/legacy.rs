@@ -2,12 +2,12 @@
 
 use quorate_core::{BootId, Core, Time};
 
-use crate::config::Config;
 use crate::engine::{Engine, EngineOutput, Input, Output, Status};
-use crate::envelope::{Contents, Envelope};
-use crate::error::ConfigError;
-use crate::identity::Identity;
 use crate::storage::Recovered;
+use crate::types::config::Config;
+use crate::types::envelope::{Contents, Envelope};
+use crate::types::error::ConfigError;
+use crate::types::identity::Identity;
 
 /// A sans-IO Raft node with fixed membership, using format 1 on disk and on the wire. [`Engine`] replaces it, and
 /// [`Node`](crate::Node) runs that on Tokio.

@@ -22,52 +22,43 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The layers, from the bottom. Each imports only those before it.
+mod types;
+
+pub mod storage;
+
+pub mod engine;
+
+#[cfg(feature = "driver")]
+mod node;
+
 #[cfg(all(feature = "driver", feature = "typed"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "driver", feature = "typed"))))]
 pub mod client;
-pub mod config;
-pub mod conformance;
+
 #[cfg(all(feature = "driver", feature = "typed"))]
 #[cfg_attr(docsrs, doc(cfg(all(feature = "driver", feature = "typed"))))]
 pub mod coordination;
-pub mod engine;
-pub mod error;
+
+// Public modules that draw on those layers.
+pub mod conformance;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub mod feed;
 pub mod handle;
 pub mod legacy;
-#[cfg(feature = "driver")]
-#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub mod links;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 pub mod manual;
 pub mod members;
-#[cfg(feature = "driver")]
-#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-pub mod recovery;
-pub mod seed;
 pub mod session;
 #[doc(hidden)]
 pub mod simulation;
-pub mod state_machine;
 pub mod status;
-pub mod storage;
-pub mod wire;
 
 #[cfg(feature = "driver")]
-mod driver;
-mod entry;
-mod envelope;
-mod identity;
-mod membership;
-mod message;
-#[cfg(feature = "driver")]
-mod node;
-mod node_map;
-mod read_token;
-#[cfg(feature = "typed")]
-mod typed;
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
+pub use node::{links, recovery};
+pub use types::{config, error, seed, state_machine, wire};
 
 #[doc(inline)]
 pub use config::Config;
@@ -98,18 +89,14 @@ pub use storage::Log;
 // Paths of earlier releases.
 #[cfg(feature = "typed")]
 #[doc(hidden)]
-pub use typed::Typed;
+pub use types::typed::Typed;
 #[doc(hidden)]
 pub use {
     bytes::Bytes,
     engine::{Checkpoint, Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId},
-    entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term},
     error::{AdminError, ConfigError, Misconfiguration, SettingError, StartError},
     legacy::Raft,
-    membership::{Change, Member, MemberRole, Members},
-    message::{Message, Payload, SnapshotProgress},
     quorate_core::{BootId, Core, Outcome, StoreId, Time},
-    read_token::{ParseTokenError, ReadToken},
     session::SessionId,
     state_machine::{
         Command, CommandError, DiskStateMachine, OnDisk, ResponseCodec, RestoreError, SnapshotWriter,
@@ -119,14 +106,19 @@ pub use {
         HardState, Memory, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Standing, Storage, StorageError,
         TermRun, Write, WriteId,
     },
+    types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term},
+    types::membership::{Change, Member, MemberRole, Members},
+    types::message::{Message, Payload, SnapshotProgress},
+    types::read_token::{ParseTokenError, ReadToken},
 };
 #[cfg(feature = "driver")]
 #[doc(hidden)]
 pub use {
-    driver::StopReason,
+    config::Draws,
     links::{
         Inbox, InboxError, Links, MemoryHub, MemoryLinks, RAFT_PROTOCOL, TransportGroups, TransportLinks,
     },
-    node::{Draws, Session},
+    node::Session,
     recovery::{Backup, RecoveryError, force_recover},
+    status::StopReason,
 };

@@ -1,3 +1,3 @@
 //! The cluster's member list, and changes to it.
 
-pub use crate::membership::{Change, Member, MemberRole, Members};
+pub use crate::types::membership::{Change, Member, MemberRole, Members};

@@ -1,11 +1,16 @@
+//! The engine on Tokio: its event loop, its links, and the procedures that need its storage.
+
 mod admin;
 mod backup;
-#[cfg(feature = "typed")]
-mod feed;
+pub(crate) mod driver;
+pub(crate) mod feed;
 mod handle;
+pub mod links;
 mod proposals;
 mod reads;
+pub mod recovery;
 mod sessions;
+pub(crate) mod stop;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -14,30 +19,30 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use quorate_core::{BootId, Fingerprint, NodeId, Time};
+use quorate_core::{Fingerprint, NodeId, Time};
 use quorate_driver::handle::Observer;
 use quorate_driver::{Driver, simulation};
 use quorate_transport::Transport;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use self::driver::seed::{self, Seeding};
+use self::driver::{Findings, Gauge, Opened, Quota, RaftHost, Running};
+use self::feed::buffer::Buffer;
+use self::links::{Links, TransportGroups};
 pub use self::sessions::Session;
 use self::sessions::Sessions;
-use crate::config::Config;
-use crate::driver::seed::{self, Seeding};
-use crate::driver::{self, Findings, Gauge, Opened, Quota, RaftHost, Running, Stop, StopReason};
-use crate::engine::tasks::Damage;
+use self::stop::{Stop, StopReason};
+use crate::engine::status::Availability;
 use crate::engine::{Applier, Engine, Event, Status};
-use crate::error::{SettingError, StartError};
-use crate::feed::buffer::Buffer;
-use crate::links::{Links, TransportGroups};
-use crate::membership::Configuration;
-use crate::read_token::ReadToken;
-use crate::seed::Doubt;
-use crate::simulation::Interceptor;
-use crate::state_machine::StateMachine;
-use crate::status::Availability;
-use crate::storage::{HealthCheck, Recovered, Storage, StorageClaim, StorageError};
+use crate::storage::{Damage, HealthCheck, Recovered, Storage, StorageClaim, StorageError};
+use crate::types::config::{Config, Draws};
+use crate::types::error::{SettingError, StartError};
+use crate::types::membership::Configuration;
+use crate::types::read_token::ReadToken;
+use crate::types::seed::Doubt;
+use crate::types::state_machine::StateMachine;
+use crate::types::state_machine::interceptor::Interceptor;
 
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
@@ -99,7 +104,7 @@ struct Shared<S: StateMachine> {
     change_timeout: Duration,
     uses_time: bool,
     #[cfg(feature = "typed")]
-    term_at_start: Option<crate::entry::Term>,
+    term_at_start: Option<crate::types::entry::Term>,
     sessions: Sessions,
     quota: Arc<Quota>,
     reads: Gauge,
@@ -110,29 +115,6 @@ struct Shared<S: StateMachine> {
     #[cfg_attr(not(feature = "typed"), allow(dead_code))]
     endpoint: AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
     _claim: StorageClaim,
-}
-
-/// The random values that a node needs at start. Tests can set them explicitly.
-#[doc(alias("entropy", "random seed"))]
-#[derive(Clone, Copy, Debug)]
-pub struct Draws {
-    /// The process incarnation, which must be new at each start.
-    pub boot: BootId,
-    /// The seed for election timeouts, which must differ between nodes.
-    pub seed: u64,
-}
-
-impl Draws {
-    /// Gets the values from the operating system's random number generator, or from the seed under
-    /// `quorate_sim::driver`.
-    ///
-    /// # Errors
-    ///
-    /// [`StartError::Random`] if the generator fails.
-    pub fn random() -> Result<Self, StartError> {
-        let draw = || random().map_err(|error| StartError::Random(error.to_string()));
-        Ok(Self { boot: BootId::new(draw()?), seed: draw()? })
-    }
 }
 
 impl<S: StateMachine> Node<S> {
@@ -211,7 +193,8 @@ impl<S: StateMachine> Node<S> {
         config.quarantine |= storage.check.as_ref().and_then(HealthCheck::healer).is_some();
         let snapshot = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.last.index);
         if recovered.latest_membership().is_none() && storage.damage.is_none() {
-            repeated.map_or_else(|| crate::links::addresses::check_config(links.as_ref(), &config), Err)?;
+            repeated
+                .map_or_else(|| crate::node::links::addresses::check_config(links.as_ref(), &config), Err)?;
         } else if let Some(error) = repeated {
             tracing::error!(node = %config.node, %error, "invalid member list; using the ID's last address");
         }
@@ -219,7 +202,7 @@ impl<S: StateMachine> Node<S> {
         let term_at_start = last_own_term(&recovered);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
         let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
-        let mut applier = driver::guarded(|| Applier::new(machine)).map_err(StopReason::into_start_error)?;
+        let mut applier = stop::guarded(|| Applier::new(machine)).map_err(StopReason::into_start_error)?;
         (*applier.interceptor, applier.session_bytes_max) = (interceptor, config.session_bytes_max);
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
         let Running { driver, published, token, was_ready, quota, feed, findings } =
@@ -371,11 +354,11 @@ impl<S: StateMachine> Node<S> {
 
     /// For `quorate-kv` only. Whether a recovered cluster took a command in the last term before this start.
     #[doc(hidden)]
-    pub async fn had_served_since_recovery(&self) -> Result<bool, crate::error::ReadError> {
+    pub async fn had_served_since_recovery(&self) -> Result<bool, crate::types::error::ReadError> {
         // The log must be replayed first.
         self.read(|_| ()).await?;
         let stamped = self.ask(driver::Request::StampedTerm).await;
-        Ok(Some(stamped.map_err(|_| crate::error::ReadError::Stopped)?) == self.0.term_at_start)
+        Ok(Some(stamped.map_err(|_| crate::types::error::ReadError::Stopped)?) == self.0.term_at_start)
     }
 }
 
@@ -396,11 +379,6 @@ impl<S: StateMachine> Drop for Shared<S> {
         // Only an explicit shutdown waits for a leadership transfer.
         self.driver.inbox().stop(Stop::Shutdown);
     }
-}
-
-/// 64 bits from the operating system, or from the seed of a simulation.
-pub(crate) fn random() -> Result<u64, getrandom::Error> {
-    simulation::random().map_or_else(getrandom::u64, Ok)
 }
 
 impl StopReason {
@@ -465,7 +443,7 @@ async fn recover(storage: Box<dyn Storage>) -> Result<(Opened, Recovered), Start
 
 /// The term of the last entry. `None` if a restore or a recovery has left that entry, so it may be the old cluster's.
 #[cfg(feature = "typed")]
-fn last_own_term(recovered: &Recovered) -> Option<crate::entry::Term> {
+fn last_own_term(recovered: &Recovered) -> Option<crate::types::entry::Term> {
     let latest = Configuration::from_membership(recovered.latest_membership()?).ok()?;
     let is_untouched = latest.changes.is_empty() && latest.version == recovered.last;
     (!is_untouched).then(|| recovered.terms.last().map_or(recovered.before_first.term, |run| run.term))

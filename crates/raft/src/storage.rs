@@ -2,6 +2,8 @@
 
 mod claim;
 mod health;
+#[cfg(feature = "driver")]
+pub(crate) mod import;
 #[cfg(feature = "wal")]
 mod layout;
 #[cfg(feature = "wal")]
@@ -11,6 +13,7 @@ mod outline;
 pub(crate) mod streams;
 
 pub use claim::StorageClaim;
+pub(crate) use health::Damage;
 pub use health::HealthCheck;
 #[cfg(feature = "driver")]
 pub(crate) use health::{Listener, Maintenance, TICK};
@@ -27,16 +30,15 @@ pub use quorate_driver::SharedWriter;
 pub use quorate_wal::Config as LogConfig;
 pub use streams::SnapshotFiles;
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use quorate_core::BootId;
 #[doc(no_inline)]
 pub use quorate_core::StoreId;
-use quorate_core::{BootId, NodeId, Outcome};
 
-pub use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
+pub use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Membership, Term};
+pub use crate::types::storage_error::StorageError;
+pub use crate::types::stored::{HardState, Recovered, Snapshot, SnapshotMeta, Standing, TermRun};
 
 /// Durable storage for a node's log, hard state and snapshot.
 ///
@@ -174,146 +176,3 @@ pub struct WriteId {
     /// The sequence number, from one.
     pub sequence: u64,
 }
-
-/// A node's persistent term, vote and identity.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct HardState {
-    /// The current term.
-    pub term: Term,
-    /// The candidate that this node voted for in that term.
-    pub vote: Option<NodeId>,
-    /// Whether the store may vote in format 1.
-    pub standing: Standing,
-    /// Store IDs and identity data, which a [`Storage`] must preserve exactly.
-    ///
-    /// Two reserved keys, which are not members, hold the owning node and its cluster instance. Format 1 also
-    /// records the first store heard from each other voter, and counts answers from that store only. Format 2
-    /// records the voters' stores in the log.
-    pub stores: BTreeMap<NodeId, StoreId>,
-}
-
-/// Whether a store may vote in format 1.
-///
-/// In format 2 the configuration decides; see [`Status::voter`](crate::Status::voter).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
-pub enum Standing {
-    /// A non-voting member in format 1: it replicates and serves calls, but counts toward no quorum. A wiped
-    /// disk that starts without a member list has this standing.
-    #[doc(alias = "non-voting member")]
-    #[default]
-    Standby,
-    /// The store was bootstrapped as an initial member.
-    Voter,
-}
-
-/// A state machine's state as of an entry.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Snapshot {
-    /// The last entry and the configuration that it covers.
-    pub meta: SnapshotMeta,
-    /// The state, in the state machine's own format.
-    pub data: Bytes,
-}
-
-/// A snapshot's position in the log and its configuration.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SnapshotMeta {
-    /// The last entry it covers.
-    pub last: EntryId,
-    /// The configuration at that entry.
-    pub membership: Membership,
-}
-
-/// The stored state that [`Storage::recover`] returns.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Recovered {
-    /// The store ID, chosen at random when the storage was created.
-    pub store: StoreId,
-    /// The last hard state written, or the default.
-    pub hard_state: HardState,
-    /// The newest snapshot's metadata.
-    pub snapshot: Option<SnapshotMeta>,
-    /// The entry before the first retained one, or [`EntryId::ZERO`] if none was discarded.
-    pub before_first: EntryId,
-    /// The index of the last entry, or `before_first.index` if there is none.
-    pub last: Index,
-    /// The first retained index of each term, in index order.
-    pub terms: Vec<TermRun>,
-    /// The retained membership entries, in index order.
-    pub memberships: Vec<(Index, Membership)>,
-}
-
-impl Recovered {
-    /// The newest membership, or `None` for a storage without entries or snapshot.
-    pub(crate) fn latest_membership(&self) -> Option<&Membership> {
-        let snapshot = self.snapshot.as_ref().map(|meta| (meta.last.index, &meta.membership));
-        let logged = self.memberships.last().map(|(index, membership)| (*index, membership));
-        logged.into_iter().chain(snapshot).max_by_key(|(index, _)| *index).map(|(_, membership)| membership)
-    }
-}
-
-/// A run of entries of one term.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
-pub struct TermRun {
-    /// The index of its first entry.
-    pub first: Index,
-    /// Their term.
-    pub term: Term,
-}
-
-/// A storage failure. It stops a running node.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum StorageError {
-    /// The stored data is corrupt, inconsistent or from a newer release. Nothing was changed. After corruption, start
-    /// the node with an empty directory, not with an old copy; see
-    /// [replacing a disk](crate::manual::operations#replace-a-disk).
-    #[doc(alias = "corruption")]
-    #[error(
-        "Raft storage is damaged or unreadable by this release: {0} (if it is corrupt and a majority works, start this \
-         node on an empty directory)"
-    )]
-    Damaged(String),
-    /// This or an earlier operation failed. Unsynced writes may or may not survive. Fix the cause and restart
-    /// the node.
-    #[error("Raft storage failed, and unsynced writes may be lost (fix the cause and restart the node): {0}")]
-    Failed(String),
-    /// The storage cannot be opened: it is in use, unreadable or misconfigured. Nothing was changed.
-    #[error("cannot open Raft storage: {0}")]
-    Unavailable(String),
-    /// The device is full, and the write may be partial. Free space and restart the node.
-    #[error("Raft storage is full (free space and restart the node): {0}")]
-    Full(String),
-}
-
-impl StorageError {
-    /// A [`Damaged`](Self::Damaged) error for data that fails its checksum, or is truncated or missing. A node may
-    /// [repair](crate::manual::repair) that. Do not use it for a newer format, a wrong path or an I/O error.
-    pub fn corruption(what: impl fmt::Display) -> Self {
-        Self::Damaged(format!("{CORRUPTION}{what}"))
-    }
-
-    /// Whether stored data is known to be corrupt or lost, unlike a newer format, a stray file or an I/O error.
-    pub fn is_corruption(&self) -> bool {
-        self.corrupt_data().is_some()
-    }
-
-    /// What is corrupt, without the advice that `Display` adds.
-    pub(crate) fn corrupt_data(&self) -> Option<&str> {
-        let (Self::Damaged(text) | Self::Failed(text)) = self else { return None };
-        text.strip_prefix(CORRUPTION)
-    }
-
-    /// Whether the write took effect: unknown for `Failed` and `Full`, otherwise not done.
-    pub fn outcome(&self) -> Outcome {
-        match self {
-            Self::Damaged(_) | Self::Unavailable(_) => Outcome::NotDone,
-            Self::Failed(_) | Self::Full(_) => Outcome::Unknown,
-        }
-    }
-}
-
-quorate_core::impl_has_outcome!(StorageError);
-
-/// Marks the text of an error. Released programs match on the variants, so corruption cannot have one of its own.
-const CORRUPTION: &str = "corruption: ";

@@ -21,10 +21,10 @@ use super::link::{Effect, Link, Route};
 use super::protocol::{Code, Failure, Request};
 use super::server::Caller;
 use super::{ClientConfig, ClientError, Servers};
-use crate::entry::{EntryId, Index, Term};
-use crate::error::AdminError;
-use crate::membership::{Change, Member, Members};
-use crate::recovery::NewFile;
+use crate::node::recovery::NewFile;
+use crate::types::entry::{EntryId, Index, Term};
+use crate::types::error::AdminError;
+use crate::types::membership::{Change, Member, Members};
 
 /// Administers a group from another process, whatever its state machine. The `quorate-admin` program is built on it.
 ///

@@ -16,8 +16,8 @@ use quorate_transport::{CallError, Lane, Message, Reason, StatusCode, Transport}
 use tokio::time::Instant;
 
 use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, Reply, Request};
-use crate::feed::streams::Filter;
-use crate::identity::Instance;
+use crate::client::feed::streams::Filter;
+use crate::types::identity::Instance;
 
 pub(super) struct Exchange {
     group: u64,

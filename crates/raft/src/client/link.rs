@@ -20,7 +20,7 @@ use super::protocol::{Code, Failure, Reply, Request};
 use super::server::{Caller, Responder};
 use super::servers::{Choice, Servers};
 use super::{ClientConfig, ClientError, in_task};
-use crate::read_token::ReadToken;
+use crate::types::read_token::ReadToken;
 
 pub(crate) struct Link {
     pub(super) route: Route,

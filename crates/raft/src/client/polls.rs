@@ -12,9 +12,9 @@ use super::ClientError;
 use super::link::{Answer, Effect, Link, Route};
 use super::protocol::{self, Code, Failure, Reply, Request};
 use super::servers::Servers;
-use crate::feed::buffer::{Cursor, Page};
-use crate::feed::streams::Filter;
-use crate::read_token::ReadToken;
+use crate::client::feed::streams::Filter;
+use crate::node::feed::buffer::{Cursor, Page};
+use crate::types::read_token::ReadToken;
 
 pub(super) struct Polls {
     waiting: Semaphore,

@@ -7,17 +7,17 @@ use quorate_core::NodeId;
 use quorate_transport::{Access, Body, ProtocolId, Scratch};
 
 use super::Consistency;
-use crate::entry::Index;
-use crate::feed::Keys;
-use crate::feed::buffer::{Cursor, Events, Item, Page};
-use crate::feed::key_set::KeySet;
-use crate::feed::streams::Filter;
-use crate::identity::Instance;
-use crate::read_token::ReadToken;
-use crate::session::SessionId;
-use crate::wire::WireError;
-use crate::wire::configuration::{put_bytes, put_list, put_optional};
-use crate::wire::reader::{Reader, ReaderExt};
+use crate::client::feed::streams::Filter;
+use crate::node::feed::Keys;
+use crate::node::feed::buffer::{Cursor, Events, Item, Page};
+use crate::node::feed::key_set::KeySet;
+use crate::types::entry::Index;
+use crate::types::identity::Instance;
+use crate::types::read_token::ReadToken;
+use crate::types::session_id::SessionId;
+use crate::types::wire::WireError;
+use crate::types::wire::configuration::{put_bytes, put_list, put_optional};
+use crate::types::wire::reader::{Reader, ReaderExt};
 
 /// The transport protocol ID of clients' commands, queries and administration. The channel is the group.
 pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0002);

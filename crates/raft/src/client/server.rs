@@ -20,10 +20,10 @@ use super::protocol::{
     CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, REPLY_HEAD_BYTES, Reply, Request,
 };
 use super::{ServerConfig, Service};
-use crate::error::StartError;
 use crate::node::Node;
-use crate::state_machine::StateMachine;
-use crate::wire::WireError;
+use crate::types::error::StartError;
+use crate::types::state_machine::StateMachine;
+use crate::types::wire::WireError;
 
 /// Answers [clients](super::Client) on a node's transport until it is dropped. It keeps the node running.
 ///

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use self::search::{Found, Search};
 use self::successor::Successor;
 use super::exchange::ClusterPin;
-use crate::seed::Seed;
+use crate::types::seed::Seed;
 
 /// Chooses one server of a cluster, and another when that fails.
 ///

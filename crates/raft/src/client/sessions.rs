@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::ClientError;
 use super::link::{Answer, Attempts, Effect, Link, Route};
 use super::protocol::{Code, Request};
-use crate::session::SessionId;
-use crate::wire::reader::Reader;
+use crate::types::session_id::SessionId;
+use crate::types::wire::reader::Reader;
 
 pub(super) struct Sessions {
     pub(super) link: Arc<Link>,

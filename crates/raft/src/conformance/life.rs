@@ -4,8 +4,8 @@ use bytes::Bytes;
 use quorate_core::Rng;
 
 use super::{Subject, membership, write};
-use crate::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::storage::{Memory, Recovered, Snapshot, SnapshotMeta, Storage, StorageError, Write};
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
 
 /// The observable state of a storage.
 #[derive(Clone, PartialEq, Debug)]

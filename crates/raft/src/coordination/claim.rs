@@ -47,7 +47,9 @@ pub(super) async fn acquire(
             return Err(LockError::TooLong { field, len, max });
         }
     }
-    let half = || crate::node::random().map(u128::from).map_err(|error| LockError::Random(error.to_string()));
+    let half = || {
+        crate::types::config::random().map(u128::from).map_err(|error| LockError::Random(error.to_string()))
+    };
     let (name, value, id) = (name.to_owned(), value.to_owned(), (half()? << 64) | half()?);
     let (interest, dropped) = Interest::new(access.member().cloned());
     let claim = Claim { access, name, id, value, ttl, wait, unanswered: Mutex::default() };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CLAIMS_MAX, Holder};
 use crate::client::Queryable;
-use crate::feed::Source;
+use crate::node::feed::Source;
 use crate::{ApplyContext, SerdeStateMachine};
 
 /// The state machine of a [`Coordinator`](super::Coordinator). A node starts with the default.
@@ -309,7 +309,7 @@ mod tests {
             Request::Tick,
         ];
         let reply = apply(&mut table, requests[0].clone(), 2);
-        let stored = crate::typed::encode(&(table, requests, reply)).unwrap();
+        let stored = crate::types::typed::encode(&(table, requests, reply)).unwrap();
         let frozen = b"\
             \xffQSD\x01\xfe\xfd\xff\xeb\xec\xe9\x07version\xe9\x02V1\xe9\x06queues\xecAa\xeb\xec\xe9\x02id\
             \x07\xe9\x05valueAv\xe9\x03ttl\xec\xe9\x04secs\x05\xe9\x05nanos\x00\xee\xe9\x07expires\xec\x86\

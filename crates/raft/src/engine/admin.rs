@@ -10,9 +10,9 @@ use super::membership::{self, Membership};
 use super::readiness::Readiness;
 use super::state::State;
 use super::{AdminRequest, EngineOutput, handshake, versions};
-use crate::envelope::Control;
-use crate::error::{AdminError, Misconfiguration};
-use crate::membership::{Change, Configuration, Members, Report};
+use crate::types::envelope::Control;
+use crate::types::error::{AdminError, Misconfiguration};
+use crate::types::membership::{Change, Configuration, Members, Report};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admin {

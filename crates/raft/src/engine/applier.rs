@@ -1,10 +1,7 @@
 //! Applies committed entries to a state machine, with the clocks and client sessions.
 
-mod checkpoint;
-mod deadlines;
 mod drops;
 mod framing;
-mod ledger;
 mod migration;
 mod poison;
 mod session_file;
@@ -18,7 +15,6 @@ use bytes::Bytes;
 use quorate_core::StoreId;
 use quorate_core::schema::Dropped;
 
-pub use self::checkpoint::Checkpoint;
 use self::drops::Drops;
 use self::poison::Poison;
 #[cfg(feature = "driver")]
@@ -29,18 +25,18 @@ use super::stamped::{Proposal, is_stamped, split_stamped};
 use super::tasks::{Completion, SnapshotDone};
 use super::verification::digest_tag;
 use super::{EngineInput, SnapshotReader};
-use crate::entry::{EntryId, EntryPayload, Membership};
-use crate::error::{Misconfiguration, ProposeError};
-#[cfg(feature = "driver")]
-use crate::identity::Identity;
-use crate::identity::Instance;
-use crate::membership::Configuration;
-use crate::session::SessionId;
-use crate::simulation::Interceptor;
-use crate::state_machine::{
-    ApplyContext, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, nanos,
-};
 use crate::storage::{SnapshotFiles, StorageError};
+use crate::types::entry::{EntryId, EntryPayload, Membership};
+use crate::types::error::{Misconfiguration, ProposeError};
+#[cfg(feature = "driver")]
+use crate::types::identity::Identity;
+use crate::types::identity::Instance;
+use crate::types::membership::Configuration;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::interceptor::Interceptor;
+use crate::types::state_machine::{
+    ApplyContext, Checkpoint, Command, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, nanos,
+};
 
 /// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for the
 /// state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and to record a panic.
@@ -160,7 +156,7 @@ impl<S: StateMachine> Applier<S> {
     }
 
     #[cfg(all(feature = "driver", feature = "typed"))]
-    pub(crate) fn stamped_term(&self) -> crate::entry::Term {
+    pub(crate) fn stamped_term(&self) -> crate::types::entry::Term {
         self.checkpoint.ledger.stamped.0
     }
 

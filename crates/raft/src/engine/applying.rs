@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use super::state::State;
 use super::{Committed, LoadPurpose, LoadRequest, Output};
-use crate::entry::{Entry, Index};
-use crate::read_token::ReadToken;
+use crate::types::entry::{Entry, Index};
+use crate::types::read_token::ReadToken;
 
 #[derive(Clone, Debug)]
 pub(super) struct Applying {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{Proposal, Status};
-use crate::error::ProposeError;
-use crate::membership::Revision;
-use crate::state_machine::{Command, CommandError, StateMachine};
+use crate::types::error::ProposeError;
+use crate::types::membership::Revision;
+use crate::types::state_machine::{Command, CommandError, StateMachine};
 
 /// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it in the encoding of the
 /// cluster's format, and only if the cluster has the application version that it needs.

@@ -4,9 +4,9 @@
 use quorate_core::NodeId;
 
 use super::{Engine, EngineInput, Input, RoleKind};
-use crate::envelope::Envelope;
-use crate::message::Payload;
 use crate::storage::WriteId;
+use crate::types::envelope::Envelope;
+use crate::types::message::Payload;
 
 impl Engine {
     /// A key for [`is_deferred`]: flags, and above them the commit index. The node must be available and awake.

@@ -2,13 +2,13 @@
 
 use quorate_core::{NodeId, StoreId};
 
-use super::election::VoteRequest;
 use super::handshake::{self, Sender};
 use super::replication::{self, Chunk, follower};
-use super::state::Flags;
+use super::state::{Flags, State};
 use super::{Engine, Event, TERM_MAX, admission, sleep};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse, StopCheck};
-use crate::message::{Message, Payload};
+use crate::engine::compat::format_1;
+use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Header, Pulse, StopCheck};
+use crate::types::message::{Message, Payload};
 
 impl Engine {
     /// Handles a peer's message, and sleeps or wakes accordingly.
@@ -111,21 +111,24 @@ impl Engine {
     /// Applies the rules for terms (Raft, section 5.1), to which PreVote is an exception.
     fn message_received(&mut self, from: NodeId, header: Option<Header>, message: Message) {
         let Message { term, store, standing, payload } = message;
-        let request = |last| VoteRequest { candidate: from, store, last, format_2: header.is_some() };
+        let request = |state: &State, last| format_1::vote_request(state, from, store, last, header);
         let is_transfer = || header.is_some_and(|header| header.transfer);
         match payload {
             _ if term >= TERM_MAX => return self.state.refuse(from, "a term that is out of range"),
             Payload::PreVote { last } => {
-                admission::counts(&mut self.state, from, store, standing);
-                return self.election.pre_vote_requested(&mut self.state, request(last), term);
+                format_1::counts(&mut self.state, from, store, standing);
+                let request = request(&self.state, last);
+                return self.election.pre_vote_requested(&mut self.state, request, term);
             }
-            Payload::Vote { last } if self.election.ignores(&self.state, request(last), is_transfer()) => {
+            Payload::Vote { last }
+                if self.election.ignores(&self.state, request(&self.state, last), is_transfer()) =>
+            {
                 return;
             }
             _ if term > self.state.term() => self.adopt_term(term),
             _ => {}
         }
-        let counts = admission::counts(&mut self.state, from, store, standing);
+        let counts = format_1::counts(&mut self.state, from, store, standing);
         if let Payload::PreVoteReply { round, granted } = payload {
             // The round identifies the campaign. The sender's own term may be older.
             if granted && counts && self.election.pre_vote_granted(&mut self.state, from, store, round) {
@@ -211,7 +214,7 @@ impl Engine {
                 }
             }
             Payload::Vote { last } => {
-                let request = VoteRequest { candidate: from, store, last, format_2: header.is_some() };
+                let request = format_1::vote_request(state, from, store, last, header);
                 let granted = self.election.vote_requested(state, request);
                 if granted {
                     handshake::send_profile(state, &self.admin, from);

@@ -3,10 +3,10 @@
 use quorate_transport::Transport;
 
 use super::{Applier, Engine, trial};
-use crate::config::Config;
-use crate::error::Misconfiguration;
-use crate::identity::Identity;
-use crate::state_machine::StateMachine;
+use crate::types::config::Config;
+use crate::types::error::Misconfiguration;
+use crate::types::identity::Identity;
+use crate::types::state_machine::StateMachine;
 
 impl Engine {
     /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far

@@ -1,5 +1,14 @@
 //! Leader election (Raft, section 5.2), with PreVote and CheckQuorum (Ongaro's thesis, chapters 6 and 9).
 //!
+//! 1. A follower that hears no leader for a random election timeout asks the voters whether they would elect it (PreVote). That
+//!    changes no term, so a node that is cut off disturbs nothing when it returns.
+//! 2. If a majority would, it becomes a candidate: it enters the next term, votes for itself and requests votes.
+//! 3. A node gives one vote in a term, and only to a candidate whose log is at least as up to date as its own (section 5.4.1). So a
+//!    term has at most one leader, and that leader has all committed entries. A vote is durable before it is sent.
+//! 4. A candidate with the votes of a majority leads. If the votes are split, the random timeouts let one candidate start first in a
+//!    later term.
+//! 5. A leader that no longer hears from a majority steps down (CheckQuorum).
+//!
 //! [`Election`] runs the timers and counts the votes. A change of term, leader or role concerns the other parts too,
 //! so it only reports that one is due.
 
@@ -13,9 +22,8 @@ use super::lease::Grant;
 use super::membership::bootstrap;
 use super::state::{Flags, Role, State};
 use super::{RoleKind, TERM_MAX};
-use crate::entry::{EntryId, Index, Term};
-use crate::message::Payload;
-use crate::storage::Standing;
+use crate::types::entry::{EntryId, Index, Term};
+use crate::types::message::Payload;
 
 #[derive(Clone, Debug)]
 pub(super) struct Election {
@@ -42,16 +50,15 @@ pub(super) struct VoteRequest {
     pub(super) candidate: NodeId,
     pub(super) store: StoreId,
     pub(super) last: EntryId,
-    pub(super) format_2: bool,
+    /// Whether this node may vote for the candidate at all.
+    pub(super) is_admitted: bool,
+    /// Whether an admitted candidate has the same store as in its earlier requests.
+    pub(super) has_known_store: bool,
 }
 
 impl VoteRequest {
-    /// In format 2 any node votes and the candidate's configuration decides whether that counts, because a
-    /// learner may not have heard of its promotion. In format 1 the voter checks both stores.
     fn is_eligible(&self, state: &State) -> bool {
-        let is_known = state.hard().stores.get(&self.candidate).is_none_or(|known| *known == self.store);
-        (self.format_2 || (is_known && state.hard().standing == Standing::Voter))
-            && bootstrap::may_vote(state, self.candidate, self.last)
+        self.is_admitted && bootstrap::may_vote(state, self.candidate, self.last)
     }
 }
 
@@ -175,9 +182,7 @@ impl Election {
     /// Whether to drop a `Vote` message before its term is adopted.
     pub(super) fn ignores(&self, state: &State, request: VoteRequest, transfer: bool) -> bool {
         // A removed node that missed its removal must not raise the term.
-        let current = state.configuration();
-        let is_removed = !current.is_format_1()
-            && !current.has_vote(request.candidate, request.store)
+        let is_removed = state.configuration().excludes(request.candidate, request.store)
             && request.last < state.log.last_id();
         is_removed || (self.protects_leader(state) && !transfer)
     }
@@ -196,7 +201,8 @@ impl Election {
     /// Returns whether the vote is granted. The caller sends the reply, after the hard state.
     pub(super) fn vote_requested(&mut self, state: &mut State, request: VoteRequest) -> bool {
         // The stored vote names only a node, which may be asking again from another disk.
-        let is_free = state.hard().vote.is_none_or(|vote| vote == request.candidate && !request.format_2);
+        let is_free =
+            state.hard().vote.is_none_or(|vote| vote == request.candidate && request.has_known_store);
         let is_up_to_date = request.last >= state.log.last_id();
         let granted = is_free && request.is_eligible(state) && state.leader().is_none() && is_up_to_date;
         if granted {

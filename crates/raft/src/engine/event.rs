@@ -2,10 +2,10 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};
 
-use crate::entry::{EntryId, Index, Term};
-use crate::error::Misconfiguration;
-use crate::membership::Members;
-use crate::seed::{Decision, Doubt};
+use crate::types::entry::{EntryId, Index, Term};
+use crate::types::error::Misconfiguration;
+use crate::types::membership::Members;
+use crate::types::seed::{Decision, Doubt};
 
 /// A change on a node, for logs, metrics and tests. Ignoring events is safe.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,10 +9,11 @@ use super::admin::Admin;
 use super::membership::bootstrap;
 use super::state::State;
 use super::{EngineOutput, admission, versions};
-use crate::entry::{Index, Term};
-use crate::envelope::{Control, Header, Hello, LogState, Profile};
-use crate::error::Misconfiguration;
-use crate::membership::Revision;
+use crate::engine::compat::format_1;
+use crate::types::entry::{Index, Term};
+use crate::types::envelope::{Control, Header, Hello, LogState, Profile};
+use crate::types::error::Misconfiguration;
+use crate::types::membership::Revision;
 
 #[derive(Clone, Debug)]
 pub(super) struct Handshake {
@@ -191,7 +192,7 @@ impl Handshake {
         let is_informed = |(term, version)| term == state.term() && version <= committed.version;
         (
             committed.revision,
-            versions::leader_uses_format_1(state) || self.leader_version.is_some_and(is_informed),
+            format_1::is_used_by_leader(state) || self.leader_version.is_some_and(is_informed),
         )
     }
 

@@ -7,10 +7,10 @@ use quorate_core::NodeId;
 use super::EncodedCommand;
 use super::io::{Input, Output, ProposalId, ReadId};
 use super::tasks::{SnapshotDone, SnapshotTask};
-use crate::envelope::Envelope;
-use crate::error::{AdminError, Misconfiguration};
-use crate::membership::{Change, Members};
-use crate::read_token::ReadToken;
+use crate::types::envelope::Envelope;
+use crate::types::error::{AdminError, Misconfiguration};
+use crate::types::membership::{Change, Members};
+use crate::types::read_token::ReadToken;
 
 /// An input to the [`Engine`](super::Engine).
 #[derive(Clone, Debug)]

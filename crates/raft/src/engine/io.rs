@@ -4,10 +4,10 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::event::Event;
-use crate::entry::{Entry, EntryId, EntryPayload, Index};
-use crate::error::{ProposeError, ReadError};
-use crate::message::Message;
 use crate::storage::{SnapshotMeta, Write, WriteId};
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::types::error::{ProposeError, ReadError};
+use crate::types::message::Message;
 
 /// An input to [`Raft`](crate::Raft), or to the engine through [`EngineInput`](super::EngineInput).
 #[derive(Clone, Debug)]

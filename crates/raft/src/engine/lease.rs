@@ -11,8 +11,8 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::state::State;
-use crate::config::Config;
-use crate::identity::Identity;
+use crate::types::config::Config;
+use crate::types::identity::Identity;
 
 /// The leases that this node has granted. Until they end it votes and campaigns only in a leadership transfer.
 #[derive(Clone, Debug)]

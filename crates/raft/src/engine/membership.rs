@@ -13,8 +13,9 @@ pub(super) use self::leader_transfer::{LeaderTransfer, successor};
 use super::replication::{Leadership, Progress};
 use super::state::State;
 use super::{Event, handshake, trial, versions};
-use crate::entry::{EntryPayload, Index};
-use crate::membership::{Configuration, Members, Replica, Report};
+use crate::engine::compat::format_1;
+use crate::types::entry::{EntryPayload, Index};
+use crate::types::membership::{Configuration, Members, Replica, Report};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Membership {
@@ -112,7 +113,7 @@ impl Membership {
         }
         let current = state.configuration();
         if current.is_format_1() {
-            bootstrap::upgrade_if_ready(state);
+            format_1::upgrade_if_ready(state);
         } else if !current.binds(&current.voters, state.node(), state.store()) {
             self.transfer.begin(state, successor(state)?);
         } else if let Some(raised) = versions::raised_configuration(state) {

@@ -14,12 +14,13 @@ use super::command::{Conditions, EncodedCommand};
 use super::replication::{self, Replication};
 use super::stamped::{is_stamped, stamp, unstamp};
 use super::state::State;
-use super::{Committed, Output, ProposalId, versions};
-use crate::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
-use crate::envelope::{Control, Envelope};
-use crate::error::ProposeError;
-use crate::membership::Revision;
-use crate::message::Payload;
+use super::{Committed, Output, ProposalId};
+use crate::engine::compat::format_1;
+use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
+use crate::types::envelope::{Control, Envelope};
+use crate::types::error::ProposeError;
+use crate::types::membership::Revision;
+use crate::types::message::Payload;
 
 /// The pending proposals, by stage.
 #[derive(Clone, Debug, Default)]
@@ -212,7 +213,7 @@ impl Proposals {
     /// Format 1 has no stamped entries. Commands go without their stamp, and session requests fail.
     fn unstamp_for_format_1(&mut self, state: &mut State) {
         let waiting = &self.waiting;
-        if !versions::leader_uses_format_1(state) || !waiting.iter().any(|next| is_stamped(&next.command)) {
+        if !format_1::is_used_by_leader(state) || !waiting.iter().any(|next| is_stamped(&next.command)) {
             return;
         }
         for _ in 0..waiting.len() {
@@ -319,7 +320,7 @@ impl Proposals {
         let (max, last) = (entry_bytes_max(state), state.log.last());
         let too_large = commands.iter().any(|command| command.len() > max);
         let unsupported =
-            versions::leader_uses_format_1(state) && commands.iter().any(|command| is_stamped(command));
+            format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
         let is_refused =
             is_closed || !state.is_member(from) || too_large || unsupported || commands.is_empty();
         let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();

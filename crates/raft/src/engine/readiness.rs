@@ -9,10 +9,10 @@ use quorate_core::{NodeId, Time};
 
 use super::state::State;
 use super::status::Availability;
-use crate::entry::Index;
-use crate::envelope::{Control, Header};
-use crate::error::{Misconfiguration, ProposeError, ReadError};
-use crate::membership::Report;
+use crate::types::entry::Index;
+use crate::types::envelope::{Control, Header};
+use crate::types::error::{Misconfiguration, ProposeError, ReadError};
+use crate::types::membership::Report;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Readiness {

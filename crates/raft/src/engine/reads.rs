@@ -13,11 +13,11 @@ use super::replication::{self, Replication};
 use super::state::State;
 use super::verification::Verification;
 use super::{Output, ReadId, ReadLevel};
-use crate::entry::Index;
-use crate::envelope::Control;
-use crate::error::ReadError;
-use crate::message::Payload;
-use crate::read_token::ReadToken;
+use crate::types::entry::Index;
+use crate::types::envelope::Control;
+use crate::types::error::ReadError;
+use crate::types::message::Payload;
+use crate::types::read_token::ReadToken;
 
 /// This node's pending reads, by stage.
 #[derive(Clone, Debug, Default)]

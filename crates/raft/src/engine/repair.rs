@@ -20,13 +20,13 @@ use self::quarantine::{NOT_YET, Quarantine, RESTORING, memory};
 use self::suspension::Suspension;
 use super::handshake::Sender;
 use super::state::Attachment;
-use super::tasks::{Damage, HealStep, Task};
+use super::tasks::{HealStep, Task};
 use super::{Engine, Event, membership, replication};
-use crate::entry::{EntryPayload, Index};
-use crate::envelope::{Control, Envelope, LogState, Repair};
-use crate::error::Misconfiguration;
-use crate::membership::VoterAddresses;
-use crate::storage::Recovered;
+use crate::storage::{Damage, Recovered};
+use crate::types::entry::{EntryPayload, Index};
+use crate::types::envelope::{Control, Envelope, LogState, Repair};
+use crate::types::error::Misconfiguration;
+use crate::types::membership::VoterAddresses;
 
 /// Allocated at the first sign of damage, here or on a peer.
 #[derive(Clone, Debug, Default)]

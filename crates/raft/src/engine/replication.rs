@@ -22,9 +22,9 @@ pub(super) use self::snapshot::{
 };
 use super::state::{Flags, State};
 use super::{Event, lease};
-use crate::entry::{EntryId, Index};
-use crate::envelope::Pulse;
-use crate::message::{Payload, SnapshotProgress};
+use crate::types::entry::{EntryId, Index};
+use crate::types::envelope::Pulse;
+use crate::types::message::{Payload, SnapshotProgress};
 
 /// The leader's replication state for one term. This module also maintains the [`Leadership`] in the shared state.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,8 @@ use quorate_core::NodeId;
 
 use super::state::Role;
 use super::{Engine, Status, admin};
-use crate::identity::{Identity, Instance};
-use crate::membership::Report;
+use crate::types::identity::{Identity, Instance};
+use crate::types::membership::Report;
 
 pub(crate) struct Overview {
     pub(crate) status: Status,

@@ -8,8 +8,8 @@ use quorate_core::{NodeId, Time};
 
 use super::replication::{Leadership, Progress};
 use super::state::State;
-use crate::envelope::{Control, Envelope, Pulse};
-use crate::message::Payload;
+use crate::types::envelope::{Control, Envelope, Pulse};
+use crate::types::message::Payload;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sleep {

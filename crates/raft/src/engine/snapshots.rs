@@ -1,14 +1,12 @@
 //! Takes snapshots, compacts the log behind them, and installs those from a leader (Raft, section 7).
 
-mod compaction;
-mod conversion;
+pub(super) mod compaction;
 mod download;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 
 use self::compaction::Compaction;
-use self::conversion::Conversion;
 use self::download::{Incoming, Received};
 use super::admin::CALLS_MAX;
 use super::applying::Applying;
@@ -18,9 +16,10 @@ use super::replication::Chunk;
 use super::state::State;
 use super::tasks::{Download, Task};
 use super::{Committed, EngineOutput, Event, Output};
-use crate::entry::{EntryId, Index};
-use crate::error::AdminError;
-use crate::message::{Payload, SnapshotProgress};
+use crate::engine::compat::bincode::Conversion;
+use crate::types::entry::{EntryId, Index};
+use crate::types::error::AdminError;
+use crate::types::message::{Payload, SnapshotProgress};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshotting {

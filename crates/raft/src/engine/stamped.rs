@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::state::State;
-use crate::session::SessionId;
-use crate::state_machine::nanos;
-use crate::wire::WireError;
-use crate::wire::reader::Reader;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::ledger::Stamp;
+use crate::types::state_machine::nanos;
+use crate::types::wire::WireError;
+use crate::types::wire::reader::Reader;
 
 /// What a driver proposes to an engine whose entries go to an [`Applier`](super::Applier).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,15 +46,6 @@ pub enum Proposal {
     /// Sets the replicated wall clock to the leader's, even if that is earlier. It needs format 2.1, so propose it as an
     /// [`EncodedCommand`](super::EncodedCommand).
     ResetTime,
-}
-
-/// The leader's clocks, in nanoseconds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Stamp {
-    /// Zero if the leader could not check its clock.
-    pub(super) wall: u64,
-    /// In format 2.1, zero is no earlier than the last stamp of an earlier term.
-    pub(super) monotonic: u64,
 }
 
 impl Proposal {
@@ -155,8 +147,10 @@ pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
 
 /// What replaces a command that must not be applied. One of a session closes that session, so that a retry fails.
 #[cfg(feature = "driver")]
-pub(crate) fn without_command(payload: &crate::entry::EntryPayload) -> Option<crate::entry::EntryPayload> {
-    use crate::entry::EntryPayload::{Blank, Command, Membership};
+pub(crate) fn without_command(
+    payload: &crate::types::entry::EntryPayload,
+) -> Option<crate::types::entry::EntryPayload> {
+    use crate::types::entry::EntryPayload::{Blank, Command, Membership};
     match payload {
         Command(bytes) if is_stamped(bytes) => match Proposal::decode(bytes.clone()).ok()?.1 {
             Proposal::Once { session, .. } | Proposal::CloseSession(session) => Some(Command(

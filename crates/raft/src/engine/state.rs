@@ -20,12 +20,12 @@ use self::outbox::Outbox;
 use super::replication::Leadership;
 use super::trial::Trial;
 use super::{EngineOutput, Event, Output, RoleKind};
-use crate::config::Config;
-use crate::entry::{Entry, EntryId, EntryPayload, Index, Term};
-use crate::error::{ConfigError, Misconfiguration};
-use crate::identity::Identity;
-use crate::membership::Configuration;
 use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, Standing, WriteId};
+use crate::types::config::Config;
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Term};
+use crate::types::error::{ConfigError, Misconfiguration};
+use crate::types::identity::Identity;
+use crate::types::membership::Configuration;
 
 /// Each method that changes the hard state or the log also stages the write, so memory and storage cannot differ.
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 use quorate_core::NodeId;
 
 use super::event::RoleKind;
-use crate::entry::{EntryId, Index, Term};
+use crate::types::entry::{EntryId, Index, Term};
 
 /// A node's role and log positions at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -23,8 +23,8 @@ use super::handshake::Sender;
 use super::state::State;
 use super::status::{Availability, Status};
 use super::{membership, replication};
-use crate::envelope::{Control, Obstacle, StopCheck};
-use crate::error::AdminError;
+use crate::types::envelope::{Control, Obstacle, StopCheck};
+use crate::types::error::AdminError;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct StopChecks {

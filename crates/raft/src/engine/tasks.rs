@@ -5,9 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use crate::entry::{EntryId, Index, Term};
-use crate::membership::VoterAddresses;
-use crate::storage::{Recovered, SnapshotMeta};
+use crate::storage::{Damage, SnapshotMeta};
+use crate::types::entry::{EntryId, Index, Term};
 
 /// Work for [`Snapshots::run`](super::Snapshots::run).
 #[derive(Clone, Debug)]
@@ -45,26 +44,6 @@ pub(crate) enum HealStep {
     Suspend,
     /// A leader has confirmed a quorum without this node.
     Confirmed { is_suspended: bool, valid_for: Duration },
-}
-
-/// What a driver has found out about corruption, with a description.
-#[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "driver"), allow(dead_code))]
-pub(crate) enum Damage {
-    /// A snapshot up to this index is corrupt.
-    Snapshot(Index, String),
-    /// The state machine is corrupt, and ignores all work until a restore.
-    State(String),
-    /// The log still works but would not open again, or that is over.
-    Log(Option<String>),
-    /// The log can retire a corrupt segment once the entries so far are discarded.
-    SegmentAbandoned,
-    /// A log that heals cannot be used any more. If it did not open, this has the voters that were recorded beside it.
-    LogFailed(String, Option<VoterAddresses>),
-    /// Such a log still works, but will not be replaced.
-    NotHealable(String),
-    /// Such a log has been replaced.
-    LogReplaced(Box<Recovered>),
 }
 
 impl From<Damage> for super::EngineInput {

@@ -6,8 +6,8 @@ use super::membership::{self, bootstrap};
 use super::replication::{Leadership, Replication};
 use super::state::Role;
 use super::{Engine, TERM_MAX};
-use crate::entry::{EntryPayload, Index, Term};
-use crate::envelope::{Control, Pulse};
+use crate::types::entry::{EntryPayload, Index, Term};
+use crate::types::envelope::{Control, Pulse};
 
 impl Engine {
     pub(super) fn election_timeout(&mut self) {

@@ -3,9 +3,9 @@
 use super::state::State;
 use super::tasks::Task;
 use super::{Engine, Event};
-use crate::entry::Index;
-use crate::identity::Identity;
-use crate::membership::Configuration;
+use crate::types::entry::Index;
+use crate::types::identity::Identity;
+use crate::types::membership::Configuration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Trial {

@@ -21,8 +21,8 @@ use super::replication::Progress;
 use super::sleep::Sleep;
 use super::state::State;
 use super::{EngineOutput, Event};
-use crate::entry::{Index, Term};
-use crate::envelope::{Comparison, Control, Repair};
+use crate::types::entry::{Index, Term};
+use crate::types::envelope::{Comparison, Control, Repair};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Verification {

@@ -4,10 +4,10 @@ use quorate_core::NodeId;
 
 use super::state::State;
 use super::trial::Trial;
-use crate::entry::Index;
-use crate::envelope::Hello;
-use crate::error::{AdminError, Misconfiguration};
-use crate::membership::{Configuration, Report, Revision};
+use crate::types::entry::Index;
+use crate::types::envelope::Hello;
+use crate::types::error::{AdminError, Misconfiguration};
+use crate::types::membership::{Configuration, Report, Revision};
 
 /// The highest format that this node is ready to use, for its hellos.
 pub(super) fn ready_format(state: &State) -> u8 {
@@ -21,18 +21,6 @@ pub(super) fn ready_format(state: &State) -> u8 {
 pub(super) fn reads_format_2_1(state: &State, node: NodeId) -> bool {
     let hello = state.contacts.get(node).and_then(|contact| contact.hello.as_ref());
     hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
-}
-
-/// Whether a leader is known that cannot append stamped entries.
-pub(super) fn leader_uses_format_1(state: &State) -> bool {
-    match state.leader().filter(|_| state.managed) {
-        Some(leader) if leader == state.node() => state.configuration().is_format_1(),
-        Some(leader) => {
-            state.log.committed_configuration().is_format_1()
-                && state.contacts.get(leader).is_none_or(|contact| contact.format_1)
-        }
-        None => false,
-    }
 }
 
 /// The application version that this node reports. A program that cannot read or migrate the node's data must not raise the

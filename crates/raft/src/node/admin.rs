@@ -5,12 +5,12 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::{broadcast, oneshot};
 
 use super::Node;
-use crate::driver::Request;
 use crate::engine::{AdminRequest, Event, Proposal};
-use crate::entry::EntryId;
-use crate::error::{AdminError, Misconfiguration, ProposeError};
-use crate::membership::{Change, MemberRole, Members};
-use crate::state_machine::StateMachine;
+use crate::node::driver::Request;
+use crate::types::entry::EntryId;
+use crate::types::error::{AdminError, Misconfiguration, ProposeError};
+use crate::types::membership::{Change, MemberRole, Members};
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
     /// Adds, removes, replaces or re-addresses members, and returns once the final configuration is

@@ -6,13 +6,14 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
 use super::Node;
-use crate::driver::{Request, StopReason, guarded};
 use crate::engine::SnapshotView;
-use crate::entry::EntryId;
-use crate::error::ReadError;
-use crate::identity::Instance;
-use crate::recovery::{Backup, BackupError, write_file};
-use crate::state_machine::StateMachine;
+use crate::node::driver::Request;
+use crate::node::recovery::{Backup, BackupError, write_file};
+use crate::node::stop::{StopReason, guarded};
+use crate::types::entry::EntryId;
+use crate::types::error::ReadError;
+use crate::types::identity::Instance;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
     /// Takes a backup that holds every command acknowledged before the call. Call it on any member.

@@ -1,39 +1,13 @@
-//! Subscribing to the change feed on a member.
+//! The events that a node has applied, kept for subscribers.
 
-use std::sync::Arc;
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
+pub(crate) mod buffer;
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
+pub(crate) mod key_set;
+mod keys;
+#[cfg(feature = "typed")]
+mod source;
 
-use super::Node;
-use crate::entry::Index;
-use crate::error::ReadError;
-use crate::feed::streams::{Origin, Streams};
-use crate::feed::{Source, Subscription};
-use crate::read_token::ReadToken;
-use crate::state_machine::StateMachine;
-
-impl<S: StateMachine + Source> Node<S> {
-    /// Follows this node's [change feed](crate::manual::change_feed) from a log index, inclusive.
-    #[doc(alias("watch", "change feed"))]
-    pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
-        Subscription::new(Streams::new(Origin::Member(Arc::clone(&self.0.feed))), from, ReadToken::default())
-    }
-
-    /// Runs a linearizable [`read`](Node::read), and subscribes to exactly the events that follow the state that it
-    /// saw. Use it to start, and again after a gap.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`read`](Node::read).
-    ///
-    /// # Errors
-    ///
-    /// As for [`read`](Node::read).
-    #[doc(alias("resynchronize", "list and watch"))]
-    pub async fn read_and_subscribe<R: Send + 'static>(
-        &self,
-        read: impl FnOnce(&S) -> R + Send + 'static,
-    ) -> Result<(R, Subscription<S::Event>), ReadError> {
-        let feed = Arc::clone(&self.0.feed);
-        let (seen, applied) = self.read(move |state| (read(state), feed.applied())).await?;
-        Ok((seen, self.subscribe(applied + 1)))
-    }
-}
+pub use self::keys::Keys;
+#[cfg(feature = "typed")]
+pub use self::source::Source;

@@ -8,8 +8,8 @@ use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, 
 use super::Node;
 use crate::engine::status::Availability;
 use crate::engine::{AdminRequest, Event, Status};
-use crate::error::AdminError;
-use crate::state_machine::StateMachine;
+use crate::types::error::AdminError;
+use crate::types::state_machine::StateMachine;
 
 /// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The error in
 /// [`Stop::Failed`] is a [`StopReason`](crate::StopReason). If the transport shuts down, only these forms report a

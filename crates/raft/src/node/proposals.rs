@@ -4,11 +4,11 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
 use super::Node;
-use crate::driver::{Reply, Request};
 use crate::engine::{Answer, EncodedCommand, Proposal};
-use crate::error::ProposeError;
-use crate::session::SessionId;
-use crate::state_machine::{Command, StateMachine};
+use crate::node::driver::{Reply, Request};
+use crate::types::error::ProposeError;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::{Command, StateMachine};
 
 type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
 

@@ -7,11 +7,11 @@ use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
 use super::Node;
-use crate::driver::{ReadJob, Request};
 use crate::engine::ReadLevel;
-use crate::error::ReadError;
-use crate::read_token::ReadToken;
-use crate::state_machine::StateMachine;
+use crate::node::driver::{ReadJob, Request};
+use crate::types::error::ReadError;
+use crate::types::read_token::ReadToken;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
     /// Runs a linearizable read: the closure sees each command acknowledged on any node before this call.

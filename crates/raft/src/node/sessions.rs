@@ -9,9 +9,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Node;
 use crate::engine::{EncodedCommand, Proposal};
-use crate::error::ProposeError;
-use crate::session::SessionId;
-use crate::state_machine::StateMachine;
+use crate::types::error::ProposeError;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
     /// Opens a [`Session`], whose commands are retried and applied exactly once.

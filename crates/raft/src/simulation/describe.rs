@@ -3,10 +3,10 @@
 use quorate_transport::Incoming;
 
 use crate::client::{self, CLIENT_PROTOCOL, FEED_PROTOCOL};
-use crate::envelope::{Contents, Control};
-use crate::links::RAFT_PROTOCOL;
-use crate::message::Payload;
-use crate::wire;
+use crate::node::links::RAFT_PROTOCOL;
+use crate::types::envelope::{Contents, Control};
+use crate::types::message::Payload;
+use crate::types::wire;
 
 /// Describes a message or call in one line. `None` if it is not one of this crate's.
 pub fn describe_message(message: &Incoming) -> Option<String> {

@@ -2,9 +2,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::StorageError;
-use crate::identity::Identity;
-use crate::membership::VoterAddresses;
+use super::{Index, Recovered, StorageError};
+use crate::types::identity::Identity;
+use crate::types::membership::VoterAddresses;
 
 /// A test that a storage is still usable, from [`Storage::health_check`](super::Storage::health_check).
 ///
@@ -25,7 +25,7 @@ pub struct HealthCheck {
 }
 
 #[cfg(feature = "driver")]
-pub(crate) type Listener = dyn Fn(crate::engine::tasks::Damage) + Send + Sync;
+pub(crate) type Listener = dyn Fn(Damage) + Send + Sync;
 
 /// The background work on a log that groups may share. The calls block.
 #[cfg_attr(not(feature = "driver"), allow(dead_code))]
@@ -96,4 +96,24 @@ impl fmt::Debug for HealthCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HealthCheck").finish_non_exhaustive()
     }
+}
+
+/// What a driver has found out about corruption, with a description.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "driver"), allow(dead_code))]
+pub(crate) enum Damage {
+    /// A snapshot up to this index is corrupt.
+    Snapshot(Index, String),
+    /// The state machine is corrupt, and ignores all work until a restore.
+    State(String),
+    /// The log still works but would not open again, or that is over.
+    Log(Option<String>),
+    /// The log can retire a corrupt segment once the entries so far are discarded.
+    SegmentAbandoned,
+    /// A log that heals cannot be used any more. If it did not open, this has the voters that were recorded beside it.
+    LogFailed(String, Option<VoterAddresses>),
+    /// Such a log still works, but will not be replaced.
+    NotHealable(String),
+    /// Such a log has been replaced.
+    LogReplaced(Box<Recovered>),
 }

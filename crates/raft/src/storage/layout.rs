@@ -14,9 +14,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use quorate_core::{NodeId, StoreId};
 
 use super::{HardState, Snapshot, SnapshotMeta, Standing};
-use crate::entry::{Entry, EntryId, EntryPayload, Index};
-use crate::identity::Identity;
-use crate::wire::{
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::types::identity::Identity;
+use crate::types::wire::{
     ENTRY_BLANK, ENTRY_COMMAND, ENTRY_MEMBERSHIP, WireError, decode_membership, encode_membership,
 };
 
@@ -177,7 +177,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::entry::Membership;
+    use crate::types::entry::Membership;
 
     fn members() -> Membership {
         let voters = [(NodeId::new(1), Bytes::from_static(b"a:1")), (NodeId::new(2), Bytes::new())];

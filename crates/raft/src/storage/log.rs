@@ -30,9 +30,9 @@ use super::{
     HardState, HealthCheck, Recovered, Snapshot, SnapshotFiles, SnapshotMeta, Storage, StorageClaim,
     StorageError, Write,
 };
-use crate::entry::{Entry, EntryId, EntryPayload, Index};
-use crate::identity::Identity;
-use crate::membership::Configuration;
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::types::identity::Identity;
+use crate::types::membership::Configuration;
 
 /// Durable [`Storage`] on a write-ahead log, with one `quorate_wal::Log` stream for each Raft group.
 ///

@@ -7,7 +7,7 @@ use quorate_core::StoreId;
 use super::claim::{Owner, Token};
 use super::outline::Outline;
 use super::{HardState, Recovered, Snapshot, Storage, StorageClaim, StorageError, Write};
-use crate::entry::{Entry, EntryId, Index};
+use crate::types::entry::{Entry, EntryId, Index};
 
 /// In-memory [`Storage`], for tests and for groups that need no durability.
 ///

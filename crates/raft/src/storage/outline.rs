@@ -1,7 +1,7 @@
 use quorate_core::StoreId;
 
 use super::{HardState, Recovered, SnapshotMeta, TermRun};
-use crate::entry::{Entry, EntryId, EntryPayload, Index, Membership};
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 
 /// A log's metadata: its bounds, term boundaries and membership entries.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ impl Outline {
 
     /// The term at an index from the one before the first to the last.
     #[cfg(feature = "wal")]
-    pub(super) fn term(&self, index: Index) -> Option<crate::entry::Term> {
+    pub(super) fn term(&self, index: Index) -> Option<crate::types::entry::Term> {
         if index < self.before_first.index || index > self.last {
             return None;
         }

@@ -1,320 +1,194 @@
-//! Snapshots as streams of parts. The log's storage then holds only a marker in place of the data.
+//! The files of a streamed snapshot.
+//!
+//! A part is named `p-STREAM-START-END`, after its byte range in hexadecimal. The manifest, `m-TERM-INDEX`, is written
+//! last. It holds a version (u8, 1), the stream's name and the end of each part (u64), both with a count (u32).
 
-mod files;
-#[cfg(feature = "driver")]
-pub(crate) mod import;
-mod io;
+use std::collections::BTreeSet;
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use bytes::{BufMut, Bytes, BytesMut};
 
-use bytes::Bytes;
-use quorate_core::{BootId, Fingerprint, NodeId};
+use crate::storage::{Snapshot, StorageError};
+use crate::types::entry::{EntryId, Index};
+use crate::types::membership::Configuration;
+use crate::types::wire::WireError;
+use crate::types::wire::reader::{Reader, ReaderExt};
 
-pub use self::files::SnapshotFiles;
-pub(crate) use self::files::{Manifest, POISON_FILE, SESSIONS_PREFIX};
-pub(crate) use self::io::Pace;
-pub use self::io::SnapshotReader;
-use self::io::{PartWriter, Parts};
-use super::{Snapshot, SnapshotMeta, Storage, StorageError};
-use crate::engine::tasks::{Completion, Damage, Download, Task};
-use crate::engine::{ApplyError, EngineInput, Input, SnapshotDone, SnapshotTask, SnapshotView};
-use crate::entry::{EntryId, Index};
-use crate::error::Misconfiguration;
-use crate::membership::Configuration;
-use crate::state_machine::Unencodable;
-
-/// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
-/// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
+/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, the
+/// idle sessions of an on-disk state machine, and the entry at which `apply` has panicked.
 ///
-/// Without [`Storage::snapshot_files`], and in format 1, a snapshot is one value in memory. The methods block.
-#[derive(Clone)]
-pub struct Snapshots {
-    files: Option<Arc<Files>>,
-    boot: BootId,
-    part_bytes: usize,
-}
+/// Calls come from several threads, but never at once for the same name. A name has at most 72 characters from
+/// `a-z`, `0-9`, `-` and `.`.
+pub trait SnapshotFiles: Send + Sync + 'static {
+    /// Creates or replaces a file atomically, and returns once it is durable.
+    fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
 
-struct Files {
-    store: Arc<dyn SnapshotFiles>,
-    closed: AtomicBool,
-    written: AtomicU64,
-    state: Mutex<State>,
-}
+    /// Reads a file, or returns `None` if it does not exist. Damaged contents must produce an error.
+    fn read(&self, name: &str) -> Result<Option<Bytes>, StorageError>;
 
-#[derive(Default)]
-struct State {
-    /// The streams that are being written or restored.
-    in_use: Vec<String>,
-    download: Option<(EntryId, Manifest)>,
-    /// For each follower: the snapshot, an offset, and the rest of the part from there.
-    sending: BTreeMap<NodeId, (EntryId, u64, Bytes)>,
-    garbage: Vec<String>,
-    /// How many sweeps in a row found the previous one's garbage still there.
-    sweeps_behind: u32,
-    /// The last sweep found no file, and none was written since.
-    is_empty: bool,
-}
+    /// Removes a file durably, if it exists.
+    fn remove(&self, name: &str) -> Result<(), StorageError>;
 
-impl Files {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+    /// The names of all files.
+    fn list(&self) -> Result<Vec<String>, StorageError>;
 
-impl Snapshots {
-    pub(crate) fn new(store: Option<Arc<dyn SnapshotFiles>>, boot: BootId, part_bytes: usize) -> Self {
-        let files = store.map(|store| {
-            Arc::new(Files { store, closed: false.into(), written: 0.into(), state: Mutex::default() })
-        });
-        Self { files, boot, part_bytes }
-    }
-
-    /// Serializes a view, and returns the input that reports it. It may run beside all other work.
-    ///
-    /// # Errors
-    ///
-    /// [`ApplyError`] if the storage or the state machine fails.
-    pub fn write(&self, view: SnapshotView) -> Result<EngineInput, ApplyError> {
-        self.write_paced(view, |store_part| store_part())
-    }
-
-    /// Like [`write`](Self::write), but stores each part other than the last through `pace`.
-    pub(crate) fn write_paced(&self, view: SnapshotView, pace: Pace) -> Result<EngineInput, ApplyError> {
-        let files = self.files_for(&view);
-        let SnapshotView { last, writer, .. } = view;
-        let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
-        let Some(files) = files else {
-            return writer.into_bytes().map(inline).or_else(writer_failed);
-        };
-        // A snapshot that is written again must not overwrite the parts that the old manifest names.
-        let name = self.boot.get() ^ files.written.fetch_add(1, Ordering::Relaxed).rotate_right(16);
-        let parts = Parts::new(files, Manifest::new(format!("w{name:x}.{:x}", last.index)));
-        let mut out =
-            PartWriter { parts, part_bytes: self.part_bytes, pace, buffer: Vec::new(), failure: None };
-        let written = writer.write_to(&mut out);
-        out.failure.take().map_or(Ok(()), Err)?;
-        if let Err(error) = written {
-            return writer_failed(error);
-        }
-        if out.parts.manifest.len() == 0 {
-            return Ok(inline(out.buffer.into()));
-        }
-        out.store_part()?;
-        out.parts.manifest.save(out.parts.store()?.as_ref(), last)?;
-        files.lock().is_empty = false;
-        Ok(done(Completion::Taken { last, data: IN_FILES, bytes: out.parts.manifest.len() }))
-    }
-
-    /// Whether [`write`](Self::write) has nothing to serialize or store.
-    #[cfg(feature = "driver")]
-    pub(crate) fn is_ready(&self, view: &SnapshotView) -> bool {
-        view.writer.serialized().is_some() && self.files_for(view).is_none()
-    }
-
-    #[cfg(feature = "driver")]
-    pub(crate) fn files(&self) -> Option<&dyn SnapshotFiles> {
-        self.files.as_ref().map(|files| &*files.store)
-    }
-
-    fn files_for(&self, view: &SnapshotView) -> Option<&Arc<Files>> {
-        let is_small = view.writer.serialized().is_some_and(|bytes| bytes.len() <= self.part_bytes);
-        self.files.as_ref().filter(|_| view.format_2 && !is_small)
-    }
-
-    /// Opens the snapshot for [`Output::Restore`](crate::Output::Restore). Call it in order with the writes.
-    ///
-    /// # Errors
-    ///
-    /// [`ApplyError`] if the snapshot is missing or damaged, or if it was left to a database that is now gone.
-    pub fn open(&self, meta: SnapshotMeta, storage: &mut dyn Storage) -> Result<SnapshotReader, ApplyError> {
-        let (meta, parts, buffer) = match self.manifest(meta.last)? {
-            Some((files, manifest)) => (meta, Some(Parts::new(files, manifest)), Bytes::new()),
-            None => {
-                let lost = Misconfiguration::StateMachineLost { needed: meta.last };
-                let Snapshot { meta, data } = whole(storage, meta.last)?.ok_or(lost)?;
-                (meta, None, data)
-            }
-        };
-        Ok(SnapshotReader { meta, parts, offset: 0, buffer, failure: None })
-    }
-
-    /// Carries out a task, in order with the writes, and returns the input that reports it.
-    ///
-    /// # Errors
-    ///
-    /// The storage's error.
-    pub fn run(
+    /// Stores a backup of the snapshot at `index`, where an operator can get it, because these `fields` or only declared ones are
+    /// being dropped. Returns its name once it is durable. It is not one of the [listed](Self::list) files. The default keeps nothing.
+    fn keep_backup(
         &self,
-        task: SnapshotTask,
-        storage: &mut dyn Storage,
-    ) -> Result<Option<EngineInput>, StorageError> {
-        match (task.0, &self.files) {
-            (Task::Load { to, meta, offset, max_bytes }, _) => {
-                let index = meta.last.index;
-                self.load(storage, to, meta, offset, max_bytes)
-                    .map(Some)
-                    .or_else(|error| rewrite(index, error))
-            }
-            (Task::Store { download, offset, data }, Some(files)) => {
-                store(files, download, offset, &data).map(Some)
-            }
-            (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
-            (Task::Remove, Some(files)) => remove(files),
-            (Task::Heal(_) | Task::KeepState | Task::TryMigration | Task::NoteDataRead, _) | (_, None) => {
-                Ok(None)
-            }
-        }
+        index: Index,
+        fields: &[String],
+        backup: &[u8],
+    ) -> Result<Option<String>, StorageError> {
+        let _ = (index, fields, backup);
+        Ok(None)
     }
 
-    /// Makes a running [`write`](Self::write) or restore fail at its next part, so that a node can stop quickly.
-    pub fn close(&self) {
-        if let Some(files) = &self.files {
-            files.closed.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Forgets the files, which are about to be set aside. A running write or restore fails at its next part.
-    #[cfg(feature = "driver")]
-    pub(crate) fn forget(&self) {
-        if let Some(files) = &self.files {
-            *files.lock() = State::default();
-        }
-    }
-
-    /// A manifest is written after all its parts, so one that exists is valid for its entry.
-    fn manifest(&self, last: EntryId) -> Result<Option<(&Arc<Files>, Manifest)>, StorageError> {
-        let Some(files) = &self.files else { return Ok(None) };
-        Ok(Manifest::load(files.store.as_ref(), last)?.map(|manifest| (files, manifest)))
-    }
-
-    fn load(
-        &self,
-        storage: &mut dyn Storage,
-        to: NodeId,
-        meta: SnapshotMeta,
-        offset: u64,
-        max_bytes: usize,
-    ) -> Result<EngineInput, StorageError> {
-        let Some((files, manifest)) = self.manifest(meta.last)? else {
-            let Some(Snapshot { meta, data }) = whole(storage, meta.last)? else {
-                return Ok(done(Completion::NoData));
-            };
-            let (total, offset) = (data.len() as u64, offset.min(data.len() as u64));
-            let mut data = data.slice(offset as usize..);
-            data.truncate(max_bytes);
-            return Ok(Input::SnapshotLoaded { to, meta, total, offset, data }.into());
-        };
-        let cached =
-            files.lock().sending.remove(&to).filter(|(last, at, _)| (*last, *at) == (meta.last, offset));
-        let mut rest = match cached {
-            Some((.., rest)) => rest,
-            None => manifest.read(files.store.as_ref(), offset)?,
-        };
-        let data = rest.split_to(max_bytes.min(rest.len()));
-        if !rest.is_empty() {
-            files.lock().sending.insert(to, (meta.last, offset + data.len() as u64, rest));
-        }
-        Ok(Input::SnapshotLoaded { to, meta, total: manifest.len(), offset, data }.into())
+    /// The `fields` of the backups that are still kept.
+    fn backed_up_fields(&self) -> Result<Vec<String>, StorageError> {
+        Ok(Vec::new())
     }
 }
 
-/// The snapshot that the log's storage holds in one piece. `None` if the state machine's database stands in for it.
-fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, StorageError> {
-    match storage.snapshot()? {
-        Some(stored) if stored.meta.last.index >= last.index && !is_marker(&stored, &IN_FILES) => {
-            Ok(Some(stored).filter(|stored| !is_marker(stored, &IN_DATABASE)))
+/// The parts of a snapshot, from its start.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Manifest {
+    pub(crate) stream: String,
+    ends: Vec<u64>,
+}
+
+impl Manifest {
+    pub(crate) fn new(stream: String) -> Self {
+        Self { stream, ends: Vec::new() }
+    }
+
+    /// Finds the parts that an interrupted download has stored.
+    pub(crate) fn resume(files: &dyn SnapshotFiles, stream: String) -> Result<Self, StorageError> {
+        let (names, mut manifest) = (files.list()?, Self::new(stream));
+        loop {
+            let (start, prefix) = (manifest.len(), format!("p-{}-{:x}-", manifest.stream, manifest.len()));
+            let end = |name: &String| u64::from_str_radix(name.strip_prefix(&prefix)?, 16).ok();
+            match names.iter().filter_map(end).find(|end| *end > start) {
+                Some(end) => manifest.ends.push(end),
+                None => return Ok(manifest),
+            }
         }
-        _ => Err(StorageError::corruption(format!("the snapshot at {last} is missing"))),
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.ends.last().copied().unwrap_or(0)
+    }
+
+    pub(crate) fn append(&mut self, files: &dyn SnapshotFiles, data: &[u8]) -> Result<(), StorageError> {
+        let end = self.len() + data.len() as u64;
+        files.write(&self.part_name(self.len(), end), data)?;
+        self.ends.push(end);
+        Ok(())
+    }
+
+    /// The bytes from `offset` to the end of its part. They are empty at the end of the snapshot.
+    pub(crate) fn read(&self, files: &dyn SnapshotFiles, offset: u64) -> Result<Bytes, StorageError> {
+        let part = self.ends.partition_point(|end| *end <= offset);
+        let Some(&end) = self.ends.get(part) else { return Ok(Bytes::new()) };
+        let start = part.checked_sub(1).map_or(0, |previous| self.ends[previous]);
+        let name = self.part_name(start, end);
+        match files.read(&name)?.filter(|data| data.len() as u64 == end - start) {
+            Some(data) => Ok(data.slice((offset - start) as usize..)),
+            None => Err(StorageError::corruption(format!(
+                "snapshot part {name} is missing or has the wrong length"
+            ))),
+        }
+    }
+
+    #[cfg(feature = "wal")]
+    pub(crate) fn read_all(&self, files: &dyn SnapshotFiles) -> Result<Bytes, StorageError> {
+        let mut all = Vec::new();
+        while (all.len() as u64) < self.len() {
+            all.extend_from_slice(&self.read(files, all.len() as u64)?);
+        }
+        Ok(all.into())
+    }
+
+    fn part_name(&self, start: u64, end: u64) -> String {
+        format!("p-{}-{start:x}-{end:x}", self.stream)
+    }
+
+    pub(crate) fn save(&self, files: &dyn SnapshotFiles, last: EntryId) -> Result<(), StorageError> {
+        let mut out = BytesMut::new();
+        out.put_u8(VERSION);
+        out.put_u32_le(self.stream.len() as u32);
+        out.put_slice(self.stream.as_bytes());
+        out.put_u32_le(self.ends.len() as u32);
+        self.ends.iter().for_each(|end| out.put_u64_le(*end));
+        files.write(&manifest_name(last), &out)
+    }
+
+    pub(crate) fn load(files: &dyn SnapshotFiles, last: EntryId) -> Result<Option<Self>, StorageError> {
+        Self::load_named(files, &manifest_name(last))
+    }
+
+    fn load_named(files: &dyn SnapshotFiles, name: &str) -> Result<Option<Self>, StorageError> {
+        let manifest = files.read(name)?.map(Self::decode).transpose();
+        manifest.map_err(|error| StorageError::Damaged(format!("snapshot manifest {name}: {error}")))
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        let mut reader = Reader::new(bytes);
+        if reader.u8()? != VERSION {
+            return Err(WireError::Field("version"));
+        }
+        let stream =
+            String::from_utf8(reader.counted_bytes()?.into()).map_err(|_| WireError::Field("name"))?;
+        let ends: Vec<u64> = reader.list(Reader::u64)?;
+        reader.finish()?;
+        if !ends.is_sorted_by(|a, b| a < b) {
+            return Err(WireError::Field("order of parts"));
+        }
+        Ok(Self { stream, ends })
     }
 }
 
-pub(crate) fn is_marker(snapshot: &Snapshot, marker: &[u8]) -> bool {
-    snapshot.data == marker
-        && Configuration::from_membership(&snapshot.meta.membership)
-            .is_ok_and(|members| !members.is_format_1())
-}
-
-fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
-    let mut hash = Fingerprint::default();
-    (download.term, download.last, download.total).hash(&mut hash);
-    let (store, stream) = (files.store.as_ref(), format!("r{:x}", hash.finish()));
-    let known = {
-        let mut state = files.lock();
-        state.is_empty = false;
-        state.garbage.retain(|name| !files::is_part_of(name, &stream));
-        state.download.take().map(|(_, manifest)| manifest).filter(|manifest| manifest.stream == stream)
+/// The files that neither a snapshot from index `floor` on nor a stream in `used` needs. Manifests come last, and must
+/// be removed first.
+pub(crate) fn garbage(
+    files: &dyn SnapshotFiles,
+    names: Vec<String>,
+    floor: Index,
+    mut used: Vec<String>,
+) -> Result<Vec<String>, StorageError> {
+    let (manifests, mut garbage): (Vec<_>, Vec<_>) = names
+        .into_iter()
+        .filter(|name| !name.starts_with(SESSIONS_PREFIX) && name != POISON_FILE)
+        .partition(|name| name.starts_with("m-"));
+    let is_old = |name: &String| {
+        name.rsplit('-').next().and_then(|index| u64::from_str_radix(index, 16).ok()) < Some(floor)
     };
-    let mut manifest = known.map_or_else(|| Manifest::resume(store, stream), Ok)?;
-    if offset == manifest.len() && !data.is_empty() {
-        manifest.append(store, data)?;
+    let (old, kept): (Vec<_>, Vec<_>) = manifests.into_iter().partition(is_old);
+    for name in kept {
+        used.extend(Manifest::load_named(files, &name)?.map(|manifest| manifest.stream));
     }
-    let stored = manifest.len();
-    if stored == download.total {
-        manifest.save(store, download.last)?;
-    } else {
-        files.lock().download = Some((download.last, manifest));
-    }
-    Ok(done(Completion::Stored(download, stored)))
+    garbage.retain(|name| !used.iter().any(|stream| is_part_of(name, stream)));
+    garbage.extend(old);
+    Ok(garbage)
 }
 
-fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageError> {
-    // The lock keeps a writer from finishing between the listing and the look at the streams in use.
-    let mut state = files.lock();
-    if state.is_empty {
-        return Ok(None);
-    }
-    let (names, was_removing) = (files.store.list()?, !state.garbage.is_empty());
-    state.is_empty = names.is_empty();
-    state.sweeps_behind = if was_removing { state.sweeps_behind + 1 } else { 0 };
-    state.sending.clear();
-    state.download.take_if(|(last, _)| last.index <= floor);
-    let used = state.in_use.iter().chain(state.download.iter().map(|(_, manifest)| &manifest.stream));
-    state.garbage = files::garbage(files.store.as_ref(), names, floor, used.cloned().collect())?;
-    // A restart forgets the count. Unless removal is behind, only an old and an interrupted snapshot are left.
-    let extra = files::count_streams(&state.garbage).saturating_sub(2);
-    state.sweeps_behind = state.sweeps_behind.max(extra.try_into().unwrap_or(u32::MAX));
-    Ok((!was_removing && !state.garbage.is_empty()).then(|| done(Completion::Garbage)))
+/// The number of streams that have a part among `names`.
+pub(crate) fn count_streams(names: &[String]) -> usize {
+    BTreeSet::from_iter(names.iter().filter_map(|name| name.strip_prefix("p-")?.split('-').next())).len()
 }
 
-/// Each removal costs a sync, so the log's writes get a turn between them. If snapshots are written faster than
-/// that, each turn removes more.
-fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
-    let count = 2usize.saturating_pow(files.lock().sweeps_behind);
-    for _ in 0..count {
-        let Some(name) = files.lock().garbage.pop() else { return Ok(None) };
-        files.store.remove(&name)?;
-    }
-    Ok((!files.lock().garbage.is_empty()).then(|| done(Completion::Garbage)))
+pub(crate) fn is_part_of(name: &str, stream: &str) -> bool {
+    name.split('-').nth(1) == Some(stream)
 }
 
-/// The state machine still has what a corrupt snapshot held, so the node writes another.
-fn rewrite(index: Index, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
-    match error.corrupt_data() {
-        Some(cause) => Ok(Some(Damage::Snapshot(index, cause.to_owned()).into())),
-        None => Err(error),
-    }
+fn manifest_name(last: EntryId) -> String {
+    format!("m-{:x}-{:x}", last.term, last.index)
 }
 
-fn writer_failed(error: std::io::Error) -> Result<EngineInput, ApplyError> {
-    match error.downcast::<Unencodable>() {
-        Ok(Unencodable(reason)) => Ok(done(Completion::Failed(reason))),
-        Err(error) => Err(ApplyError::database(error)),
-    }
-}
-
-fn done(completion: Completion) -> EngineInput {
-    EngineInput::Snapshot(SnapshotDone(completion))
-}
-
-impl fmt::Debug for Snapshots {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Snapshots").field("streams", &self.files.is_some()).finish_non_exhaustive()
-    }
-}
+const VERSION: u8 = 1;
+/// Starts the name of an on-disk state machine's session table, which belongs to the applier.
+pub(crate) const SESSIONS_PREFIX: &str = "s-";
+/// The record of a panic, which also belongs to the applier.
+pub(crate) const POISON_FILE: &str = "poison";
 
 /// Starts a snapshot's header and the markers. In format 2, a state machine's own bytes never come first with it.
 pub(crate) const MAGIC: &[u8] = b"\xffquorate-raft\x00\x9dS";
@@ -322,3 +196,25 @@ pub(crate) const MAGIC: &[u8] = b"\xffquorate-raft\x00\x9dS";
 pub(crate) const IN_FILES: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\x9dSfiles");
 /// Stands for a snapshot whose data is the state machine's database.
 pub(crate) const IN_DATABASE: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\x9dSdatabase");
+
+pub(crate) fn is_marker(snapshot: &Snapshot, marker: &[u8]) -> bool {
+    snapshot.data == marker
+        && Configuration::from_membership(&snapshot.meta.membership)
+            .is_ok_and(|members| !members.is_format_1())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_manifest_decodes_only_if_its_parts_are_in_order(ends in prop::collection::vec(0..4u64, 0..4), cut in 0..3usize) {
+            let mut bytes = vec![1, 1, 0, 0, 0, b's', ends.len() as u8, 0, 0, 0];
+            bytes.extend(ends.iter().flat_map(|end| end.to_le_bytes()));
+            bytes.truncate(bytes.len() - cut);
+            let expected = (cut == 0 && ends.windows(2).all(|pair| pair[0] < pair[1])).then_some(ends);
+            prop_assert_eq!(super::Manifest::decode(bytes.into()).ok().map(|manifest| manifest.ends), expected);
+        }
+    }
+}

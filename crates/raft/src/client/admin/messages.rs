@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::client::protocol::{Code, Failure};
-use crate::membership::{Change, Goal, Member, MemberRole, Members};
-use crate::typed;
+use crate::types::membership::{Change, Goal, Member, MemberRole, Members};
+use crate::types::typed;
 
 #[derive(Serialize, Deserialize)]
 pub(in crate::client) enum AdminRequest {

@@ -14,9 +14,9 @@ use super::calls::ready;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
 use crate::client::protocol::{Code, Failure};
 use crate::engine::RoleKind;
-use crate::error::AdminError;
 use crate::node::Node;
-use crate::state_machine::StateMachine;
+use crate::types::error::AdminError;
+use crate::types::state_machine::StateMachine;
 
 pub(super) struct Administration {
     downloads: Downloads,

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::client::protocol::{Code, Failure};
-use crate::driver::guarded;
-use crate::entry::EntryId;
 use crate::node::Node;
-use crate::recovery::{Backup, BackupError};
-use crate::state_machine::StateMachine;
+use crate::node::recovery::{Backup, BackupError};
+use crate::node::stop::guarded;
+use crate::types::entry::EntryId;
+use crate::types::state_machine::StateMachine;
 
 /// A server has at most one download at a time, because each holds a view of the state and a thread.
 #[derive(Default)]

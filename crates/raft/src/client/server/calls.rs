@@ -15,18 +15,18 @@ use tokio::time::timeout;
 use super::administration::Administration;
 use super::{Caller, Responder};
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
+use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
+use crate::engine::status::Availability;
 use crate::engine::{Status, panic_text};
-use crate::error::{ProposeError, ReadError};
-use crate::feed::streams::Filter;
 use crate::node::Node;
-use crate::read_token::ReadToken;
-use crate::session::SessionId;
-use crate::state_machine::{Command, CommandError, StateMachine, nanos};
-use crate::status::Availability;
-use crate::typed;
+use crate::types::error::{ProposeError, ReadError};
+use crate::types::read_token::ReadToken;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::{Command, CommandError, StateMachine, nanos};
+use crate::types::typed;
 
 pub(super) struct Calls<S: StateMachine> {
     node: Node<S>,

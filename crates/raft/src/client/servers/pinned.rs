@@ -17,11 +17,11 @@ use super::Servers;
 use super::search::{RESOLVE_MAX, resolve};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
-use crate::driver::Request;
-use crate::identity::Instance;
 use crate::node::Node;
-use crate::state_machine::StateMachine;
-use crate::wire::reader::Reader;
+use crate::node::driver::Request;
+use crate::types::identity::Instance;
+use crate::types::state_machine::StateMachine;
+use crate::types::wire::reader::Reader;
 
 /// The servers of other clusters since the last answer of the own one, by address or listed ID.
 pub(super) type Strangers = BTreeMap<String, Stranger>;

@@ -7,10 +7,10 @@ use std::io::{self, Read, Write};
 
 use bytes::{BufMut, BytesMut};
 
-use super::ledger::Ledger;
-use crate::state_machine::SnapshotWriter;
 use crate::storage::streams::MAGIC;
-use crate::wire::reader::Reader;
+use crate::types::state_machine::SnapshotWriter;
+use crate::types::state_machine::ledger::Ledger;
+use crate::types::wire::reader::Reader;
 
 pub(super) fn frame(ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
     if ledger.is_empty() && state.serialized().is_some_and(|bytes| !bytes.starts_with(MAGIC)) {

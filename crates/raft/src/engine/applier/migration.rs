@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use super::poison::caught;
 use super::{Applier, ApplyError};
-use crate::entry::Index;
-use crate::state_machine::StateMachine;
+use crate::types::entry::Index;
+use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Applier<S> {
     pub(super) fn migrate(&mut self, versions: RangeInclusive<u32>, index: Index) -> Result<(), ApplyError> {

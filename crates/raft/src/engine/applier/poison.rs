@@ -8,10 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::ApplyError;
-use crate::entry::Index;
-use crate::state_machine::APPLYING;
 use crate::storage::streams::POISON_FILE;
 use crate::storage::{SnapshotFiles, StorageError};
+use crate::types::entry::Index;
+use crate::types::state_machine::APPLYING;
 
 #[derive(Default)]
 pub(super) struct Poison {

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::ledger::Ledger;
-use crate::entry::Index;
 use crate::storage::streams::SESSIONS_PREFIX;
 use crate::storage::{SnapshotFiles, StorageError};
-use crate::wire::reader::Reader;
+use crate::types::entry::Index;
+use crate::types::state_machine::ledger::Ledger;
+use crate::types::wire::reader::Reader;
 
 #[derive(Default)]
 pub(super) struct SessionFile {

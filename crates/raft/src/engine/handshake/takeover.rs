@@ -13,9 +13,9 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use crate::engine::state::State;
-use crate::entry::Term;
-use crate::envelope::Hello;
-use crate::error::Misconfiguration;
+use crate::types::entry::Term;
+use crate::types::envelope::Hello;
+use crate::types::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Takeover {

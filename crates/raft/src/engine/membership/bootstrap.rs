@@ -1,22 +1,19 @@
-//! Forms a new cluster, and upgrades one from format 1.
+//! Forms a new cluster.
 //!
 //! The first election is the bootstrap. A candidate with an empty log needs the vote of every initial member
 //! that takes part, and a node with any entry refuses it. The winner records their stores in the first entry.
 
 use std::collections::BTreeMap;
-use std::hash::{Hash, Hasher};
 
-use quorate_core::{Fingerprint, NodeId, StoreId};
+use quorate_core::{NodeId, StoreId};
 
 use crate::engine::state::State;
-use crate::engine::{handshake, versions};
-use crate::entry::{EntryId, EntryPayload};
-use crate::envelope::{Header, LogState};
-use crate::error::Misconfiguration;
-use crate::identity::{Identity, Instance};
-use crate::membership::{Configuration, Goal};
-use crate::message::Payload;
-use crate::storage::Standing;
+use crate::engine::versions;
+use crate::types::entry::EntryId;
+use crate::types::envelope::{Header, LogState};
+use crate::types::error::Misconfiguration;
+use crate::types::identity::{Identity, Instance};
+use crate::types::membership::{Configuration, Goal};
 
 pub(crate) fn is_allowed(state: &State) -> bool {
     let configured = state.config.bootstrap.is_some() && state.config.format_version >= 2;
@@ -91,33 +88,7 @@ pub(crate) fn form_cluster(state: &mut State, votes: &BTreeMap<NodeId, StoreId>)
     append_first_configuration(state, Configuration { revision, ..first }, instance, votes);
 }
 
-/// Moves a format 1 cluster to format 2 once every member has said that it is ready.
-pub(super) fn upgrade_if_ready(state: &mut State) {
-    let (Some(leadership), current) = (state.leadership(), state.configuration()) else { return };
-    let peers = leadership.peers().iter();
-    let ready = |node: &NodeId| state.recent_hello(*node).is_some_and(|hello| hello.format >= 2);
-    let all_ready = peers.clone().all(|(node, peer)| ready(node) && peer.is_reachable(state));
-    let fits = current.stored_bytes_max() <= state.config.configuration_bytes_max;
-    if !handshake::is_enabled(state) || !all_ready || !fits {
-        return;
-    }
-    let counted = peers.clone().filter(|(_, peer)| peer.counts);
-    let mut stores: BTreeMap<_, _> = counted.filter_map(|(node, peer)| Some((*node, peer.store?))).collect();
-    stores.insert(state.node(), state.store());
-    if !current.has_quorum(|node| stores.get(&node).copied()) {
-        return;
-    }
-    // Leaders that each attempt the upgrade should arrive at the same instance.
-    let mut hash = Fingerprint::default();
-    stores.hash(&mut hash);
-    let instance = state.identity().instance.unwrap_or(Instance::upgraded(hash.finish()));
-    let own = (state.node(), Some(state.store()));
-    let format_1_stores = peers.map(|(node, peer)| (*node, peer.store)).chain([own]).collect();
-    let first = Configuration { format_1_stores, ..current.clone() };
-    append_first_configuration(state, first, instance, &stores);
-}
-
-fn append_first_configuration(
+pub(crate) fn append_first_configuration(
     state: &mut State,
     mut first: Configuration,
     instance: Instance,
@@ -133,30 +104,3 @@ fn append_first_configuration(
     state.set_identity(Identity { instance: Some(instance), ..state.identity() });
     super::append_configuration(state, first);
 }
-
-/// Bootstraps in format 1, where each initial member writes the same first entry without an election.
-pub(crate) fn form_in_format_1(state: &mut State) {
-    let is_empty = state.log.last() == 0 && state.term() == 0 && state.hard().vote.is_none();
-    let Some(first) = state.config.bootstrap.clone().filter(|_| is_empty) else { return };
-    state.set_standing(Standing::Voter);
-    state.log.push_configuration(FORMAT_1_FIRST.index, Configuration::of_voters(&first));
-    state.append_payload(EntryPayload::Membership(first));
-    state.log.set_commit(FORMAT_1_FIRST.index);
-}
-
-/// Screens a format 1 message on a node that has never had a term. Returns false to drop it.
-pub(crate) fn screen_format_1(state: &mut State, from: NodeId, payload: &Payload) -> bool {
-    match *payload {
-        Payload::PreVote { last } | Payload::Vote { last } => {
-            if last == FORMAT_1_FIRST && state.config.initial_members().contains(&from) {
-                form_in_format_1(state);
-            }
-            // The candidate's cluster is older than this disk, which may have replaced a lost one.
-            last == FORMAT_1_FIRST
-        }
-        Payload::PreVoteReply { granted, .. } => granted,
-        _ => true,
-    }
-}
-
-const FORMAT_1_FIRST: EntryId = EntryId::new(0, 1);

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate_core::{NodeId, Time};
 
 use crate::engine::state::State;
-use crate::envelope::Control;
-use crate::error::Misconfiguration;
-use crate::membership::Members;
+use crate::types::envelope::Control;
+use crate::types::error::Misconfiguration;
+use crate::types::membership::Members;
 
 /// When each member was last reported as a duplicate.
 #[derive(Clone, Debug, Default)]

@@ -13,8 +13,8 @@ use quorate_core::{NodeId, Time};
 
 use crate::engine::replication::{Leadership, Progress};
 use crate::engine::state::State;
-use crate::entry::{EntryPayload, Index};
-use crate::envelope::Control;
+use crate::types::entry::{EntryPayload, Index};
+use crate::types::envelope::Control;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaderTransfer {

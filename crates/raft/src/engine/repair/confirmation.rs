@@ -7,7 +7,7 @@ use quorate_core::{BootId, NodeId, Time};
 use super::quarantine::{Quarantine, memory};
 use crate::engine::handshake::Sender;
 use crate::engine::state::State;
-use crate::entry::{Index, Term};
+use crate::types::entry::{Index, Term};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirmations(BTreeMap<NodeId, Request>);

@@ -10,9 +10,9 @@ use quorate_core::{NodeId, Time};
 use crate::engine::Event;
 use crate::engine::applying::Applying;
 use crate::engine::state::State;
-use crate::entry::Index;
-use crate::envelope::{Control, Repair};
-use crate::error::Misconfiguration;
+use crate::types::entry::Index;
+use crate::types::envelope::{Control, Repair};
+use crate::types::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quarantine {

@@ -8,7 +8,7 @@ use quorate_core::{NodeId, Time};
 use super::quarantine::memory;
 use crate::engine::admission;
 use crate::engine::state::State;
-use crate::envelope::{Contents, Control, Envelope, LogState, Repair};
+use crate::types::envelope::{Contents, Control, Envelope, LogState, Repair};
 
 #[derive(Clone, Debug)]
 pub(super) struct Suspension {

@@ -8,8 +8,8 @@ use super::transfer::Transfer;
 use super::{peer, snapshot};
 use crate::engine::state::State;
 use crate::engine::{LoadPurpose, LoadRequest, Output};
-use crate::entry::{Entry, EntryId, Index};
-use crate::message::Payload;
+use crate::types::entry::{Entry, EntryId, Index};
+use crate::types::message::Payload;
 
 pub(crate) fn flush_appends(state: &mut State) {
     let mut served = None;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::entry::Index;
+use crate::types::entry::Index;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Backlog {

@@ -4,9 +4,9 @@ use quorate_core::NodeId;
 
 use crate::engine::readiness::Readiness;
 use crate::engine::state::{Flags, State};
-use crate::entry::{Entry, EntryId, EntryPayload, Index};
-use crate::membership::Configuration;
-use crate::message::Payload;
+use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
+use crate::types::membership::Configuration;
+use crate::types::message::Payload;
 
 /// Appends the entries that follow `previous`, if the log contains that.
 pub(crate) fn append_received(

@@ -4,8 +4,8 @@ use quorate_core::{NodeId, Time};
 
 use super::progress::{Mode, Progress};
 use crate::engine::state::State;
-use crate::entry::Index;
-use crate::node_map::NodeMap;
+use crate::types::entry::Index;
+use crate::types::node_map::NodeMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {

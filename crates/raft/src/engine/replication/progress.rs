@@ -7,7 +7,7 @@ use quorate_core::{StoreId, Time};
 
 use super::transfer::Transfer;
 use crate::engine::state::State;
-use crate::entry::Index;
+use crate::types::entry::Index;
 
 /// A peer's progress, as its leader sees it.
 #[derive(Clone, Debug)]

@@ -9,10 +9,10 @@ use super::transfer::Transfer;
 use crate::engine::state::State;
 use crate::engine::tasks::Task;
 use crate::engine::{Event, Output, verification};
-use crate::entry::{EntryId, Index};
-use crate::membership::Configuration;
-use crate::message::{Payload, SnapshotProgress};
 use crate::storage::SnapshotMeta;
+use crate::types::entry::{EntryId, Index};
+use crate::types::membership::Configuration;
+use crate::types::message::{Payload, SnapshotProgress};
 
 /// The bytes at `offset` of a snapshot of `total` bytes.
 pub(crate) struct Chunk {

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::sweep_files;
-use crate::config::Config;
 use crate::engine::applying::Applying;
 use crate::engine::replication::Progress;
 use crate::engine::state::State;
 use crate::engine::{Committed, EngineOutput, Output};
-use crate::entry::{EntryId, Index};
+use crate::types::config::Config;
+use crate::types::entry::{EntryId, Index};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Compaction {
+pub(crate) struct Compaction {
     /// The cost and number of the entries that were applied since the last snapshot began.
     since: (u64, u64),
     /// The size of the newest snapshot, if this process wrote or received it with its data.
@@ -111,7 +111,7 @@ impl Compaction {
 
     /// Starts a snapshot at the last entry that was handed to the state machine. Returns false if a snapshot or a
     /// restore is in progress.
-    pub(super) fn start(&mut self, state: &mut State, applying: &Applying) -> bool {
+    pub(crate) fn start(&mut self, state: &mut State, applying: &Applying) -> bool {
         let is_idle = self.taking.is_none() && applying.is_restored();
         let Some(last) = state.log.entry_id(applying.dispatched()).filter(|_| is_idle) else { return false };
         self.taking = Some(self.discard_through(&state.config, last.index));
@@ -161,7 +161,7 @@ impl Compaction {
 
     /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns whether they are
     /// gone.
-    pub(super) fn discard_unless_needed(&self, state: &mut State, through: Index) -> bool {
+    pub(crate) fn discard_unless_needed(&self, state: &mut State, through: Index) -> bool {
         if through <= state.log.before().index {
             return true;
         }

@@ -10,12 +10,12 @@ use crate::engine::readiness::Readiness;
 use crate::engine::replication::Chunk;
 use crate::engine::state::State;
 use crate::engine::tasks::{Download, Task};
-use crate::entry::Index;
-use crate::envelope::Control;
-use crate::membership::Configuration;
-use crate::message::{Payload, SnapshotProgress};
 use crate::storage::streams::IN_FILES;
 use crate::storage::{Snapshot, SnapshotMeta};
+use crate::types::entry::Index;
+use crate::types::envelope::Control;
+use crate::types::membership::Configuration;
+use crate::types::message::{Payload, SnapshotProgress};
 
 /// The snapshot that is arriving, if any.
 #[derive(Clone, Debug, Default)]

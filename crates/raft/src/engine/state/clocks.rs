@@ -9,9 +9,10 @@ use quorate_core::{NodeId, Time};
 
 use super::State;
 use crate::engine::Event;
-use crate::engine::stamped::{Stamp, is_stamped};
-use crate::entry::{Entry, EntryPayload};
-use crate::state_machine::{nanos, unix_nanos};
+use crate::engine::stamped::is_stamped;
+use crate::types::entry::{Entry, EntryPayload};
+use crate::types::state_machine::ledger::Stamp;
+use crate::types::state_machine::{nanos, unix_nanos};
 
 /// A wall clock is kept as its distance from this node's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
-use crate::entry::Index;
-use crate::envelope::{Hello, Profile};
-use crate::error::Misconfiguration;
-use crate::node_map::NodeMap;
+use crate::types::entry::Index;
+use crate::types::envelope::{Hello, Profile};
+use crate::types::error::Misconfiguration;
+use crate::types::node_map::NodeMap;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contacts {

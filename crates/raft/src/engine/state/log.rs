@@ -3,10 +3,10 @@
 use std::collections::vec_deque::{Iter, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use crate::entry::{Entry, EntryId, Index, Term};
-use crate::error::ConfigError;
-use crate::membership::Configuration;
 use crate::storage::{Recovered, SnapshotMeta, TermRun};
+use crate::types::entry::{Entry, EntryId, Index, Term};
+use crate::types::error::ConfigError;
+use crate::types::membership::Configuration;
 
 /// The term boundaries and configurations of the whole log, and a bounded cache of its newest entries. Older entries
 /// must be loaded from storage.

@@ -4,9 +4,9 @@ use quorate_core::NodeId;
 
 use super::State;
 use crate::engine::{EngineOutput, Event};
-use crate::entry::{EntryId, Index};
-use crate::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
-use crate::message::{Message, Payload};
+use crate::types::entry::{EntryId, Index};
+use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
+use crate::types::message::{Message, Payload};
 
 /// The fields of a [`Header`] that belong to one message.
 #[derive(Clone, Copy, Default)]

@@ -7,11 +7,11 @@ use quorate_core::BootId;
 use quorate_core::NodeId;
 
 use crate::engine::{EngineOutput, Output};
-use crate::entry::{Entry, EntryId, Index};
-#[cfg(feature = "driver")]
-use crate::envelope::Envelope;
-use crate::message::Payload;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
+use crate::types::entry::{Entry, EntryId, Index};
+#[cfg(feature = "driver")]
+use crate::types::envelope::Envelope;
+use crate::types::message::Payload;
 
 /// Batches storage changes into a [`Write`], and holds back the outputs that depend on it.
 ///

@@ -6,8 +6,8 @@ use quorate_core::{NodeId, StoreId};
 
 use super::other_voters;
 use crate::engine::state::State;
-use crate::entry::{Index, Term};
-use crate::envelope::Obstacle;
+use crate::types::entry::{Index, Term};
+use crate::types::envelope::Obstacle;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Survey {

@@ -7,8 +7,8 @@ use super::startup::Startup;
 use super::{Verification, is_enforced};
 use crate::engine::ReadLevel;
 use crate::engine::state::State;
-use crate::entry::Index;
-use crate::envelope::{Comparison, Control};
+use crate::types::entry::Index;
+use crate::types::envelope::{Comparison, Control};
 
 impl Verification {
     pub(crate) fn start(&mut self, state: &State) {

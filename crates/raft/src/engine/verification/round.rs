@@ -7,8 +7,8 @@ use quorate_core::{NodeId, Time};
 
 use super::startup::patience;
 use crate::engine::state::State;
-use crate::entry::{Index, Term};
-use crate::envelope::Comparison;
+use crate::types::entry::{Index, Term};
+use crate::types::envelope::Comparison;
 
 /// A [tag](digest_tag) and a digest. Equal states may have different digests under different tags.
 pub(crate) type Digest = (u32, u64);

@@ -11,7 +11,7 @@ use super::is_enforced;
 use super::round::Digest;
 use crate::engine::ReadLevel;
 use crate::engine::state::State;
-use crate::entry::Index;
+use crate::types::entry::Index;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum Startup {

@@ -4,7 +4,7 @@ use std::io;
 
 use quorate_wal::{Disk, File, Open};
 
-use crate::entry::Index;
+use crate::types::entry::Index;
 
 /// Beyond the limit for the same fields it replaces the newest backup, because only the oldest may have the data.
 pub(super) fn keep(

@@ -4,7 +4,8 @@ use std::fmt;
 
 use quorate_wal::Error as WalError;
 
-use crate::storage::{CORRUPTION, StorageError};
+use crate::storage::StorageError;
+use crate::types::storage_error::CORRUPTION;
 
 /// For data that passes its checksum but makes no sense. A newer release may have written it.
 pub(super) fn damaged(what: &str, error: impl fmt::Display) -> StorageError {

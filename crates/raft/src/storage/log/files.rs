@@ -6,8 +6,8 @@ use quorate_wal::{Disk, Sealed};
 use super::backups;
 use super::errors::{failed, reading};
 use super::shared::lock;
-use crate::entry::Index;
 use crate::storage::{SnapshotFiles, StorageError};
+use crate::types::entry::Index;
 
 /// The sealed files of the current WAL, or the reason why there is none.
 ///

@@ -11,11 +11,11 @@ use quorate_wal::{Config, Disk, Log as Wal, Salvage, StreamId};
 
 use super::errors::{damaged, failed, opening};
 use super::identities::{Identities, recorded};
-use crate::entry::EntryId;
-use crate::identity::Identity;
-use crate::membership::VoterAddresses;
 use crate::storage::StorageError;
 use crate::storage::layout::{decode_state, encode_state};
+use crate::types::entry::EntryId;
+use crate::types::identity::Identity;
+use crate::types::membership::VoterAddresses;
 
 pub(super) struct Healer<D: Disk> {
     disk: D,

@@ -10,9 +10,9 @@ use std::io;
 use bytes::{Buf, BufMut};
 use quorate_wal::disk::{Disk, File, Open};
 
-use crate::identity::{Identity, Instance};
-use crate::membership::VoterAddresses;
 use crate::storage::HardState;
+use crate::types::identity::{Identity, Instance};
+use crate::types::membership::VoterAddresses;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Identities {

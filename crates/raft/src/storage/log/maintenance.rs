@@ -9,10 +9,10 @@ use quorate_wal::{Disk, Error as WalError, Scrub};
 use super::errors::failed;
 use super::files::group_of;
 use super::shared::{Device, lock};
-use crate::identity::Identity;
-use crate::membership::VoterAddresses;
 use crate::storage::StorageError;
 use crate::storage::health::{Findings, Maintenance, TICK};
+use crate::types::identity::Identity;
+use crate::types::membership::VoterAddresses;
 
 pub(super) struct Maintainer<D: Disk> {
     /// Taken away when the log is dropped, because it keeps the directory locked.

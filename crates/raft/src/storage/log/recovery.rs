@@ -4,10 +4,10 @@ use quorate_wal::Disk;
 
 use super::Log;
 use super::errors::{damaged, failed, reading};
-use crate::entry::EntryId;
 use crate::storage::layout::{decode_entry, decode_state};
 use crate::storage::outline::Outline;
 use crate::storage::{Recovered, StorageError};
+use crate::types::entry::EntryId;
 
 impl<D: Disk> Log<D> {
     pub(super) fn recover_from(&mut self, wal: &mut quorate_wal::Log<D>) -> Result<Recovered, StorageError> {

@@ -7,9 +7,9 @@ use quorate_wal::Disk;
 use super::files::CurrentFiles;
 use super::healer::Healer;
 use super::maintenance::Maintainer;
-use crate::identity::Identity;
 use crate::storage::claim::{Owner, Token};
 use crate::storage::{HealthCheck, StorageClaim, StorageError};
+use crate::types::identity::Identity;
 
 /// A WAL, or the corruption that keeps a log that heals from having one.
 pub(super) type Wal<D> = Result<quorate_wal::Log<D>, StorageError>;

@@ -1,0 +1,8 @@
+//! Subscriptions to the change feed, of a remote server or of the local node.
+
+mod member;
+mod queue;
+pub(crate) mod streams;
+mod subscription;
+
+pub use self::subscription::{Batch, FeedError, Subscription};

@@ -1,0 +1,246 @@
+//! Fetches events for subscriptions, in the background. A stream is a task with one poll in flight for many of them.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::time::{Instant, sleep_until};
+
+use super::FeedError;
+use super::queue::Queue;
+use crate::client::{ClientError, Link, runtime_id};
+use crate::node::feed::Keys;
+use crate::node::feed::buffer::{Buffer, Cursor, Page};
+use crate::node::feed::key_set::KeySet;
+use crate::types::read_token::ReadToken;
+
+/// The streams of one client, or of one subscription on a member.
+pub(crate) struct Streams {
+    origin: Origin,
+    /// Those of `Kind::Current`, with their runtimes.
+    current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakPlace)>>,
+}
+
+pub(crate) enum Origin {
+    Member(Arc<Buffer>),
+    Client(Arc<Link>),
+}
+
+/// What a poll asks for.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) enum Filter {
+    /// The form of release 0.1.2, whose pages lack the events' keys.
+    One(Keys),
+    Many(KeySet),
+}
+
+impl Filter {
+    pub(crate) fn into_set(self) -> KeySet {
+        match self {
+            Self::One(keys) => KeySet::new(vec![keys]),
+            Self::Many(set) => set,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// At the end of the feed.
+    Current,
+    /// For queues that have a backlog, so that it does not delay the others.
+    Behind,
+    /// For one subscription, on a server of release 0.1.2.
+    Single,
+}
+
+/// A queue's place in a stream. The stream ends when all places are dropped, and their number bounds the channel.
+pub(super) type Place = UnboundedSender<Weak<Queue>>;
+
+type WeakPlace = WeakUnboundedSender<Weak<Queue>>;
+
+impl Streams {
+    pub(crate) fn new(origin: Origin) -> Arc<Self> {
+        Arc::new(Self { origin, current: Mutex::default() })
+    }
+
+    pub(super) fn find_place(self: &Arc<Self>, kind: Kind) -> Place {
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        current.retain(|(_, stream)| stream.strong_count() > 0);
+        let runtime = runtime_id();
+        let open = current.iter().filter(|(on, stream)| {
+            kind == Kind::Current && *on == runtime && stream.strong_count() < QUEUES_MAX
+        });
+        if let Some(place) = open.filter_map(|(_, stream)| stream.upgrade()).find(|place| !place.is_closed())
+        {
+            return place;
+        }
+        let (place, joins) = unbounded_channel();
+        current.extend((kind == Kind::Current).then(|| (runtime, place.downgrade())));
+        drop(current);
+        let stream = Stream {
+            streams: Arc::clone(self),
+            kind,
+            joins,
+            queues: Vec::new(),
+            joined: Vec::new(),
+            was_full: kind == Kind::Behind,
+        };
+        tokio::spawn(stream.run());
+        place
+    }
+
+    async fn poll(
+        &self,
+        cursor: Cursor,
+        filter: Filter,
+        waits: bool,
+    ) -> Result<(Page, ReadToken), FeedError> {
+        // A stream that never has to wait must still let other tasks run.
+        tokio::task::consume_budget().await;
+        match &self.origin {
+            Origin::Member(buffer) => {
+                let (keys, wait) = (filter.into_set(), if waits { MEMBER_WAIT } else { Duration::ZERO });
+                Ok((buffer.poll(cursor, &keys, wait).await.ok_or(FeedError::Stopped)?, ReadToken::default()))
+            }
+            Origin::Client(link) => Ok(link.poll(cursor, filter, waits).await?),
+        }
+    }
+}
+
+struct Stream {
+    streams: Arc<Streams>,
+    kind: Kind,
+    joins: UnboundedReceiver<Weak<Queue>>,
+    /// Those that the poll in flight is for, and those that have joined since it began.
+    queues: Vec<Weak<Queue>>,
+    joined: Vec<Weak<Queue>>,
+    /// Whether more events followed the last page.
+    was_full: bool,
+}
+
+impl Stream {
+    /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no queue.
+    async fn run(mut self) -> Option<()> {
+        let (created, mut waits) = (Instant::now(), false);
+        loop {
+            self.queues.append(&mut self.joined);
+            self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
+            let Some((cursor, filter)) = self.request() else {
+                self.joined.push(self.joins.recv().await?);
+                continue;
+            };
+            let result = {
+                let (start, Self { streams, joins, joined, .. }) = (Instant::now(), &mut self);
+                let interruption = async {
+                    while joined.is_empty() || !waits {
+                        joined.retain(|queue| queue.strong_count() > 0);
+                        joined.push(joins.recv().await?);
+                    }
+                    sleep_until(start + POLL_TIME_MIN).await;
+                    Some(())
+                };
+                match select(pin!(streams.poll(cursor, filter, waits)), pin!(interruption)).await {
+                    Either::Left((result, _)) => Some(result),
+                    Either::Right((is_open, _)) => is_open.map(|()| None)?,
+                }
+            };
+            waits = result.is_some() && self.kind != Kind::Behind;
+            if let Some(result) = result {
+                self.deliver(&result, created.elapsed());
+            }
+        }
+    }
+
+    /// The lowest cursor, and the keys of all queues.
+    fn request(&mut self) -> Option<(Cursor, Filter)> {
+        self.queues.retain(|queue| queue.strong_count() > 0);
+        let queues = self.queues.iter().filter_map(Weak::upgrade);
+        let (cursors, mut keys): (Vec<_>, Vec<_>) =
+            queues.map(|queue| (queue.lock().cursor, queue.keys.clone())).unzip();
+        let filter = match self.kind {
+            Kind::Single => Filter::One(keys.pop()?),
+            _ => Filter::Many(KeySet::covering(keys)),
+        };
+        Some((cursors.into_iter().min()?, filter))
+    }
+
+    /// Hands each queue its part of a result, and moves those that need another stream.
+    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, age: Duration) {
+        let is_old_server = matches!(result, Err(FeedError::Client(ClientError::VersionRequired(_))));
+        let mut loads = Vec::new();
+        for queue in self.queues.drain(..).filter_map(|queue| queue.upgrade()) {
+            let load = queue.change(|state| {
+                let mut bytes = 0;
+                match result {
+                    Ok((page, log)) => bytes = state.receive(&queue.keys, page, *log),
+                    Err(_) if is_old_server => {}
+                    Err(error) => state.fail(error.clone()),
+                }
+                state.place.as_ref().map(|_| (state.cursor, bytes))
+            });
+            loads.extend(load.map(|(cursor, bytes)| Load { queue, cursor, bytes }));
+        }
+        let (has_more, next) = match result {
+            Ok((Page::Events(page), _)) => (Some(page.has_more), page.next),
+            _ => (None, Cursor::default()),
+        };
+        let next_kind = match self.kind {
+            _ if is_old_server => Some(Kind::Single),
+            Kind::Behind if has_more == Some(false) => Some(Kind::Current),
+            // The servers may have been upgraded.
+            Kind::Single if result.is_ok() && age >= SINGLE_FOR => Some(Kind::Current),
+            _ => None,
+        };
+        let was_full = std::mem::replace(&mut self.was_full, has_more == Some(true));
+        match next_kind {
+            Some(kind) => loads.iter().for_each(|load| load.queue.join(self.streams.find_place(kind))),
+            None if self.was_full => self.split(loads, next, was_full),
+            None => self.queues.extend(loads.iter().map(|load| Arc::downgrade(&load.queue))),
+        }
+    }
+
+    /// After a full page that ends at `next`, moves the queues with a backlog away from the others.
+    fn split(&mut self, loads: Vec<Load>, next: Cursor, is_repeated: bool) {
+        // It belongs to those that hold the others back, or else to those that take more than their share.
+        let is_uneven = loads.iter().any(|load| load.cursor > next);
+        let (total, count) = (loads.iter().map(|load| load.bytes).sum::<usize>(), loads.len());
+        let (busy, others): (Vec<_>, Vec<_>) = loads
+            .into_iter()
+            .partition(|load| if is_uneven { load.cursor == next } else { load.bytes * count > total });
+        // A page shows only a few of many busy queues, so the rest are tried in groups.
+        let (unknown, staying): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|load| is_repeated && !is_uneven && load.bytes == 0);
+        for group in unknown.chunks(unknown.len().isqrt().max(1)).chain(busy.chunks(QUEUES_MAX)) {
+            let place = self.streams.find_place(Kind::Behind);
+            group.iter().for_each(|load| load.queue.join(place.clone()));
+        }
+        self.queues.extend(staying.iter().map(|load| Arc::downgrade(&load.queue)));
+    }
+}
+
+/// A queue after a page, and how much it has taken of that.
+struct Load {
+    queue: Arc<Queue>,
+    cursor: Cursor,
+    bytes: usize,
+}
+
+/// If the runtime shuts down, a subscription that is used on another one joins a new stream there.
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.joins.close();
+        let queues = self.queues.drain(..).chain(self.joined.drain(..));
+        for queue in queues.chain(std::iter::from_fn(|| self.joins.try_recv().ok())) {
+            queue.upgrade().inspect(|queue| queue.change(|state| state.place = None));
+        }
+    }
+}
+
+/// Bounds the size of a request, and the work of matching an event.
+const QUEUES_MAX: usize = 256;
+/// Spaces the interruptions, because a server may not learn that a poll was cancelled.
+const POLL_TIME_MIN: Duration = Duration::from_millis(10);
+const SINGLE_FOR: Duration = Duration::from_secs(60);
+const MEMBER_WAIT: Duration = Duration::from_secs(3600);

@@ -1,0 +1,184 @@
+use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::{Stream, stream};
+use quorate_core::Outcome;
+use serde::de::DeserializeOwned;
+
+use super::queue::{Queue, State};
+use super::streams::{Kind, Streams};
+use crate::client::{ClientError, runtime_id};
+use crate::node::feed::Keys;
+use crate::types::entry::Index;
+use crate::types::read_token::ReadToken;
+use crate::types::typed;
+
+/// Follows the change feed. It yields each command's events once and in log order, or a [`FeedError`].
+///
+/// From the first [`next`](Self::next) on, a task fetches up to about 1 MiB of events ahead. So a subscription that is not
+/// awaited delays no other call, and keeps its place while only other keys change.
+#[must_use = "a subscription does nothing unless it is awaited"]
+pub struct Subscription<E> {
+    streams: Arc<Streams>,
+    queue: Arc<Queue>,
+    /// Where its stream runs.
+    runtime: Option<tokio::runtime::Id>,
+    event: PhantomData<fn() -> E>,
+}
+
+/// The events of one command.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Batch<E> {
+    /// The command's log index. To resume later, subscribe from the next index.
+    pub index: Index,
+    /// At least one event, in the order of emission.
+    pub events: Vec<E>,
+}
+
+/// Why a [`Subscription`] has no next batch.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FeedError {
+    /// The events were dropped for newer ones, or a snapshot has replaced their commands. It is final.
+    #[error(
+        "the events from index {from} on are gone, and the feed now starts at {first}; read the state and subscribe \
+         again, or raise feed_bytes_max"
+    )]
+    #[non_exhaustive]
+    Gap {
+        /// The first index that the subscriber has not received.
+        from: Index,
+        /// The first index that the node still has.
+        first: Index,
+    },
+    /// The cluster was restored from a backup or replaced, so its indexes have another meaning. It is final.
+    #[error("the cluster was restored or replaced; read the state and subscribe again")]
+    Restored,
+    /// The node of [`Node::subscribe`](crate::Node::subscribe) has stopped. It is final.
+    #[error("the node has stopped; subscribe on another one")]
+    Stopped,
+    /// An event does not fit the subscriber's type. The next call continues after this command.
+    #[error("an event of index {index} cannot be decoded, so that command's events were skipped: {cause}")]
+    #[non_exhaustive]
+    Decode {
+        /// The command's log index.
+        index: Index,
+        /// The decoder's error.
+        cause: String,
+    },
+    /// No server answered. The next call tries again, and misses nothing.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+impl FeedError {
+    /// Returns [`Outcome::NotDone`].
+    pub fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+
+    /// Whether the subscription has ended, so that each further call fails too.
+    pub fn is_final(&self) -> bool {
+        match self {
+            Self::Gap { .. } | Self::Restored | Self::Stopped => true,
+            Self::Decode { .. } => false,
+            Self::Client(error) => !error.is_transient(),
+        }
+    }
+}
+
+quorate_core::impl_has_outcome!(FeedError);
+
+impl<E: DeserializeOwned> Subscription<E> {
+    pub(crate) fn new(streams: Arc<Streams>, from: Index, log: ReadToken) -> Self {
+        Self {
+            streams,
+            queue: Queue::new(Keys::all(), State::new(from, log)),
+            runtime: None,
+            event: PhantomData,
+        }
+    }
+
+    /// Limits the [keyed events](super::Source::emit_keyed) to these keys. The server does the filtering. Call it before
+    /// the first [`next`](Self::next).
+    pub fn with_keys(mut self, keys: impl Into<Keys>) -> Self {
+        self.leave_stream(keys.into());
+        self
+    }
+
+    fn leave_stream(&mut self, keys: Keys) {
+        let mut state = std::mem::take(&mut *self.queue.lock());
+        state.place = None;
+        self.queue = Queue::new(keys, state);
+    }
+
+    /// Starts fetching before the first [`next`](Self::next). It must be called inside a Tokio runtime.
+    pub fn start(&mut self) {
+        let earlier = std::mem::replace(&mut self.runtime, runtime_id());
+        if earlier != self.runtime {
+            self.leave_stream(self.queue.keys.clone());
+        }
+        let state = self.queue.lock();
+        if state.needs_stream() {
+            let kind = if state.is_behind { Kind::Behind } else { Kind::Current };
+            drop(state);
+            self.queue.join(self.streams.find_place(kind));
+        }
+    }
+
+    /// The latest [progress event](super::Source::emit_progress) that has arrived, if all events before it have been yielded.
+    /// It arrives with other events, and on a client at least every 2 s.
+    pub fn progress(&self) -> Option<E> {
+        let (_, event) = self.queue.lock().progress()?.clone();
+        typed::decode(&event).ok()
+    }
+
+    /// Waits for the next command that has emitted events.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no event.
+    ///
+    /// # Errors
+    ///
+    /// [`FeedError`]. Unless it [is final](FeedError::is_final), call again.
+    pub async fn next(&mut self) -> Result<Batch<E>, FeedError> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    /// The polling form of [`next`](Self::next).
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Batch<E>, FeedError>> {
+        let mut state = self.queue.lock();
+        let next = state.pop();
+        state.waker = next.is_none().then(|| cx.waker().clone());
+        drop(state);
+        self.start();
+        let Some((index, events)) = next.transpose()? else { return Poll::Pending };
+        let events = events.iter().map(|event| typed::decode(event)).collect::<Result<_, _>>();
+        let events = events.map_err(|error| FeedError::Decode { index, cause: error.0 })?;
+        Poll::Ready(Ok(Batch { index, events }))
+    }
+
+    /// Converts to a [`Stream`], which ends after a final error.
+    pub fn into_stream(self) -> impl Stream<Item = Result<Batch<E>, FeedError>> + Send + use<E>
+    where
+        E: Send,
+    {
+        stream::unfold(Some(self), |subscription| async {
+            let mut subscription = subscription?;
+            let next = subscription.next().await;
+            let continues = !next.as_ref().is_err_and(FeedError::is_final);
+            Some((next, continues.then_some(subscription)))
+        })
+    }
+}
+
+impl<E> fmt::Debug for Subscription<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").field("keys", &self.queue.keys).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,70 @@
+//! Removes a node's bincode data once the cluster has reached format 2.1: a snapshot replaces it, and the log is
+//! discarded through the last bincode command.
+
+use quorate_core::Time;
+
+use crate::engine::applying::Applying;
+use crate::engine::snapshots::compaction::Compaction;
+use crate::engine::state::State;
+use crate::engine::{Committed, Proposal, stamped};
+use crate::types::entry::{EntryPayload, Index};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Conversion {
+    /// The last bincode command that was applied. One that was in flight can follow the change of format.
+    last: Index,
+    /// The snapshots that were started for this purpose, and the earliest time for another.
+    snapshots: u32,
+    next_snapshot: Time,
+    /// The write after which no bincode data is left.
+    clean_at: Option<u64>,
+}
+
+impl Conversion {
+    pub(crate) fn note(&mut self, state: &State, entries: &[Committed]) {
+        let Some(is_bincode) = state.attachment.is_bincode else { return };
+        let holds_bincode = |entry: &&Committed| match &entry.payload {
+            EntryPayload::Command(bytes) if stamped::is_stamped(bytes) => matches!(
+                Proposal::decode(bytes.clone()),
+                Ok((_, Proposal::Stamped(command) | Proposal::Once { command, .. })) if is_bincode(&command)
+            ),
+            EntryPayload::Command(command) => is_bincode(command),
+            _ => false,
+        };
+        self.last = entries.iter().rfind(holds_bincode).map_or(self.last, |entry| entry.id.index);
+    }
+
+    pub(crate) fn has_bincode_data(&self, state: &State) -> bool {
+        let is_clean = self.clean_at.is_some_and(|write| state.outbox.is_persisted(write));
+        state.attachment.is_bincode.is_some() && !is_clean
+    }
+
+    pub(crate) fn advance(&mut self, state: &mut State, applying: &Applying, compaction: &mut Compaction) {
+        // After a start the commit index is unknown, but a cluster that began in format 2.1 needs none.
+        let original = state.configuration().revision.filter(|revision| revision.since == 0);
+        let Some(revision) = state.log.committed_configuration().revision.or(original) else { return };
+        let through = revision.since.max(self.last);
+        if state.log.before().index >= through {
+            self.clean_at.get_or_insert(state.outbox.sequence());
+            return;
+        }
+        self.clean_at = None;
+        if state.log.snapshot().index >= through {
+            compaction.discard_unless_needed(state, through);
+        } else if self.next_snapshot <= state.now
+            && applying.dispatched() >= through
+            && compaction.start(state, applying)
+        {
+            // Without a backoff, a driver that proposes only bincode would cause a snapshot for each command.
+            let backoff =
+                state.config.election_timeout_max.saturating_mul(4u32.saturating_pow(self.snapshots));
+            self.next_snapshot = state.now + backoff;
+            self.snapshots += 1;
+        }
+    }
+
+    /// Whether the node should stay awake to finish. It gives that up once the backoff is long.
+    pub(crate) fn is_in_progress(&self, state: &State) -> bool {
+        self.has_bincode_data(state) && state.configuration().revision.is_some() && self.snapshots < 4
+    }
+}

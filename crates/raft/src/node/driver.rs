@@ -1,0 +1,470 @@
+//! Connects the engine to the links, the storage and the state machine, on `quorate-driver`'s event loop. It
+//! makes no protocol decisions.
+
+mod applier;
+mod disk;
+mod integrity;
+#[cfg(feature = "metrics")]
+mod metrics;
+mod monitor;
+mod observer;
+mod queue;
+pub(crate) mod seed;
+mod upgrade;
+mod watchdog;
+mod work;
+
+use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use quorate_core::{Core, Time};
+use quorate_driver::{Builder, Context, Driver, Host, handle, simulation};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Instant;
+
+use self::applier::Worker;
+use self::disk::{Disk, DiskJob};
+use self::integrity::{Policy, ScrubTimer};
+use self::monitor::Monitor;
+use self::observer::Observer;
+use self::seed::SeedRequest;
+pub(crate) use self::upgrade::Findings;
+use self::work::{AdminReply, Job, Replies, Waiting};
+pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
+use crate::engine::io::{Committed, ProposalId, ReadId};
+use crate::engine::status::Availability;
+use crate::engine::tasks::{HealStep, SnapshotTask, Task};
+use crate::engine::{
+    AdminRequest, Applier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
+    Snapshots, Status, deferral,
+};
+use crate::node::feed::buffer::Buffer;
+use crate::node::links::{Inbox, Links, addresses};
+use crate::node::stop::{Stop, StopReason};
+use crate::storage::{Damage, HealthCheck, Storage};
+use crate::types::config::Config;
+use crate::types::entry::EntryPayload;
+use crate::types::error::{AdminError, ProposeError, ReadError, StartError};
+use crate::types::read_token::ReadToken;
+use crate::types::state_machine::StateMachine;
+
+/// Executes the engine's outputs, and holds the calls that wait for them.
+pub(crate) struct RaftHost<S: StateMachine> {
+    links: Arc<dyn Links>,
+    /// Whether the storage's thread sends a follower's acknowledgements.
+    disk_acknowledges: bool,
+    applier: JoinHandle<()>,
+    /// The task of a node with a seed.
+    seeding: Option<JoinHandle<()>>,
+    jobs: queue::Sender<Job<S>>,
+    proposals: Waiting<Reply<S::Response>>,
+    quota: Arc<Quota>,
+    feed: Closing,
+    reads: Waiting<(ReadJob<S>, Time)>,
+    /// `None` stands for the leadership transfer before a shutdown.
+    admin: Waiting<Option<AdminReply>>,
+    observer: Observer,
+    snapshots: Snapshots,
+    proposal_timeout: Duration,
+    read_timeout: Duration,
+    /// When to ask the links for duplicate node IDs again, and how often.
+    duplicates_poll: (Time, Duration),
+    /// When to read the wall clock again.
+    next_clock: Time,
+    start_time: Option<SystemTime>,
+}
+
+/// A started node, and the channels through which handles observe it.
+pub(crate) struct Running<S: StateMachine> {
+    pub(crate) driver: Driver<RaftHost<S>>,
+    pub(crate) published: handle::Observer<Status, Event>,
+    pub(crate) token: Arc<Mutex<ReadToken>>,
+    pub(crate) was_ready: Arc<AtomicBool>,
+    pub(crate) quota: Arc<Quota>,
+    pub(crate) feed: Arc<Buffer>,
+    pub(crate) findings: Arc<Findings>,
+}
+
+/// A storage after its recovery.
+pub(crate) struct Opened {
+    pub(crate) storage: Box<dyn Storage>,
+    pub(crate) check: Option<HealthCheck>,
+    /// Set if the recovery of a log that heals has failed.
+    pub(crate) damage: Option<Damage>,
+}
+
+/// Starts the links and the tasks of a node on the current runtime.
+pub(crate) fn start<S: StateMachine>(
+    config: &Config,
+    mut core: Engine,
+    Opened { storage, check, damage }: Opened,
+    mut applier: Applier<S>,
+    links: Arc<dyn Links>,
+) -> Result<Running<S>, StartError> {
+    let snapshots = core.attach(&mut applier, storage.as_ref())?;
+    let healer = check.as_ref().and_then(HealthCheck::healer);
+    core.run_in_node(&mut applier, healer.is_some());
+    links.transport_links().map_or(Ok(()), |links| core.bind_cluster(&**links.transport()))?;
+    if let Some(damage) = damage {
+        core.handle(Time::ZERO, damage.into());
+    }
+    // The first hellos carry the clock.
+    core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
+    let requests_max = config.proposals_max.saturating_add(config.reads_max);
+    let builder = Builder::new().name(config.node).requests_max(requests_max);
+    links.configure(config);
+    links.start(Inbox::new(builder.inbox().clone()))?;
+    let observer = Observer::new(config, core.status(), core.read_token());
+    let (published, token) = (observer.publisher.observer(), Arc::clone(&observer.token));
+    let was_ready = Arc::clone(&observer.was_ready);
+    let (jobs, queue) = queue::queue();
+    let quota = Arc::new(Quota::new(config));
+    let feed = Arc::new(Buffer::new(applier.applied().index, config.feed_bytes_max));
+    let findings = Arc::new(Findings::new(&snapshots));
+    let worker = Worker {
+        findings: Arc::clone(&findings),
+        feed: Arc::clone(&feed),
+        quota: Arc::clone(&quota),
+        jobs: queue,
+        publisher: Arc::downgrade(&observer.publisher),
+        backlog: VecDeque::new(),
+        inbox: builder.inbox().clone(),
+        snapshots: snapshots.clone(),
+        writers: JoinSet::new(),
+        on_thread: config.apply_on_thread || applier.is_on_disk(),
+        inline: !config.snapshot_on_thread
+            && !config.apply_on_thread
+            && (!applier.is_on_disk() || simulation::is_active()),
+        policy: Policy {
+            quarantines: config.quarantine,
+            has_known_path: applier.damage.is_some() || applier.has_known_path(),
+        },
+        scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
+        is_damaged: applier.damage.is_some(),
+        start: Instant::now(),
+        check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
+    };
+    let host = RaftHost {
+        links: Arc::clone(&links),
+        disk_acknowledges: storage.blocks() && !simulation::is_active() && links.sends_from_any_thread(),
+        applier: tokio::spawn(worker.run(Box::new(applier))),
+        seeding: None,
+        jobs,
+        proposals: Waiting::new(),
+        quota: Arc::clone(&quota),
+        feed: Closing(Arc::clone(&feed)),
+        reads: Waiting::new(),
+        admin: Waiting::new(),
+        observer,
+        snapshots: snapshots.clone(),
+        proposal_timeout: config.proposal_timeout,
+        read_timeout: config.read_timeout,
+        duplicates_poll: (Time::ZERO, config.election_timeout_min),
+        next_clock: Time::ZERO,
+        start_time: config.start_time,
+    };
+    let monitor = check.map(|check| Monitor::start(check, config.scrub_interval, builder.inbox()));
+    let disk = Disk::new(storage, snapshots, Arc::downgrade(&links), monitor, healer);
+    Ok(Running {
+        driver: builder.start(core, host, disk),
+        published,
+        token,
+        was_ready,
+        quota,
+        feed,
+        findings,
+    })
+}
+
+impl<S: StateMachine> Host for RaftHost<S> {
+    type Core = Engine;
+    type Request = Request<S>;
+    type Job = DiskJob;
+    type Error = StopReason;
+
+    fn timer() -> EngineInput {
+        Input::Deadline.into()
+    }
+
+    fn request(&mut self, request: Request<S>, cx: &mut Context<'_, Self>) {
+        if matches!(request, Request::Admin(..) | Request::LocalMembers(_)) {
+            // A sleeping group has not polled since its last turn.
+            self.poll_duplicates(cx);
+        }
+        match request {
+            Request::Propose(command, reply) => self.propose(command, reply, cx),
+            Request::ProposeBatch(batch) => {
+                batch.into_iter().for_each(|(command, reply)| self.propose(command, reply, cx))
+            }
+            Request::Read(level, job) => {
+                let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
+                cx.handle(EngineInput::Read { id, level });
+            }
+            Request::Local(job) if cx.core().is_quarantined() => job(Err(ReadError::Quarantined)),
+            Request::Backup(job) if cx.core().is_quarantined() => {
+                job(Vec::new(), Err(StopReason::StateMachine("it is quarantined".to_owned())))
+            }
+            Request::Local(job) => self.ask(Job::Read(job, cx.now() + self.read_timeout)),
+            Request::Admin(mut request, reply) => {
+                if let AdminRequest::Change(change) = &mut request {
+                    if let Err(error) = addresses::check_change(&*self.links, cx.core().config(), change) {
+                        return drop(reply.send(Err(error.into())));
+                    }
+                }
+                let id = self.admin.insert(Some(reply));
+                cx.handle(EngineInput::Admin { id, request });
+            }
+            Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
+            #[cfg(feature = "typed")]
+            Request::Lineage(reply) => {
+                drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
+            }
+            #[cfg(feature = "typed")]
+            Request::StampedTerm(reply) => self.ask(Job::StampedTerm(reply)),
+            Request::Backup(job) => self.ask(Job::Backup(cx.core().lineage(), job)),
+            Request::Seed(SeedRequest::Own(task)) => self.seeding = Some(task),
+            Request::Seed(SeedRequest::Overview(reply)) => drop(reply.send(cx.core().overview())),
+            Request::Seed(SeedRequest::Form(formation)) => cx.core_mut().form(formation),
+            Request::Seed(SeedRequest::ClusterMissing(processes)) => {
+                cx.core_mut().cluster_is_missing(processes)
+            }
+            Request::Seed(SeedRequest::Unsettled(is_unsettled)) => cx.core_mut().set_unsettled(is_unsettled),
+            Request::Seed(SeedRequest::Emit(event)) => self.observer.event(event),
+        }
+    }
+
+    fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
+        // The token must cover this output before the state machine responds to a caller.
+        // A replaced log starts again, but the token does not.
+        let token = cx.core().read_token();
+        if !cx.core().is_quarantined() || token.index > self.observer.published_token.index {
+            self.observer.token(token);
+        }
+        match output {
+            EngineOutput::Raft(output) => self.raft_output(output, cx),
+            EngineOutput::Send { to, envelope } => {
+                if let Err(unsent) = self.links.send_envelope(to, envelope) {
+                    cx.handle(EngineInput::Unsent(*unsent));
+                }
+            }
+            EngineOutput::SetAddress { node, address } => self.links.set_address(node, &address),
+            EngineOutput::AdminDone { id, result } => match self.admin.remove(id) {
+                Some(Some(reply)) => {
+                    // The caller may read the status as soon as it has the answer.
+                    self.observer.status(cx.core().status());
+                    let _ = reply.send(result);
+                }
+                Some(None) => cx.stop(Stop::Shutdown),
+                None => {}
+            },
+            EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
+            EngineOutput::Snapshot(SnapshotTask(Task::Heal(step))) => {
+                if let HealStep::Suspend = step {
+                    self.fail_calls(cx);
+                }
+                cx.submit(DiskJob::Heal(step));
+            }
+            EngineOutput::Snapshot(SnapshotTask(Task::KeepState)) => {
+                self.ask(Job::KeepState(cx.core().lineage()))
+            }
+            EngineOutput::Snapshot(SnapshotTask(Task::TryMigration)) => self.ask(Job::TryMigration),
+            EngineOutput::Snapshot(SnapshotTask(Task::NoteDataRead)) => self.ask(Job::NoteDataRead),
+            EngineOutput::Snapshot(task) => cx.submit(DiskJob::Snapshot(task)),
+            EngineOutput::SyncStateMachine => self.ask(Job::Sync),
+            EngineOutput::Digest => self.ask(Job::Digest),
+        }
+    }
+
+    fn end_turn(&mut self, cx: &mut Context<'_, Self>) {
+        self.poll_duplicates(cx);
+        if self.next_clock <= cx.now() {
+            self.next_clock = cx.now() + Duration::from_secs(1);
+            let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
+            cx.handle(EngineInput::WallClock(simulated.unwrap_or_else(wall_clock)));
+        }
+        let engine = cx.core();
+        let status = engine.status();
+        self.observer.status(status);
+        if engine.is_asleep() {
+            self.proposals.free_if_empty();
+            self.reads.free_if_empty();
+            self.admin.free_if_empty();
+            self.jobs.free_buffer();
+            cx.core_mut().free_buffers();
+            return cx.free_buffers();
+        }
+        if status.availability == Availability::Ready {
+            cx.defer(engine.deferral_key());
+        }
+    }
+
+    fn is_deferred(input: &EngineInput, key: u64) -> bool {
+        deferral::is_deferred(input, key)
+    }
+
+    fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
+        cx.handle(EngineInput::Admin { id: self.admin.insert(None), request: AdminRequest::StepDown });
+    }
+
+    fn reject(request: Request<S>) {
+        match request {
+            Request::Propose(_, reply) => reply.send(Err(ProposeError::NotRunning)),
+            Request::ProposeBatch(batch) => {
+                batch.into_iter().for_each(|(_, reply)| reply.send(Err(ProposeError::NotRunning)))
+            }
+            Request::Read(_, job) | Request::Local(job) => job(Err(ReadError::Stopped)),
+            Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
+            Request::Seed(SeedRequest::Own(task)) => task.abort(),
+            #[cfg(feature = "typed")]
+            Request::Lineage(_) | Request::StampedTerm(_) => {}
+            Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
+        }
+    }
+
+    fn close(self, stop: &Stop) -> impl Future<Output = ()> + Send {
+        let node = self.observer.node;
+        match StopReason::of(stop.clone()) {
+            StopReason::Shutdown => tracing::info!(%node, "Raft node is shutting down"),
+            reason => tracing::error!(%node, %reason, "Raft node is stopping after a failure"),
+        }
+        self.links.stop();
+        self.snapshots.close();
+        // The other fields are dropped now, which wakes pending callers and ends the applier's queue.
+        let (applier, seeding) = (self.applier, self.seeding.inspect(JoinHandle::abort));
+        let feed = self.feed;
+        async {
+            for task in seeding.into_iter().chain([applier]) {
+                drop(task.await);
+            }
+            drop(feed);
+        }
+    }
+}
+
+impl<S: StateMachine> RaftHost<S> {
+    fn propose(
+        &mut self,
+        command: EncodedCommand,
+        mut reply: Reply<S::Response>,
+        cx: &mut Context<'_, Self>,
+    ) {
+        reply.deadline = cx.now() + self.proposal_timeout;
+        #[cfg(feature = "metrics")]
+        self.observer.metrics.proposals.increment(1);
+        let id = ProposalId(self.proposals.insert(reply));
+        cx.handle(EngineInput::Propose { id, command });
+    }
+
+    fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
+        match output {
+            Output::Send { to, message } => self.links.send(to, message),
+            Output::Persist(write) => {
+                let reply = self.disk_acknowledges.then(|| cx.core_mut().take_acknowledgement(write.id));
+                cx.submit(DiskJob::Write(write, reply.flatten().map(Box::new)));
+            }
+            Output::Load(request) => cx.submit(DiskJob::Load(request)),
+            Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
+            Output::Apply(batch) => {
+                // The state machine's task publishes its progress, which must not pass the published commit index.
+                self.observer.status(cx.core().status());
+                let replies = self.replies(&batch);
+                self.ask(Job::Apply(batch, replies));
+            }
+            Output::Restore(meta) => {
+                let (reply, snapshot) = oneshot::channel();
+                cx.submit(DiskJob::Restore(meta, reply));
+                self.ask(Job::Restore(snapshot));
+            }
+            Output::TakeSnapshot { .. } => self.ask(Job::TakeSnapshot),
+            Output::ProposalFailed { id, error } => {
+                #[cfg(feature = "metrics")]
+                self.observer.metrics.proposals_failed.increment(1);
+                if let Some(reply) = self.proposals.remove(id.0) {
+                    self.quota.fail(reply, error);
+                }
+            }
+            Output::ReadReady { id } => {
+                if let Some((job, deadline)) = self.reads.remove(id.0) {
+                    self.ask(Job::Read(job, deadline));
+                }
+            }
+            Output::ReadFailed { id, error } => {
+                if let Some((job, _)) = self.reads.remove(id.0) {
+                    job(Err(error));
+                }
+            }
+            Output::Event(event) => {
+                match event {
+                    Event::Damaged { .. } => self.ask(Job::RewriteSessions),
+                    Event::Quarantined { .. } => self.ask(Job::DropEvents),
+                    _ => {}
+                }
+                self.observer.event(event);
+            }
+        }
+    }
+
+    /// Ends the calls that the engine has forgotten.
+    fn fail_calls(&mut self, cx: &mut Context<'_, Self>) {
+        self.proposals
+            .remove_all()
+            .into_iter()
+            .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken));
+        self.reads.remove_all().into_iter().for_each(|(job, _)| job(Err(ReadError::Quarantined)));
+        for reply in self.admin.remove_all() {
+            match reply {
+                Some(reply) => drop(reply.send(Err(AdminError::TimedOut))),
+                None => cx.stop(Stop::Shutdown),
+            }
+        }
+    }
+
+    fn poll_duplicates(&mut self, cx: &mut Context<'_, Self>) {
+        if self.duplicates_poll.0 <= cx.now() {
+            self.duplicates_poll.0 = cx.now() + self.duplicates_poll.1;
+            self.links
+                .duplicate_nodes()
+                .into_iter()
+                .for_each(|node| cx.handle(EngineInput::DuplicateNode(node)));
+        }
+    }
+
+    fn replies(&mut self, batch: &[Committed]) -> Replies<S> {
+        if batch.iter().all(|entry| entry.proposal.is_none()) {
+            return Vec::new();
+        }
+        let commands = batch.iter().filter(|entry| matches!(entry.payload, EntryPayload::Command(_)));
+        let mut replies = Vec::with_capacity(batch.len());
+        replies.extend(commands.map(|entry| self.proposals.remove(entry.proposal?.0)));
+        replies
+    }
+
+    /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping
+    /// the job wakes its callers.
+    fn ask(&self, job: Job<S>) {
+        self.jobs.send(job);
+    }
+}
+
+/// Ends the change feed after the last apply, or when the driver gives up waiting for that.
+struct Closing(Arc<Buffer>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// The system's wall clock, moved by as much as a test has paused or advanced Tokio's clock.
+#[expect(clippy::disallowed_methods, reason = "this is where the wall clock enters")]
+fn wall_clock() -> SystemTime {
+    if let Some(simulated) = simulation::wall_clock() {
+        return simulated;
+    }
+    let (tokio, real, wall) = (Instant::now().into_std(), std::time::Instant::now(), SystemTime::now());
+    let ahead = wall.checked_add(tokio.saturating_duration_since(real));
+    ahead.and_then(|wall| wall.checked_sub(real.saturating_duration_since(tokio))).unwrap_or(wall)
+}

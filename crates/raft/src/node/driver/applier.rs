@@ -1,0 +1,392 @@
+//! The state machine's task.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use quorate_core::Time;
+use quorate_driver::Inbox;
+use quorate_driver::handle::Publisher;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, timeout};
+
+use super::integrity::{Policy, STEP_BYTES, ScrubTimer, keep_state};
+use super::observer::publish;
+use super::watchdog::Watchdog;
+use super::work::{Job, Quota, ReadJob, Replies};
+use super::{Findings, RaftHost, queue};
+use crate::engine::status::Availability;
+use crate::engine::streams::Pace;
+use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
+use crate::node::feed::buffer::{self, Buffer};
+use crate::node::stop::{Stop, StopReason, guarded, panicked};
+use crate::storage::{Damage, StorageError};
+use crate::types::entry::Index;
+use crate::types::error::{ProposeError, ReadError};
+use crate::types::state_machine::StateMachine;
+
+/// Runs applies, reads, snapshots and restores in the engine's order.
+///
+/// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
+/// reach their deadline.
+pub(super) struct Worker<S: StateMachine> {
+    pub(super) jobs: queue::Receiver<Job<S>>,
+    /// Jobs that were taken from the queue to look at their deadlines.
+    pub(super) backlog: VecDeque<Job<S>>,
+    pub(super) inbox: Inbox<RaftHost<S>>,
+    /// Weak, so that a stuck state machine does not keep the watchers of a stopped node waiting.
+    pub(super) publisher: Weak<Publisher<Status, Event>>,
+    pub(super) quota: Arc<Quota>,
+    pub(super) feed: Arc<Buffer>,
+    pub(super) findings: Arc<Findings>,
+    pub(super) snapshots: Snapshots,
+    /// The snapshots and backups that are being serialized.
+    pub(super) writers: JoinSet<()>,
+    /// Whether applies, too, run on the blocking pool.
+    pub(super) on_thread: bool,
+    /// Whether nothing does.
+    pub(super) inline: bool,
+    /// The origin of deadlines, and how often to check them.
+    pub(super) start: Instant,
+    pub(super) check_interval: Duration,
+    pub(super) policy: Policy,
+    pub(super) scrub: Option<Box<ScrubTimer>>,
+    /// Whether the state machine has reported corruption. It is then only restored.
+    pub(super) is_damaged: bool,
+}
+
+impl<S: StateMachine> Worker<S> {
+    /// Ends when the queue is closed and drained, or when the state machine fails.
+    pub(super) async fn run(mut self, applier: Box<Applier<S>>) {
+        let served = {
+            let mut served = pin!(self.serve(applier));
+            // Application destructors run in many places. An uncaught panic in one would end this task silently
+            // and hang the node.
+            poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
+                Ok(poll) => poll,
+                Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
+            })
+            .await
+        };
+        if let Err(reason) = served {
+            self.inbox.stop(Stop::Failed(reason));
+        }
+        // They hold the storage open.
+        while self.writers.join_next().await.is_some() {}
+    }
+
+    async fn serve(&mut self, mut applier: Box<Applier<S>>) -> Result<(), StopReason> {
+        let inbox = self.inbox.clone();
+        let watchdog = Watchdog::new(move || inbox.wake());
+        let mut woke_engine = false;
+        loop {
+            let mut polls = 0;
+            let job = poll_fn(|cx| {
+                polls += 1;
+                if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
+                    return Poll::Ready(Some(Job::Scrub));
+                }
+                self.backlog.pop_front().map_or_else(|| self.jobs.poll_next(cx), |job| Poll::Ready(Some(job)))
+            })
+            .await;
+            // If this task has not waited, the engine that the previous job woke is still waiting for this thread.
+            if polls == 1 && woke_engine {
+                watchdog.release_woken_task();
+            }
+            woke_engine = !matches!(job, Some(Job::Read(..)));
+            let on_pool = match &job {
+                Some(Job::Apply(..)) => self.on_thread,
+                Some(Job::Read(..)) => applier.is_on_disk(),
+                _ => true,
+            };
+            let reservation = if on_pool { None } else { watchdog.reserve() };
+            let on_pool = on_pool || (reservation.is_none() && !self.inline);
+            match job {
+                None => return Ok(()),
+                Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
+                Some(Job::Apply(batch, mut replies)) => {
+                    let outcome;
+                    let apply = |applier: &mut Applier<S>| buffer::collect(|| applier.apply(batch));
+                    if on_pool {
+                        (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
+                    } else {
+                        outcome = Some(watchdog.run(|| guarded(|| apply(&mut applier)))?);
+                    }
+                    drop(reservation);
+                    let Some((answers, events)) = outcome else {
+                        self.refuse(Job::Apply(Vec::new(), replies));
+                        continue;
+                    };
+                    let applied = applier.applied().index;
+                    if let Some(report) = applier
+                        .take_dropped_fields()
+                        .and_then(|fields| self.findings.dropped(fields, applied, None))
+                    {
+                        self.inbox.complete(report);
+                    }
+                    self.publish_applied(applied);
+                    self.quota.release(replies.iter().flatten());
+                    answer(replies, answers)?;
+                    self.feed.publish(events, applied);
+                    self.inbox.complete(Input::Applied(applied).into());
+                }
+                Some(Job::Read(read, _)) if !on_pool => {
+                    watchdog.run(|| read(Ok(applier.machine())));
+                    drop(reservation);
+                }
+                // Boxed, to keep the task of an idle group small.
+                Some(job) => applier = Box::pin(self.run_slow(applier, job)).await?,
+            }
+            // Yield to the engine's task, which may share this thread.
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    fn refuse(&self, job: Job<S>) {
+        match job {
+            Job::Apply(_, replies) => replies
+                .into_iter()
+                .flatten()
+                .for_each(|reply| self.quota.fail(reply, ProposeError::Overtaken)),
+            Job::Read(read, _) => read(Err(ReadError::Quarantined)),
+            Job::Backup(lineage, job) => {
+                job(lineage, Err(StopReason::StateMachine("it is corrupt".to_owned())))
+            }
+            _ => {}
+        }
+    }
+
+    /// Passes a result on, or has the engine quarantine the node.
+    fn unless_damaged<R>(&mut self, result: Result<R, String>) -> Option<R> {
+        self.is_damaged = result.is_err();
+        result.map_err(|cause| self.inbox.complete(Damage::State(cause).into())).ok()
+    }
+
+    async fn scrub(&mut self, mut applier: Box<Applier<S>>) -> Result<Box<Applier<S>>, StopReason> {
+        let (checked, mut has_ended) = (guarded(|| self.policy.contain(applier.check_damage()))?, None);
+        if self.unless_damaged(checked).is_some()
+            && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
+        {
+            (applier, has_ended) =
+                self.aside(applier, &mut Vec::new(), |applier| applier.scrub(STEP_BYTES)).await?;
+        }
+        self.scrub.iter_mut().for_each(|scrub| scrub.schedule(has_ended == Some(true)));
+        Ok(applier)
+    }
+
+    /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the index itself,
+    /// together with the availability that follows from it.
+    fn publish_applied(&self, index: Index) {
+        if let Some(publisher) = self.publisher.upgrade() {
+            publish(&publisher, |status| {
+                status.availability == Availability::Ready
+                    && std::mem::replace(&mut status.applied, index) != index
+            });
+        }
+    }
+
+    async fn run_slow(
+        &mut self,
+        mut applier: Box<Applier<S>>,
+        job: Job<S>,
+    ) -> Result<Box<Applier<S>>, StopReason> {
+        let (inbox, none) = (self.inbox.clone(), &mut Vec::new());
+        Ok(match job {
+            Job::Apply(..) => applier,
+            Job::Scrub => self.scrub(applier).await?,
+            Job::KeepState(lineage) => {
+                self.aside(applier, none, move |applier| keep_state(applier, &lineage)).await?.0
+            }
+            Job::DropEvents => {
+                self.feed.restart(applier.applied().index);
+                applier
+            }
+            #[cfg(feature = "typed")]
+            Job::StampedTerm(reply) => {
+                let _ = reply.send(applier.stamped_term());
+                applier
+            }
+            Job::NoteDataRead => {
+                applier.drops.has_read_data = true;
+                applier
+            }
+            Job::TryMigration => {
+                let (applier, tried) = self.aside(applier, none, Applier::try_migration).await?;
+                tried.into_iter().for_each(|result| inbox.complete(self.findings.tried(result)));
+                applier
+            }
+            Job::RewriteSessions => {
+                applier.rewrite_sessions();
+                applier
+            }
+            Job::Read(read, _) => {
+                let reads = self.reads_behind(read);
+                let work = |applier: &mut Applier<S>| {
+                    reads.into_iter().for_each(|read| read(Ok(applier.machine())));
+                    applier.check_damage()
+                };
+                self.aside(applier, none, work).await?.0
+            }
+            Job::Sync => {
+                let (applier, synced) = self.aside(applier, none, Applier::sync).await?;
+                synced.into_iter().for_each(|synced| inbox.complete(synced));
+                applier
+            }
+            Job::Digest => {
+                let (applier, digest) = self.aside(applier, none, Applier::digest).await?;
+                digest.into_iter().for_each(|digest| inbox.complete(digest));
+                applier
+            }
+            Job::TakeSnapshot => {
+                let (applier, view) = self.aside(applier, none, Applier::view).await?;
+                let Some(view) = view else { return Ok(applier) };
+                let snapshots = self.snapshots.clone();
+                if snapshots.is_ready(&view) {
+                    inbox.complete(snapshots.write(view)?);
+                } else {
+                    let pace: Pace = if self.inline { |store_part| store_part() } else { at_half_speed };
+                    self.spawn_writer(move || {
+                        snapshots.write_paced(view, pace).map(|taken| inbox.complete(taken))
+                    });
+                }
+                applier
+            }
+            Job::Backup(lineage, job) => {
+                // A view changes nothing, so its failure fails only the backup.
+                let (applier, view) =
+                    self.aside(applier, none, |applier| Ok(guarded(|| applier.view()))).await?;
+                self.spawn_writer(move || {
+                    if let Some(view) = view {
+                        job(lineage, view);
+                    }
+                    Ok(())
+                });
+                applier
+            }
+            Job::Restore(snapshot) => {
+                // A storage that has failed stops the node itself.
+                let Ok(snapshot) = self.expiring(snapshot, none).await else {
+                    self.jobs.close();
+                    self.backlog.clear();
+                    return Ok(applier);
+                };
+                let (findings, snapshots) = (Arc::clone(&self.findings), self.snapshots.clone());
+                let restore =
+                    move |applier: &mut Applier<S>| findings.restore(applier, snapshot?, &snapshots);
+                let (applier, restored) = self.aside(applier, none, restore).await?;
+                if let Some(report) = restored {
+                    report.into_iter().for_each(|report| inbox.complete(report));
+                    self.feed.restart(applier.applied().index);
+                    inbox.complete(Input::Applied(applier.applied().index).into());
+                }
+                applier
+            }
+        })
+    }
+
+    /// A read and those queued directly behind it, which can share a trip to the blocking pool.
+    fn reads_behind(&mut self, first: ReadJob<S>) -> Vec<ReadJob<S>> {
+        self.fill_backlog();
+        let count = self.backlog.iter().take(63).take_while(|job| matches!(job, Job::Read(..))).count();
+        let rest = self.backlog.drain(..count).filter_map(|job| match job {
+            Job::Read(read, _) => Some(read),
+            _ => None,
+        });
+        std::iter::once(first).chain(rest).collect()
+    }
+
+    fn spawn_writer(&mut self, write: impl FnOnce() -> Result<(), ApplyError> + Send + 'static) {
+        while self.writers.try_join_next().is_some() {}
+        let (inbox, policy) = (self.inbox.clone(), self.policy);
+        let write = move || match guarded(|| policy.contain(write())) {
+            Ok(Ok(())) => {}
+            Ok(Err(cause)) => inbox.complete(Damage::State(cause).into()),
+            Err(reason) => inbox.stop(Stop::Failed(reason)),
+        };
+        if self.inline {
+            return write();
+        }
+        self.writers.spawn_blocking(write);
+    }
+
+    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for. After corruption
+    /// there is no result.
+    async fn aside<R: Send + 'static>(
+        &mut self,
+        mut applier: Box<Applier<S>>,
+        replies: &mut Replies<S>,
+        work: impl FnOnce(&mut Applier<S>) -> Result<R, ApplyError> + Send + 'static,
+    ) -> Result<(Box<Applier<S>>, Option<R>), StopReason> {
+        let policy = self.policy;
+        let work = move || guarded(|| policy.contain(work(&mut applier))).map(|result| (applier, result));
+        let ended = if self.inline { Ok(work()) } else { self.expiring(spawn_blocking(work), replies).await };
+        let (applier, result) = ended.unwrap_or_else(|error| {
+            // `guarded` does not cover the destructor of a failed state machine.
+            Err(error.try_into_panic().map_or(StopReason::Runtime, |payload| panicked(payload.as_ref())))
+        })?;
+        Ok((applier, self.unless_damaged(result)))
+    }
+
+    /// Waits for `work`, and meanwhile fails the calls whose deadline passes.
+    async fn expiring<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies<S>) -> F::Output {
+        loop {
+            if let Ok(output) = timeout(self.check_interval, &mut work).await {
+                return output;
+            }
+            let now = Time::ZERO + self.start.elapsed();
+            self.fill_backlog();
+            expire(&self.quota, replies, now);
+            for job in std::mem::take(&mut self.backlog) {
+                match job {
+                    Job::Read(read, deadline) if deadline <= now => read(Err(ReadError::TimedOut)),
+                    Job::Apply(batch, mut replies) => {
+                        expire(&self.quota, &mut replies, now);
+                        self.backlog.push_back(Job::Apply(batch, replies));
+                    }
+                    job => self.backlog.push_back(job),
+                }
+            }
+        }
+    }
+
+    fn fill_backlog(&mut self) {
+        self.backlog.extend(self.jobs.take_all());
+    }
+}
+
+/// Leaves the disk to the log for as long as the snapshot has just used it.
+#[expect(clippy::disallowed_methods, reason = "it runs on the blocking pool, and times a real disk")]
+fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError> {
+    let start = std::time::Instant::now();
+    store_part()?;
+    std::thread::sleep(start.elapsed().min(PAUSE_MAX));
+    Ok(())
+}
+
+fn expire<T>(quota: &Quota, replies: &mut [Option<super::Reply<T>>], now: Time) {
+    for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
+        quota.fail(reply, ProposeError::TimedOut);
+    }
+}
+
+fn answer<T>(replies: Vec<Option<super::Reply<T>>>, answers: Vec<Answer<T>>) -> Result<(), StopReason> {
+    let (mut replies, mut answered) = (replies.into_iter(), Ok(()));
+    for answer in answers {
+        let reply = replies.next().flatten();
+        // Unwanted responses are dropped here, one at a time, because a double panic would abort the process.
+        let send = || match reply {
+            Some(reply) => reply.send(answer),
+            None => drop(answer),
+        };
+        if let Err(payload) = catch_unwind(AssertUnwindSafe(send)) {
+            answered = answered.and(Err(panicked(payload.as_ref())));
+        }
+    }
+    answered
+}
+
+const PAUSE_MAX: Duration = Duration::from_millis(250);

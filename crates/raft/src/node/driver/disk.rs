@@ -1,0 +1,203 @@
+use std::sync::{Arc, Weak};
+
+use quorate_core::NodeId;
+use quorate_driver::{SharedWriter, simulation};
+use tokio::sync::oneshot;
+
+use super::RaftHost;
+use super::monitor::Monitor;
+use crate::engine::io::{Input, LoadRequest};
+use crate::engine::tasks::HealStep;
+use crate::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snapshots};
+use crate::node::links::Links;
+use crate::node::stop::StopReason;
+use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use crate::types::entry::Entry;
+use crate::types::envelope::Envelope;
+use crate::types::state_machine::StateMachine;
+
+/// A storage operation.
+pub(crate) enum DiskJob {
+    /// A write, and the message to send once it is durable.
+    Write(Write, Option<Acknowledgement>),
+    Load(LoadRequest),
+    Snapshot(SnapshotTask),
+    Restore(SnapshotMeta, oneshot::Sender<Result<SnapshotReader, ApplyError>>),
+    Heal(HealStep),
+}
+
+type Acknowledgement = Box<(NodeId, Envelope)>;
+
+/// Runs storage operations, with group commit.
+pub(super) struct Disk {
+    storage: Box<dyn Storage>,
+    snapshots: Snapshots,
+    writer: Option<SharedWriter>,
+    /// The newest write since the last sync.
+    unsynced: Option<WriteId>,
+    /// The newest one since the last sync, which makes the earlier ones redundant.
+    acknowledgement: Option<Acknowledgement>,
+    /// Weak, so that a stuck disk does not keep a stopped node's protocol registered.
+    links: Weak<dyn Links>,
+    _monitor: Option<Monitor>,
+    /// Of a log that heals, with the group.
+    healer: Option<(Arc<dyn Maintenance>, u64)>,
+    /// Whether that log has failed. Jobs are dropped until it is replaced.
+    is_suspended: bool,
+}
+
+impl Disk {
+    pub(super) fn new(
+        storage: Box<dyn Storage>,
+        snapshots: Snapshots,
+        links: Weak<dyn Links>,
+        monitor: Option<Monitor>,
+        healer: Option<(Arc<dyn Maintenance>, u64)>,
+    ) -> Self {
+        Self {
+            writer: storage.shared_writer().filter(|_| !simulation::is_active()),
+            storage,
+            snapshots,
+            unsynced: None,
+            acknowledgement: None,
+            links,
+            _monitor: monitor,
+            healer,
+            is_suspended: false,
+        }
+    }
+
+    fn run_job(&mut self, job: DiskJob, is_staged: bool) -> Result<Option<EngineInput>, StorageError> {
+        let storage = self.storage.as_mut();
+        match job {
+            DiskJob::Heal(HealStep::Suspend) => self.suspend(),
+            DiskJob::Heal(HealStep::Confirmed { is_suspended, valid_for }) => {
+                let Some((log, group)) = self.healer.as_ref().filter(|_| is_suspended == self.is_suspended)
+                else {
+                    return Ok(None);
+                };
+                let is_sound = match log.confirm(*group, is_suspended, valid_for) {
+                    // A node that can still work is better left running.
+                    Err(StorageError::Damaged(reason)) if !is_suspended => {
+                        return Ok(Some(Damage::NotHealable(reason).into()));
+                    }
+                    result => result?,
+                };
+                if is_sound && is_suspended {
+                    let recovered = storage.recover()?;
+                    self.is_suspended = false;
+                    return Ok(Some(Damage::LogReplaced(Box::new(recovered)).into()));
+                }
+            }
+            DiskJob::Restore(_, reply) if self.is_suspended => {
+                drop(reply.send(Err(StorageError::corruption("the log has failed").into())))
+            }
+            _ if self.is_suspended => {}
+            DiskJob::Write(write, reply) => {
+                if is_staged { storage.stage(&write) } else { storage.write(&write) }?;
+                (self.unsynced, self.acknowledgement) =
+                    (Some(write.id), reply.or(self.acknowledgement.take()));
+            }
+            DiskJob::Load(request) => {
+                let entries = storage.entries(request.from, request.to, request.max_bytes)?;
+                return Ok(Some(Input::Loaded { request, entries }.into()));
+            }
+            DiskJob::Snapshot(task) => return self.snapshots.run(task, storage),
+            DiskJob::Restore(meta, reply) => drop(reply.send(self.snapshots.open(meta, storage))),
+        }
+        Ok(None)
+    }
+
+    fn suspend(&mut self) {
+        (self.is_suspended, self.unsynced, self.acknowledgement) = (true, None, None);
+        self.snapshots.forget();
+    }
+
+    /// Corruption does not stop a node whose log heals.
+    fn contain(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+        let cause = error.corrupt_data().filter(|_| self.healer.is_some()).map(str::to_owned).ok_or(error)?;
+        self.suspend();
+        Ok(Some(Damage::LogFailed(cause, None).into()))
+    }
+}
+
+impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
+    /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
+    fn run(
+        &mut self,
+        jobs: impl Iterator<Item = DiskJob>,
+        mut complete: impl FnMut(EngineInput),
+    ) -> Result<(), StopReason> {
+        for job in merged(jobs) {
+            self.run_job(job, false)
+                .or_else(|error| self.contain(error))?
+                .into_iter()
+                .for_each(&mut complete);
+        }
+        if let Some(newest) = self.unsynced.take() {
+            let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest).into()));
+            synced.or_else(|error| self.contain(error))?.into_iter().for_each(complete);
+            if let Some((to, envelope)) = self.acknowledgement.take().map(|reply| *reply) {
+                // A refusal counts as message loss.
+                let _ = self.links.upgrade().map(|links| links.send_envelope(to, envelope));
+            }
+        }
+        Ok(())
+    }
+
+    fn blocks(&self) -> bool {
+        self.storage.blocks() && !simulation::is_active()
+    }
+
+    /// Reads and snapshots would delay the other groups.
+    fn shared_writer(&self, job: &DiskJob) -> Option<&SharedWriter> {
+        self.writer.as_ref().filter(|_| matches!(job, DiskJob::Write(Write { snapshot: None, .. }, _)))
+    }
+
+    fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(EngineInput)) -> Result<(), StopReason> {
+        for job in merged(jobs.into_iter()) {
+            self.run_job(job, true).or_else(|error| self.contain(error))?.into_iter().for_each(&mut complete);
+        }
+        Ok(())
+    }
+}
+
+/// Merges each write with the appends that follow it.
+fn merged(jobs: impl Iterator<Item = DiskJob>) -> impl Iterator<Item = DiskJob> {
+    let mut jobs = jobs.peekable();
+    std::iter::from_fn(move || {
+        let mut job = jobs.next()?;
+        if let (DiskJob::Write(write, reply), Some(_)) = (&mut job, jobs.peek()) {
+            let mut bytes = cost(write);
+            while let Some(DiskJob::Write(next, newer)) =
+                jobs.next_if(|job| appends(job, MERGED_BYTES_MAX.saturating_sub(bytes)))
+            {
+                bytes += cost(&next);
+                write.entries.extend(next.entries);
+                (write.id, *reply) = (next.id, newer.or(reply.take()));
+            }
+        }
+        Some(job)
+    })
+}
+
+/// The total cost of a write's entries, in bytes.
+fn cost(write: &Write) -> usize {
+    write.entries.iter().map(Entry::cost).sum()
+}
+
+/// Whether the job only appends, and at most `bytes_max`, so it can merge into the previous write.
+fn appends(job: &DiskJob, bytes_max: usize) -> bool {
+    let DiskJob::Write(write, _) = job else { return false };
+    let Write { id: _, hard_state, snapshot, restart_after, discard_before, truncate_from, entries: _ } =
+        write;
+    hard_state.is_none()
+        && snapshot.is_none()
+        && restart_after.is_none()
+        && discard_before.is_none()
+        && truncate_from.is_none()
+        && cost(write) <= bytes_max
+}
+
+/// The most bytes of entries in a merged write. Larger ones are no faster, and burden custom storages.
+const MERGED_BYTES_MAX: usize = 8 << 20;

@@ -1,0 +1,89 @@
+//! For the state machine's task: which errors lead to a quarantine, what is kept before a rebuild, and when to scrub.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep};
+
+use crate::engine::{Applier, ApplyError};
+use crate::node::recovery::write_file;
+use crate::types::error::Misconfiguration;
+use crate::types::identity::Instance;
+use crate::types::state_machine::StateMachine;
+
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    pub(super) quarantines: bool,
+    pub(super) has_known_path: bool,
+}
+
+impl Policy {
+    /// Moves the description of corruption that a quarantine repairs into the inner result.
+    pub(super) fn contain<R>(self, result: Result<R, ApplyError>) -> Result<Result<R, String>, ApplyError> {
+        result.map(Ok).or_else(|error| {
+            let cause = match &error {
+                ApplyError::Misconfigured(Misconfiguration::StateMachineLost { needed })
+                    if self.has_known_path =>
+                {
+                    Some(format!(
+                        "the state machine's database is corrupt, missing or older than entry {needed}"
+                    ))
+                }
+                error => error.corrupt_data().map(str::to_owned),
+            };
+            cause.filter(|_| self.quarantines).map(Err).ok_or(error)
+        })
+    }
+}
+
+/// Backs up a state that a majority contradicts, unless an earlier process has done so.
+pub(super) fn keep_state<S: StateMachine>(
+    applier: &mut Applier<S>,
+    lineage: &[Instance],
+) -> Result<(), ApplyError> {
+    // A restart then finds the same state, and so the same path.
+    applier.sync()?;
+    let Some(path) = applier.diverged_backup_path()?.filter(|path| !path.exists()) else { return Ok(()) };
+    let written = write_file(&path, lineage, applier.view()?, &|| true);
+    applier.check_damage()?;
+    written
+        .map(drop)
+        .map_err(|error| ApplyError::machine(format!("cannot back up the diverged state: {error}")))
+}
+
+/// Paces the scrub of an on-disk state machine. Opening a database reads little of it, so the first pass begins at once.
+pub(super) struct ScrubTimer {
+    timer: Pin<Box<Sleep>>,
+    interval: Option<Duration>,
+    /// When the current pass began, or the next begins.
+    pass: Option<Instant>,
+}
+
+impl ScrubTimer {
+    pub(super) fn new(interval: Option<Duration>) -> Self {
+        Self { timer: Box::pin(sleep(STEP_PAUSE)), interval, pass: interval.map(|_| Instant::now()) }
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> bool {
+        self.timer.as_mut().poll(cx).is_ready()
+    }
+
+    pub(super) fn is_in_pass(&self) -> bool {
+        self.pass.is_some_and(|start| start <= Instant::now())
+    }
+
+    pub(super) fn schedule(&mut self, has_ended_pass: bool) {
+        let now = Instant::now();
+        if let (true, Some((start, interval))) = (has_ended_pass, self.pass.zip(self.interval)) {
+            self.pass = now.checked_add(interval.max((now - start) * 9));
+        }
+        let pause = if self.is_in_pass() { STEP_PAUSE } else { CHECK_PAUSE };
+        self.timer.as_mut().reset(now + pause);
+    }
+}
+
+/// Small, because applies wait for a step. With the pause, this is about 4 MiB/s.
+pub(super) const STEP_BYTES: usize = 256 << 10;
+const STEP_PAUSE: Duration = Duration::from_millis(60);
+const CHECK_PAUSE: Duration = Duration::from_secs(1);

@@ -1,0 +1,118 @@
+//! The metrics listed under [operations](crate::manual::operations#monitor).
+
+use std::collections::BTreeMap;
+
+use metrics::{Counter, Gauge, counter, gauge};
+use quorate_core::NodeId;
+
+use crate::engine::status::Availability;
+use crate::engine::{Event, Status};
+use crate::types::config::Config;
+
+pub(super) struct Metrics {
+    labels: [(&'static str, String); 2],
+    status: [Gauge; STATUS.len()],
+    voters: Gauge,
+    unavailable_voters: Gauge,
+    leader_changes: Counter,
+    snapshots_installed: Counter,
+    snapshots_failed: Counter,
+    divergences: Counter,
+    damage: Counter,
+    dropped_fields: Counter,
+    /// Whether a replica that is reported repairs itself, without a membership change.
+    quarantines: bool,
+    /// The `diverged_index` of each replica that is reported.
+    diverged: BTreeMap<NodeId, Gauge>,
+    misconfigurations: Counter,
+    pub(super) proposals: Counter,
+    pub(super) proposals_failed: Counter,
+}
+
+impl Metrics {
+    pub(super) fn new(config: &Config) -> Self {
+        let labels = [("node", config.node.to_string()), ("group", config.group.to_string())];
+        Self {
+            status: STATUS.map(|(name, _)| gauge!(name, &labels)),
+            voters: gauge!("quorate_raft_voters", &labels),
+            unavailable_voters: gauge!("quorate_raft_unavailable_voters", &labels),
+            leader_changes: counter!("quorate_raft_leader_changes_total", &labels),
+            snapshots_installed: counter!("quorate_raft_snapshots_installed_total", &labels),
+            snapshots_failed: counter!("quorate_raft_snapshots_failed_total", &labels),
+            divergences: counter!("quorate_raft_divergences_total", &labels),
+            diverged: BTreeMap::new(),
+            damage: counter!("quorate_raft_damage_total", &labels),
+            dropped_fields: counter!("quorate_raft_dropped_fields_total", &labels),
+            quarantines: config.quarantine,
+            misconfigurations: counter!("quorate_raft_misconfigurations_total", &labels),
+            proposals: counter!("quorate_raft_proposals_total", &labels),
+            proposals_failed: counter!("quorate_raft_proposals_failed_total", &labels),
+            labels,
+        }
+    }
+
+    pub(super) fn status(&self, status: &Status) {
+        for (gauge, (_, read)) in self.status.iter().zip(STATUS) {
+            gauge.set(read(status) as f64);
+        }
+    }
+
+    pub(super) fn event(&mut self, event: &Event) {
+        match event {
+            Event::LeaderChanged { leader: Some(_), .. } => self.leader_changes.increment(1),
+            Event::LeaderChanged { leader: None, .. } => self.unavailable_voters.set(0),
+            Event::FaultToleranceChanged { unavailable, .. } => {
+                self.unavailable_voters.set(unavailable.len() as f64)
+            }
+            Event::MembersChanged(members) => {
+                self.voters.set(members.voters().count() as f64);
+                // A repair replaces a disk or a member. The change is also a new entry, so the replicas are compared again.
+                std::mem::take(&mut self.diverged).values().for_each(|gauge| gauge.set(0));
+            }
+            Event::SnapshotInstalled { .. } => self.snapshots_installed.increment(1),
+            Event::Misconfigured(_) | Event::RollbackDetected { .. } => self.misconfigurations.increment(1),
+            Event::FieldsDropped { fields, .. } => self.dropped_fields.increment(fields.len() as u64),
+            Event::SnapshotFailed { .. } => self.snapshots_failed.increment(1),
+            Event::Damaged { .. } | Event::Quarantined { .. } => self.damage.increment(1),
+            Event::Diverged { .. } if self.quarantines => self.divergences.increment(1),
+            Event::Diverged { node, index } => {
+                self.divergences.increment(1);
+                let labels = [&self.labels[..], &[("replica", node.to_string())]].concat();
+                let gauge = gauge!("quorate_raft_diverged_index", &labels);
+                gauge.set(*index as f64);
+                self.diverged.insert(*node, gauge);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A stopped node must not go on looking like a leader.
+impl Drop for Metrics {
+    fn drop(&mut self) {
+        self.status
+            .iter()
+            .chain([&self.voters, &self.unavailable_voters])
+            .chain(self.diverged.values())
+            .for_each(|gauge| gauge.set(0));
+    }
+}
+
+type Reading = fn(&Status) -> u64;
+
+const STATUS: [(&str, Reading); 14] = [
+    ("quorate_raft_fault_tolerance", |status| status.fault_tolerance.unwrap_or(0) as u64),
+    ("quorate_raft_is_quarantined", |status| (status.availability == Availability::Quarantined).into()),
+    ("quorate_raft_has_damaged_log", |status| status.has_damaged_log.into()),
+    ("quorate_raft_is_disputed", |status| status.is_disputed.into()),
+    ("quorate_raft_term", |status| status.term),
+    ("quorate_raft_has_leader", |status| status.leader.is_some().into()),
+    ("quorate_raft_is_leader", |status| (status.leader == Some(status.node)).into()),
+    ("quorate_raft_is_voter", |status| status.voter.into()),
+    ("quorate_raft_last_index", |status| status.last.index),
+    ("quorate_raft_commit_index", |status| status.commit),
+    ("quorate_raft_applied_index", |status| status.applied),
+    ("quorate_raft_application_version", |status| status.application_version.into()),
+    ("quorate_raft_has_failed_migration", |status| status.has_failed_migration.into()),
+    ("quorate_raft_has_bincode_data", |status| status.has_bincode_data.into()),
+];

@@ -1,0 +1,175 @@
+//! Publishes a node's status and events to subscribers, the log and the `metrics` facade.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use quorate_core::NodeId;
+use quorate_driver::handle::Publisher;
+use tracing::{debug, error, info, warn};
+
+use crate::engine::status::Availability;
+use crate::engine::{Event, Status};
+use crate::types::config::Config;
+use crate::types::error::Misconfiguration;
+use crate::types::membership::Members;
+use crate::types::read_token::ReadToken;
+use crate::types::seed::{Doubt, Reason};
+
+pub(super) struct Observer {
+    pub(super) node: NodeId,
+    /// The nodes with which this one would form a cluster if their disks were empty.
+    initial_members: Vec<NodeId>,
+    has_seed: bool,
+    pub(super) publisher: Arc<Publisher<Status, Event>>,
+    /// The engine's latest status. The published one may have a higher applied index.
+    status: Status,
+    pub(super) token: Arc<Mutex<ReadToken>>,
+    pub(super) published_token: ReadToken,
+    /// Whether the node has been ready since it started.
+    pub(super) was_ready: Arc<AtomicBool>,
+    #[cfg(feature = "metrics")]
+    pub(super) metrics: super::metrics::Metrics,
+}
+
+impl Observer {
+    pub(super) fn new(config: &Config, status: Status, token: ReadToken) -> Self {
+        Self {
+            node: config.node,
+            initial_members: if config.grows { Vec::new() } else { config.initial_members() },
+            has_seed: config.seed.is_some(),
+            publisher: Arc::new(Publisher::new(status)),
+            status,
+            token: Arc::new(Mutex::new(token)),
+            published_token: token,
+            was_ready: Arc::default(),
+            #[cfg(feature = "metrics")]
+            metrics: super::metrics::Metrics::new(config),
+        }
+    }
+
+    pub(super) fn status(&mut self, status: Status) {
+        if self.status == status {
+            return;
+        }
+        if status.availability == Availability::Ready && self.status.availability != Availability::Ready {
+            self.was_ready.store(true, Ordering::Relaxed);
+        }
+        self.status = status;
+        publish(&self.publisher, |published| {
+            let status = Status { applied: status.applied.max(published.applied), ..status };
+            std::mem::replace(published, status) != status
+        });
+        #[cfg(feature = "metrics")]
+        self.metrics.status(&status);
+    }
+
+    pub(super) fn token(&mut self, token: ReadToken) {
+        if std::mem::replace(&mut self.published_token, token) != token {
+            *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
+        }
+    }
+
+    pub(super) fn event(&mut self, event: Event) {
+        if !matches!(event, Event::Committed { .. }) {
+            self.log(&event);
+            #[cfg(feature = "metrics")]
+            self.metrics.event(&event);
+            self.publisher.emit(event);
+        }
+    }
+
+    fn log(&self, event: &Event) {
+        let node = self.node;
+        match event {
+            Event::LeaderChanged { term, leader: Some(leader) } => info!(%node, term, %leader, "new leader"),
+            Event::LeaderChanged { term, leader: None } => info!(%node, term, "no leader is known"),
+            Event::SnapshotInstalled { last } => info!(%node, %last, "installed a snapshot"),
+            Event::SnapshotRefused { node: peer, .. } => {
+                warn!(%node, %peer, "a follower refused the snapshot; raise its snapshot_bytes_max");
+            }
+            Event::StoreChanged { node: voter, known, now } => {
+                warn!(%node, %voter, %known, %now, "a voter has a new disk and is a learner until promoted");
+            }
+            Event::RollbackDetected { acknowledged, last } => warn!(
+                %node, acknowledged, last,
+                "the disk lacks acknowledged entries (restored from a copy?); catching up as a learner"
+            ),
+            Event::FaultToleranceChanged { voters, unavailable } if unavailable.is_empty() => {
+                info!(%node, voters, "all voters are available again");
+            }
+            Event::FaultToleranceChanged { voters, unavailable } => {
+                let further_failures_tolerated = ((voters - 1) / 2).saturating_sub(unavailable.len());
+                warn!(
+                    %node, voters, ?unavailable, further_failures_tolerated,
+                    "fault tolerance is reduced; restart or replace the unavailable voters"
+                );
+            }
+            Event::MembersChanged(members) => self.log_members(members),
+            // `Event::Waiting` says what such a node waits for.
+            Event::Misconfigured(problem @ Misconfiguration::NotMember { .. }) if self.has_seed => {
+                debug!(%node, "{problem}")
+            }
+            Event::Misconfigured(problem) => error!(%node, "{problem}"),
+            Event::Diverged { node: replica, index } => error!(
+                %node, %replica, index,
+                "a replica's state differs from the others'; make `apply` deterministic, and start that replica empty"
+            ),
+            Event::Damaged { cause } => error!(%node, %cause, "stored data is corrupt; check the disk"),
+            Event::Quarantined { cause } => {
+                error!(%node, %cause, "quarantined until a peer rebuilds the state")
+            }
+            Event::LogSetAside => {
+                warn!(%node, "renamed the corrupt log's files; rejoining as a replaced disk")
+            }
+            Event::Rebuilt => info!(%node, "the state is rebuilt"),
+            Event::SnapshotFailed { reason } => {
+                error!(%node, %reason, "no snapshot was taken, so the log keeps growing")
+            }
+            Event::FieldsDropped { fields, index, backup } => error!(
+                %node, ?fields, index, backup,
+                "dropped stored fields that this program's types lack; go back to the older program, or declare the removal \
+                 with `Schema::removed`"
+            ),
+            Event::MigrationFailed { version, reason } => {
+                error!(%node, version, %reason, "the trial of the migration failed; go back to the older program")
+            }
+            Event::ClockAhead { by } => {
+                warn!(%node, ?by, "this leader's clock is ahead of a majority's; stamping the majority's time");
+            }
+            Event::Waiting(
+                doubt @ (Doubt::Listening | Doubt::TooFew { .. } | Doubt::OtherView(_) | Doubt::NotAdded(_)),
+            ) => {
+                info!(%node, "waiting: {doubt}")
+            }
+            Event::Waiting(doubt) => warn!(%node, "waiting: {doubt}"),
+            Event::Decided(decision)
+                if decision.error.is_some() || decision.reason == Reason::QuorumAtRisk =>
+            {
+                warn!(%node, "decision: {decision}")
+            }
+            Event::Decided(decision) => info!(%node, "decision: {decision}"),
+            event => debug!(%node, ?event),
+        }
+    }
+
+    fn log_members(&self, members: &Members) {
+        let (node, configured) = (self.node, &self.initial_members);
+        let voters: Vec<_> = members.voters().collect();
+        info!(%node, version = members.version, ?voters, members = members.nodes.len(), "membership committed");
+        let differs = voters.iter().any(|voter| !configured.contains(voter))
+            || configured.iter().any(|listed| members.get(*listed).is_none());
+        if differs && !configured.is_empty() && members.nodes.iter().all(|member| !member.changing) {
+            warn!(
+                %node, ?configured, ?voters,
+                "the configured member list differs from the cluster's and is ignored; update it, or make a \
+                 membership change"
+            );
+        }
+    }
+}
+
+/// Changes the status. `change` returns whether it did.
+pub(super) fn publish(publisher: &Publisher<Status, Event>, change: impl FnOnce(&mut Status) -> bool) {
+    // Signalling is slow, and no task waits on the `Node`'s own receiver.
+    publisher.update_status(|status| change(status) && publisher.status_readers() > 1);
+}

@@ -1,0 +1,247 @@
+//! The task of a node with a [`Seed`]. It finds the other processes and reports to the leader. On the leader, it manages
+//! the members through the calls that an operator has.
+
+mod autopilot;
+mod finding;
+mod introduction;
+mod leader;
+mod managing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join;
+use quorate_core::NodeId;
+use quorate_driver::Driver;
+use quorate_transport::Transport;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use self::introduction::Introduction;
+use super::{RaftHost, Request};
+use crate::engine::status::Availability;
+use crate::engine::{Event, Formation, Overview, Status};
+use crate::node::links::{Links, TransportLinks};
+use crate::types::config::Config;
+use crate::types::error::StartError;
+use crate::types::seed::{Doubt, Seed};
+use crate::types::state_machine::StateMachine;
+
+/// What the task asks of the engine's task.
+pub(crate) enum SeedRequest {
+    /// Hands over the task, which ends with the node.
+    Own(JoinHandle<()>),
+    Overview(oneshot::Sender<Overview>),
+    Form(Formation),
+    /// All expected processes have answered, and none has a log. It has their number.
+    ClusterMissing(usize),
+    /// Whether a step is [pending](Seeding::pending).
+    Unsettled(bool),
+    Emit(Event),
+}
+
+/// What the task shares with the node's handles and the transport.
+#[derive(Clone)]
+pub(crate) struct Seeding {
+    pub(crate) has_autopilot: bool,
+    board: Arc<Mutex<Board>>,
+}
+
+#[derive(Default)]
+struct Board {
+    own: Introduction,
+    /// The latest introduction of each member, and of the other nodes that were heard recently.
+    heard: BTreeMap<NodeId, (Instant, Introduction)>,
+    /// The same for the nodes with another cluster's log.
+    foreign: BTreeMap<NodeId, (Instant, Introduction)>,
+    /// On a leader: the members whose role is final for now.
+    settled: BTreeSet<NodeId>,
+    doubt: Option<Doubt>,
+    /// Whether this process has been ready in its final role, and cannot have lost that role while it was out of touch.
+    is_settled: bool,
+    unready_since: Option<Instant>,
+    /// Whether it has started or settled as a voter. That counts for as long as it has a vote.
+    was_voter: bool,
+    /// Whether the configuration has an address for this node that is not known to be its own.
+    has_moved: bool,
+    /// Whether the leader has no seed, and so records no address.
+    has_unseeded_leader: bool,
+    is_leaving: bool,
+    /// What the engine last got in [`SeedRequest::Unsettled`].
+    reported_unsettled: bool,
+}
+
+struct Task<S: StateMachine> {
+    config: Config,
+    seed: Seed,
+    driver: Arc<Driver<RaftHost<S>>>,
+    transport: Arc<dyn Transport>,
+    shared: Seeding,
+}
+
+/// The links of a node with a seed, if they and the seed's addresses can work.
+pub(crate) fn check(config: &Config, links: &dyn Links) -> Result<Option<TransportLinks>, StartError> {
+    let Some(seed) = &config.seed else { return Ok(None) };
+    for address in &seed.addresses {
+        let unusable = |reason| StartError::UnusableSeed { address: address.clone(), reason };
+        links.check_address(address).map_err(unusable)?;
+    }
+    let unsupported =
+        || StartError::Transport("a seed needs `TransportLinks`; see `Links::transport_links`".to_owned());
+    links.transport_links().filter(|_| links.supports_envelopes()).map(Some).ok_or_else(unsupported)
+}
+
+impl Seeding {
+    pub(crate) fn start<S: StateMachine>(
+        config: &Config,
+        driver: Arc<Driver<RaftHost<S>>>,
+        links: &TransportLinks,
+    ) -> Option<Self> {
+        let (seed, transport) = (config.seed.clone()?, Arc::clone(links.transport()));
+        let own = Introduction {
+            size: seed.size as u8,
+            priority: seed.leader_priority,
+            address: transport.advertised_address().unwrap_or_default(),
+            zone: seed.zone.clone().unwrap_or_default(),
+            ..Introduction::default()
+        };
+        let shared = Self {
+            has_autopilot: seed.autopilot.is_some(),
+            board: Arc::new(Mutex::new(Board { own, ..Board::default() })),
+        };
+        let task = Task {
+            config: config.clone(),
+            seed,
+            driver: Arc::clone(&driver),
+            transport,
+            shared: shared.clone(),
+        };
+        let (links, answering) = (links.clone(), shared.clone());
+        let task = tokio::spawn(async move {
+            let Some(first) = task.overview().await else { return };
+            // Only now, so that a node with a log never says that it is empty.
+            links.answer_calls(move |from, call| {
+                Ok(answering.answer(from, Introduction::decode(call)?).encode())
+            });
+            join(task.find_leader(&first), task.manage_members()).await;
+        });
+        let abort = task.abort_handle();
+        driver.send(Request::Seed(SeedRequest::Own(task))).unwrap_or_else(|_| abort.abort());
+        Some(shared)
+    }
+
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        self.lock().doubt.clone()
+    }
+
+    /// What a node that can answer calls still waits for, before the cluster can rely on it.
+    pub(crate) fn pending(&self, status: &Status) -> Option<&'static str> {
+        self.lock().pending(status, self.has_autopilot)
+    }
+
+    /// Stops or resumes asking to be added. Returns the previous setting.
+    pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
+        let mut board = self.lock();
+        board.own.wants_to_join &= !is_leaving;
+        std::mem::replace(&mut board.is_leaving, is_leaving)
+    }
+
+    fn answer(&self, from: NodeId, theirs: Introduction) -> Introduction {
+        let mut board = self.lock();
+        board.hear(from, theirs);
+        Introduction { settles_caller: board.settled.contains(&from), ..board.own.clone() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Board> {
+        self.board.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Board {
+    fn pending(&self, status: &Status, has_autopilot: bool) -> Option<&'static str> {
+        if self.has_moved && !self.has_unseeded_leader {
+            return Some(match self.own.address.is_empty() {
+                true => {
+                    "this node does not know its own address; wait until the seed lists it, or have the transport advertise one"
+                }
+                false => "the leader has yet to record this node's new address",
+            });
+        }
+        let is_settled = !has_autopilot || self.is_settled || (self.was_voter && status.voter);
+        (!is_settled)
+            .then_some("the autopilot has yet to give this node a vote, or to find that it needs none")
+    }
+
+    /// A node of another cluster is kept apart, because it must not redirect a member's traffic.
+    fn hear(&mut self, node: NodeId, theirs: Introduction) {
+        self.foreign.remove(&node);
+        let table = if self.own.is_related(&theirs) { &mut self.heard } else { &mut self.foreign };
+        if table.len() < HEARD_MAX || table.contains_key(&node) {
+            table.insert(node, (Instant::now(), theirs));
+        }
+    }
+
+    fn recent(&self, interval: Duration) -> impl Iterator<Item = (NodeId, &Introduction)> {
+        let recent = self.heard.iter().filter(move |(_, (at, _))| at.elapsed() <= 2 * interval);
+        recent.map(|(node, (_, theirs))| (*node, theirs))
+    }
+}
+
+impl<S: StateMachine> Task<S> {
+    /// Asks the engine, and updates this node's introduction. It waits while the engine is overloaded.
+    async fn overview(&self) -> Option<Overview> {
+        let overview = loop {
+            match self.driver.call(|reply| Request::Seed(SeedRequest::Overview(reply))).await {
+                Err(quorate_driver::Error::Full { .. }) => sleep(self.seed.interval).await,
+                result => break result.ok()?,
+            }
+        };
+        let board = &mut *self.shared.lock();
+        (board.own.instance, board.own.has_seen_cluster) = (overview.instance, overview.has_seen_cluster);
+        board.own.wants_to_join = !board.is_leaving && overview.status.availability != Availability::Ready;
+        board.has_moved = overview.address.as_ref().is_some_and(|recorded| *recorded != board.own.address);
+        board.was_voter |= board.is_settled && overview.status.voter;
+        let is_ready = overview.status.availability == Availability::Ready;
+        let unready = (!is_ready).then(|| board.unready_since.unwrap_or_else(Instant::now));
+        board.unready_since = unready;
+        board.is_settled &= match overview.status.availability {
+            Availability::Ready => true,
+            Availability::NotMember => false,
+            // A spare stays settled through an election.
+            _ => {
+                !overview.status.voter
+                    && unready.is_some_and(|since| {
+                        since.elapsed() < self.config.election_timeout_max.saturating_mul(5)
+                    })
+            }
+        };
+        board.own.leader = overview.status.leader.and_then(|leader| {
+            let heard = board.heard.get(&leader).map(|(_, theirs)| &theirs.address);
+            let own = (leader == self.config.node).then_some(&board.own.address);
+            Some((leader, own.or(heard)?.clone()))
+        });
+        self.report_pending(board, &overview.status);
+        Some(overview)
+    }
+
+    /// Tells the engine what the node's health check sees.
+    fn report_pending(&self, board: &mut Board, status: &Status) {
+        let is_unsettled = board.pending(status, self.shared.has_autopilot).is_some();
+        if is_unsettled != board.reported_unsettled
+            && self.driver.send(Request::Seed(SeedRequest::Unsettled(is_unsettled))).is_ok()
+        {
+            board.reported_unsettled = is_unsettled;
+        }
+    }
+
+    /// A request that is refused is an event that is lost, or is repeated after the next search.
+    fn send(&self, request: SeedRequest) {
+        let _ = self.driver.send(Request::Seed(request));
+    }
+}
+
+const HEARD_MAX: usize = 1024;
+/// The intervals between the searches of a leader.
+const LEADER_SEARCH: u32 = 30;

@@ -1,0 +1,238 @@
+//! The half of the task that finds a cluster or forms one, and then reports to its leader.
+//!
+//! The first election needs the vote of each listed process, which gives it only to a candidate with the same list. Two
+//! elections share a voter, because each list has its own node and the name only gains addresses. That voter's later
+//! list still has the first winner, which refuses its vote.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use futures_util::future::join;
+use quorate_core::wire::Error as WireError;
+use quorate_core::{Fingerprint, NodeId};
+use quorate_driver::seed::{self, Answer, Findings, Listed, Obstacle};
+use quorate_transport::{CallError, Lane, Message, StatusCode};
+use tokio::time::{Instant, sleep};
+
+use super::introduction::Introduction;
+use super::{Board, LEADER_SEARCH, SeedRequest, Task};
+use crate::engine::status::Availability;
+use crate::engine::{Event, Formation, Overview, Status};
+use crate::node::links::RAFT_PROTOCOL;
+use crate::status::RoleKind;
+use crate::types::seed::Doubt;
+use crate::types::state_machine::StateMachine;
+
+impl<S: StateMachine> Task<S> {
+    /// Reports to the leader, and searches behind the seed while that fails or the node is not ready.
+    pub(super) async fn find_leader(&self, first: &Overview) -> Option<()> {
+        // A node that may have voted has forgotten the addresses that it knew then.
+        let patience = if first.status.term > 0 { self.seed.stale_max } else { Duration::ZERO };
+        let listens_until = Instant::now() + patience.max(self.config.bootstrap_wait).min(PATIENCE_MAX);
+        self.shared.lock().was_voter = first.status.voter;
+        let (mut listed, mut searches, mut searched) = (Listed::default(), 0, Instant::now());
+        // The nodes that the latest search has found behind the seed.
+        let mut found = Vec::new();
+        loop {
+            let Overview { status, address, members, .. } = self.overview().await?;
+            let is_ready = status.availability == Availability::Ready;
+            let has_reported = self.report_to_leader(&status).await;
+            if has_reported && is_ready && !self.shared.lock().own.address.is_empty() {
+                searches = 0;
+                self.report(None);
+                // Only a search shows another cluster that also has a leader.
+                let is_due = searched.elapsed() >= LEADER_SEARCH * self.seed.interval;
+                if status.role == RoleKind::Leader && (is_due || !self.lists_member(&found, &members)) {
+                    found = self.listed_nodes(&self.search(&mut listed).await);
+                    searched = Instant::now();
+                }
+            } else {
+                let (findings, ()) = join(self.search(&mut listed), self.try_recorded_address(address)).await;
+                found = self.listed_nodes(&findings);
+                let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
+                searches = if self.report(doubt) { 1 } else { searches + 1 };
+            }
+            let is_urgent = members.contains(&self.config.node) && !self.lists_member(&found, &members);
+            let intervals = if is_urgent { 1 } else { (searches / QUICK_SEARCHES).clamp(1, 5) };
+            sleep(self.seed.interval * intervals).await;
+        }
+    }
+
+    fn listed_nodes(&self, findings: &Findings<Introduction>) -> Vec<NodeId> {
+        findings
+            .nodes()
+            .map(|(node, _)| node)
+            .chain(findings.own_address().map(|_| self.config.node))
+            .collect()
+    }
+
+    /// Whether a new process would find a running member behind the seed. Otherwise a member must find that process, before it
+    /// forms a second cluster.
+    fn lists_member(&self, listed: &[NodeId], members: &BTreeSet<NodeId>) -> bool {
+        let board = self.shared.lock();
+        let running = board.recent(self.seed.interval).filter(|(_, theirs)| theirs.instance.is_some());
+        let mut running = running.map(|(node, _)| node).chain([self.config.node]);
+        running.any(|node| listed.contains(&node) && members.contains(&node))
+    }
+
+    /// Returns whether a leader has this node's introduction.
+    async fn report_to_leader(&self, status: &Status) -> bool {
+        let (is_settled, is_unseeded) = match status.leader {
+            None => return false,
+            Some(leader) if leader == status.node => (true, false),
+            Some(leader) => match self.introduce(leader).await {
+                Ok(theirs) => (theirs.settles_caller, false),
+                // The leader has no seed, and so no autopilot.
+                Err(CallError::Remote(refusal)) if refusal.code() == StatusCode::Unsupported => (true, true),
+                Err(_) => return false,
+            },
+        };
+        let mut board = self.shared.lock();
+        board.is_settled |= is_settled && status.availability == Availability::Ready;
+        board.has_unseeded_leader = is_unseeded;
+        self.report_pending(&mut board, status);
+        true
+    }
+
+    /// A member that the seed does not list may still be where it was.
+    async fn try_recorded_address(&self, recorded: Option<String>) {
+        let Some(address) = recorded.filter(|_| self.shared.lock().own.address.is_empty()) else { return };
+        if let Answer::Itself = self.meet(address.clone()).await {
+            let board = &mut *self.shared.lock();
+            (board.own.address, board.has_moved) = (address, false);
+        }
+    }
+
+    async fn search(&self, listed: &mut Listed) -> Findings<Introduction> {
+        let (names, stale_max) = (&self.seed.addresses, self.seed.stale_max);
+        let findings = listed.search(&*self.transport, names, stale_max, |address| self.meet(address)).await;
+        let leader = {
+            let own = &mut self.shared.lock().own;
+            // A transport that listens on all interfaces advertises no address.
+            if own.address.is_empty() {
+                own.address = findings.own_address().cloned().unwrap_or_default();
+            }
+            findings
+                .nodes()
+                .filter(|(_, theirs)| own.is_related(theirs))
+                .find_map(|(_, theirs)| theirs.leader.clone())
+        };
+        // The seed may not list the leader yet.
+        if let Some((leader, address)) = leader {
+            if leader != self.config.node && findings.nodes().all(|(node, _)| node != leader) {
+                self.meet(address).await;
+            }
+        }
+        findings
+    }
+
+    async fn meet(&self, address: String) -> Answer<Introduction> {
+        let introduce = |node| async move {
+            let answer = self.introduce(node).await;
+            if !self.shared.lock().heard.contains_key(&node) {
+                self.transport.suspend_peer(node);
+            }
+            answer
+        };
+        seed::meet(&*self.transport, &address, introduce).await
+    }
+
+    async fn introduce(&self, to: NodeId) -> Result<Introduction, CallError> {
+        let own = self.shared.lock().own.encode();
+        let limit = self.seed.interval.max(self.config.election_timeout_max);
+        let call = Message::new(RAFT_PROTOCOL, own)
+            .on_channel(self.config.group)
+            .on_lane(Lane::Control)
+            .within(limit);
+        let response = self.transport.call(to, call).await?;
+        let malformed = |error: WireError| {
+            CallError::Remote(quorate_transport::Status::new(StatusCode::Failed, error.to_string()))
+        };
+        let theirs = Introduction::decode(&response).map_err(malformed)?;
+        self.shared.lock().hear(to, theirs.clone());
+        Ok(theirs)
+    }
+
+    /// Tells the engine with whom it may form a cluster, and returns why the node waits.
+    fn conclude(
+        &self,
+        findings: &Findings<Introduction>,
+        overview: &Overview,
+        is_listening: bool,
+    ) -> Option<Doubt> {
+        let board = &mut *self.shared.lock();
+        let caller = board.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
+        let caller = caller.map(|(node, _)| node);
+        let Board { own, foreign, is_leaving, .. } = board;
+        // The leader can add only a node that knows its own address.
+        let not_added = |member| match own.address.is_empty() {
+            _ if *is_leaving => Doubt::Left,
+            true => Doubt::NotListed,
+            false => Doubt::NotAdded(member),
+        };
+        let member = findings.nodes().find(|(_, theirs)| theirs.instance.is_some()).map(|(node, _)| node);
+        let (formation, doubt) = if overview.status.last.index > 0 {
+            let stranger = findings.nodes().find(|(_, theirs)| !own.is_related(theirs));
+            let is_out = overview.status.availability == Availability::NotMember;
+            let doubt = stranger.map(|(node, _)| Doubt::ForeignCluster(node));
+            let beside = Formation::Beside(foreign.keys().copied().collect());
+            (beside, doubt.or(member.filter(|_| is_out).map(not_added)))
+        } else if let Some(member) = member.or(caller) {
+            (Formation::Never, Some(not_added(member)))
+        } else {
+            match findings.initial_members(self.config.node, own, self.seed.may_bootstrap) {
+                Err(obstacle) => {
+                    let doubt = doubt(obstacle, self.seed.size);
+                    // A name may list only the processes that are running.
+                    let answered = BTreeSet::from_iter(findings.nodes().map(|(node, _)| node)).len();
+                    if matches!(doubt, Doubt::ClusterMissing(_)) && 1 + answered >= self.seed.size {
+                        self.send(SeedRequest::ClusterMissing(1 + answered));
+                    }
+                    (Formation::Wait, Some(doubt))
+                }
+                Ok(_) if is_listening => (Formation::Wait, Some(Doubt::Listening)),
+                Ok(members) => {
+                    let other = findings.nodes().find(|(_, theirs)| theirs.view != view(&members));
+                    (Formation::With(members), other.map(|(node, _)| Doubt::OtherView(node)))
+                }
+            }
+        };
+        own.view = if let Formation::With(members) = &formation { view(members) } else { 0 };
+        self.send(SeedRequest::Form(formation));
+        doubt
+    }
+
+    /// Returns whether the doubt has changed.
+    fn report(&self, doubt: Option<Doubt>) -> bool {
+        let is_new = std::mem::replace(&mut self.shared.lock().doubt, doubt.clone()) != doubt;
+        if let Some(doubt) = doubt.filter(|_| is_new) {
+            self.send(SeedRequest::Emit(Event::Waiting(doubt)));
+        }
+        is_new
+    }
+}
+
+fn doubt(obstacle: Obstacle, size: usize) -> Doubt {
+    match obstacle {
+        Obstacle::Unresolved(cause) => Doubt::Unresolved(cause),
+        Obstacle::Unreachable(address, cause) => Doubt::Unreachable { address, cause },
+        Obstacle::ClusterMissing(node) => Doubt::ClusterMissing(node),
+        Obstacle::BootstrapOff => Doubt::BootstrapOff,
+        Obstacle::NotListed => Doubt::NotListed,
+        Obstacle::TooMany => Doubt::TooMany,
+        Obstacle::OtherSize(node, size) => Doubt::OtherSize { node, size },
+        Obstacle::TooFew(found) => Doubt::TooFew { found, size },
+        Obstacle::OtherView(node) => Doubt::OtherView(node),
+    }
+}
+
+fn view(members: &BTreeMap<NodeId, String>) -> u64 {
+    let mut hash = Fingerprint::default();
+    members.keys().for_each(|node| node.get().hash(&mut hash));
+    hash.finish() | 1
+}
+
+/// After each this many searches with the same result, the pause grows by one interval.
+const QUICK_SEARCHES: u32 = 10;
+const PATIENCE_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -1,0 +1,89 @@
+//! For the state machine's task: reports dropped fields and a failed migration, and keeps the snapshot that had the fields.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::engine::tasks::{Completion, SnapshotDone};
+use crate::engine::{Applier, ApplyError, EngineInput, Event, SnapshotReader, Snapshots};
+use crate::node::recovery::Backup;
+use crate::storage::StorageError;
+use crate::types::entry::Index;
+use crate::types::membership::Configuration;
+use crate::types::state_machine::StateMachine;
+
+/// Outlasts the events, some of which come before a caller can subscribe.
+#[derive(Debug)]
+pub(crate) struct Findings(Mutex<Found>);
+
+#[derive(Debug, Default)]
+pub(crate) struct Found {
+    pub(crate) dropped_fields: BTreeSet<String>,
+    pub(crate) migration_failure: String,
+}
+
+impl Findings {
+    /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list them, and must still start.
+    pub(super) fn new(snapshots: &Snapshots) -> Self {
+        let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
+        let dropped_fields = kept.into_iter().flatten().take(FIELDS_MAX).collect();
+        Self(Mutex::new(Found { dropped_fields, ..Found::default() }))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Found> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The input that reports these fields, unless it would say nothing new.
+    pub(super) fn dropped(
+        &self,
+        fields: Vec<String>,
+        index: Index,
+        backup: Option<String>,
+    ) -> Option<EngineInput> {
+        let known = &mut self.lock().dropped_fields;
+        let count = known.len();
+        known.extend(fields.iter().take(FIELDS_MAX - count).cloned());
+        (known.len() > count || (backup.is_some() && !fields.is_empty()))
+            .then(|| done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup }))))
+    }
+
+    pub(super) fn tried(&self, result: Result<u32, String>) -> EngineInput {
+        self.lock().migration_failure = result.clone().err().unwrap_or_default();
+        done(Completion::Tried(result))
+    }
+
+    /// Restores a snapshot. If that drops a field, even a declared one, it keeps a backup before the node can take another.
+    pub(super) fn restore<S: StateMachine>(
+        &self,
+        applier: &mut Applier<S>,
+        snapshot: SnapshotReader,
+        snapshots: &Snapshots,
+    ) -> Result<Option<EngineInput>, ApplyError> {
+        let again = snapshot.duplicate();
+        applier.restore(snapshot)?;
+        let (Some(dropped), index) = (applier.drops.take(), applier.applied().index) else {
+            return Ok(None);
+        };
+        let fields = Vec::from_iter(dropped.fields);
+        let backup =
+            snapshots.files().map(|files| files.keep_backup(index, &fields, &as_backup(again)?.to_bytes()));
+        Ok(self.dropped(fields, index, backup.transpose()?.flatten()))
+    }
+}
+
+fn as_backup(mut snapshot: SnapshotReader) -> Result<Backup, StorageError> {
+    let Configuration { predecessors: mut lineage, instance, .. } =
+        Configuration::from_membership(&snapshot.meta.membership).unwrap_or_default();
+    lineage.extend(instance);
+    let (last, mut data) = (snapshot.meta.last, Vec::new());
+    // The reader keeps its error for `finish`.
+    let _ = snapshot.read_to_end(&mut data);
+    snapshot.finish().map(|()| Backup { last, lineage, data: data.into() })
+}
+
+fn done(completion: Completion) -> EngineInput {
+    EngineInput::Snapshot(SnapshotDone(completion))
+}
+
+const FIELDS_MAX: usize = 64;

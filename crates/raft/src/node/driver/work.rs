@@ -1,0 +1,224 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_core::Time;
+use tokio::sync::oneshot;
+
+use super::seed::SeedRequest;
+use crate::engine::io::Committed;
+use crate::engine::{
+    AdminRequest, Answer, ApplyError, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView,
+};
+use crate::node::stop::StopReason;
+use crate::types::config::Config;
+use crate::types::error::{AdminError, ProposeError, ReadError};
+use crate::types::identity::Instance;
+use crate::types::membership::Members;
+use crate::types::state_machine::StateMachine;
+
+/// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
+pub(crate) struct Reply<T> {
+    sender: oneshot::Sender<Answer<T>>,
+    /// Set when the engine's task takes the proposal.
+    pub(super) deadline: Time,
+    bytes: usize,
+}
+
+impl<T> Reply<T> {
+    /// Sends the result, if the caller is still waiting. The proposal must have been [released](Quota::release).
+    pub(super) fn send(self, result: Answer<T>) {
+        let _ = self.sender.send(result);
+    }
+}
+
+/// Limits the number and size of pending proposals. Its counts are not lowered once the node is stopping.
+///
+/// Callers and the node share it, so a whole batch is released at once.
+#[derive(Debug)]
+pub(crate) struct Quota {
+    // Relaxed: the counts protect no other memory.
+    count: AtomicUsize,
+    bytes: AtomicUsize,
+    count_max: usize,
+    bytes_max: usize,
+}
+
+impl Quota {
+    pub(super) fn new(config: &Config) -> Self {
+        let (count_max, bytes_max) = (config.proposals_max, config.uncommitted_bytes_max);
+        Self { count: 0.into(), bytes: 0.into(), count_max, bytes_max }
+    }
+
+    /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
+    pub(crate) fn admit<T>(
+        &self,
+        bytes: usize,
+    ) -> Result<(Reply<T>, oneshot::Receiver<Answer<T>>), &'static str> {
+        let (used, count) =
+            (self.bytes.fetch_add(bytes, Ordering::Relaxed), self.count.fetch_add(1, Ordering::Relaxed));
+        let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
+        if is_too_large || count >= self.count_max {
+            self.subtract(1, bytes);
+            return Err(if is_too_large { "uncommitted_bytes_max" } else { "proposals_max" });
+        }
+        let (sender, answer) = oneshot::channel();
+        Ok((Reply { sender, deadline: Time::ZERO, bytes }, answer))
+    }
+
+    pub(super) fn release<'a, T: 'a>(&self, replies: impl IntoIterator<Item = &'a Reply<T>>) {
+        let (count, bytes) =
+            replies.into_iter().fold((0, 0), |(count, bytes), reply| (count + 1, bytes + reply.bytes));
+        self.subtract(count, bytes);
+    }
+
+    pub(super) fn fail<T>(&self, reply: Reply<T>, error: ProposeError) {
+        self.release([&reply]);
+        reply.send(Err(error));
+    }
+
+    pub(crate) fn subtract(&self, count: usize, bytes: usize) {
+        if count > 0 {
+            self.count.fetch_sub(count, Ordering::Relaxed);
+            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+}
+
+/// A pending read, called with the state or an error.
+pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
+
+/// An application request to the engine's task.
+pub(crate) enum Request<S: StateMachine> {
+    Propose(EncodedCommand, Reply<S::Response>),
+    ProposeBatch(Vec<(EncodedCommand, Reply<S::Response>)>),
+    /// A read that the engine releases.
+    Read(ReadLevel, ReadJob<S>),
+    /// A possibly stale read.
+    Local(ReadJob<S>),
+    Admin(AdminRequest, AdminReply),
+    LocalMembers(oneshot::Sender<Members>),
+    /// Also whether this process has formed the cluster.
+    #[cfg(feature = "typed")]
+    Lineage(oneshot::Sender<(Vec<Instance>, bool)>),
+    /// The term of the last stamped entry that was applied.
+    #[cfg(feature = "typed")]
+    StampedTerm(oneshot::Sender<crate::types::entry::Term>),
+    Backup(BackupJob),
+    Seed(SeedRequest),
+}
+
+/// Writes a backup and answers its caller. It gets the cluster's lineage, and a view or the reason why there is none.
+pub(crate) type BackupJob = Box<dyn FnOnce(Vec<Instance>, Result<SnapshotView, StopReason>) + Send>;
+
+pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
+
+/// For each command of a batch, the caller that waits on this node. Empty if there is none.
+pub(crate) type Replies<S> = Vec<Option<Reply<<S as StateMachine>::Response>>>;
+
+/// Work for the state machine's task.
+pub(crate) enum Job<S: StateMachine> {
+    Apply(Vec<Committed>, Replies<S>),
+    /// A read and its deadline.
+    Read(ReadJob<S>, Time),
+    TakeSnapshot,
+    Sync,
+    Digest,
+    Backup(Vec<Instance>, BackupJob),
+    Restore(oneshot::Receiver<Result<SnapshotReader, ApplyError>>),
+    Scrub,
+    KeepState(Vec<Instance>),
+    RewriteSessions,
+    DropEvents,
+    TryMigration,
+    NoteDataRead,
+    #[cfg(feature = "typed")]
+    StampedTerm(oneshot::Sender<crate::types::entry::Term>),
+}
+
+/// A non-blocking counting semaphore.
+#[derive(Debug)]
+pub(crate) struct Gauge {
+    used: Arc<AtomicUsize>,
+    max: usize,
+}
+
+/// A share of a [`Gauge`], given back on drop.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    used: Arc<AtomicUsize>,
+}
+
+impl Gauge {
+    pub(crate) fn new(max: usize) -> Self {
+        Self { used: Arc::new(AtomicUsize::new(0)), max }
+    }
+
+    pub(crate) fn acquire(&self) -> Option<Permit> {
+        // Relaxed: the count protects no other memory.
+        let before = self.used.fetch_add(1, Ordering::Relaxed);
+        let permit = Permit { used: Arc::clone(&self.used) };
+        (before == 0 || before < self.max).then_some(permit)
+    }
+
+    pub(crate) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.used.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A slab of pending calls. An ID combines a slot and its generation.
+pub(crate) struct Waiting<T> {
+    slots: Vec<(u32, Option<T>)>,
+    free: Vec<u32>,
+}
+
+impl<T> Waiting<T> {
+    pub(crate) fn new() -> Self {
+        Self { slots: Vec::new(), free: Vec::new() }
+    }
+
+    /// Stores a call and returns its ID.
+    pub(crate) fn insert(&mut self, waiter: T) -> u64 {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.slots.push((0, None));
+            (self.slots.len() - 1) as u32
+        });
+        let (uses, kept) = &mut self.slots[slot as usize];
+        *uses = uses.wrapping_add(1);
+        *kept = Some(waiter);
+        u64::from(*uses) << 32 | u64::from(slot)
+    }
+
+    /// Call it only while the engine holds no ID, because IDs start again.
+    pub(crate) fn free_if_empty(&mut self) {
+        if self.free.len() == self.slots.len() {
+            *self = Self::new();
+        }
+    }
+
+    pub(crate) fn remove_all(&mut self) -> Vec<T> {
+        self.free = (0..self.slots.len() as u32).collect();
+        self.slots.iter_mut().filter_map(|(_, kept)| kept.take()).collect()
+    }
+
+    /// Removes a call. Returns `None` for a stale ID.
+    pub(crate) fn remove(&mut self, id: u64) -> Option<T> {
+        let slot = id as u32;
+        let (uses, kept) = self.slots.get_mut(slot as usize)?;
+        if u64::from(*uses) != id >> 32 {
+            return None;
+        }
+        let waiter = kept.take()?;
+        self.free.push(slot);
+        Some(waiter)
+    }
+}

@@ -1,0 +1,273 @@
+//! A node's recent events. Subscribers keep their own cursors, so the node holds nothing for a slow one.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::key_set::KeySet;
+use crate::types::entry::Index;
+
+pub(crate) struct Record {
+    pub(crate) index: Index,
+    pub(crate) key: Option<Bytes>,
+    pub(crate) event: Bytes,
+    pub(crate) is_progress: bool,
+}
+
+impl Record {
+    fn cost(&self) -> usize {
+        self.key.as_ref().map_or(0, Bytes::len) + self.event.len() + RECORD_OVERHEAD_BYTES
+    }
+}
+
+thread_local! {
+    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold them.
+    static EMITTED: RefCell<Option<Vec<Record>>> = const { RefCell::new(None) };
+}
+
+pub(crate) fn push(record: Record) {
+    EMITTED.with_borrow_mut(|emitted| emitted.as_mut().map(|emitted| emitted.push(record)));
+}
+
+/// Runs `apply`, and returns the events that it has emitted.
+pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, Vec<Record>), E> {
+    EMITTED.set(Some(Vec::new()));
+    let (result, mut records) = (apply(), EMITTED.take().unwrap_or_default());
+    // A state machine may work through its batch in any order.
+    records.sort_by_key(|record| record.index);
+    Ok((result?, records))
+}
+
+/// Runs `work` without keeping the events that it emits.
+pub fn without_events<R>(work: impl FnOnce() -> R) -> R {
+    let (emitted, result) = (EMITTED.take(), work());
+    EMITTED.set(emitted);
+    result
+}
+
+/// The position of an event: its log index, and how many events of that index precede it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Cursor {
+    pub(crate) index: Index,
+    pub(crate) skip: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Page {
+    Events(Events),
+    /// The buffer is complete only from this index on.
+    Gap(Index),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Events {
+    pub(crate) items: Vec<Item>,
+    pub(crate) next: Cursor,
+    pub(crate) has_more: bool,
+    /// The latest progress event, on a page that ends the feed.
+    pub(crate) progress: Option<(Index, Bytes)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Item {
+    pub(crate) at: Cursor,
+    pub(crate) key: Option<Bytes>,
+    pub(crate) event: Bytes,
+}
+
+pub(crate) struct Buffer {
+    state: Mutex<State>,
+    /// The last index whose events were published.
+    applied: AtomicU64,
+    bytes_max: usize,
+}
+
+#[derive(Default)]
+struct State {
+    records: VecDeque<Record>,
+    bytes: usize,
+    first: Index,
+    progress: Option<(Index, Bytes)>,
+    is_closed: bool,
+    /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a gap.
+    waiters: BTreeMap<u64, (KeySet, oneshot::Sender<Index>)>,
+    last_waiter: u64,
+    /// The cost of all records so far. Each quarter of the limit ends the waits, so that subscribers' cursors stay in the buffer.
+    published: u64,
+}
+
+impl Buffer {
+    pub(crate) fn new(applied: Index, bytes_max: usize) -> Self {
+        let state = State { first: applied + 1, ..State::default() };
+        Self { state: Mutex::new(state), applied: applied.into(), bytes_max }
+    }
+
+    /// Inside a read, this is the index of the state that the read sees.
+    pub(crate) fn applied(&self) -> Index {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn publish(&self, mut records: Vec<Record>, applied: Index) {
+        if records.is_empty() {
+            return self.applied.store(applied, Ordering::Release);
+        }
+        let state = &mut *self.lock();
+        if let Some(record) = records.iter().rfind(|record| record.is_progress) {
+            state.progress = Some((record.index, record.event.clone()));
+            records.retain(|record| !record.is_progress);
+        }
+        let (bytes, quarter) = (records.iter().map(Record::cost).sum::<usize>(), self.quarter(state));
+        state.published += bytes as u64;
+        if !state.waiters.is_empty() {
+            let mut keys = Vec::from_iter(records.iter().filter_map(|record| record.key.as_deref()));
+            keys.sort_unstable();
+            state.wake(self.applied() + 1, |set| keys.len() < records.len() || set.contains_any(&keys));
+        }
+        if self.quarter(state) > quarter {
+            state.wake(applied + 1, |_| true);
+        }
+        state.bytes += bytes;
+        state.records.extend(records);
+        while let Some(oldest) = state.records.front() {
+            if state.bytes <= self.bytes_max && oldest.index >= state.first {
+                break;
+            }
+            (state.first, state.bytes) = (state.first.max(oldest.index + 1), state.bytes - oldest.cost());
+            state.records.pop_front();
+        }
+        self.applied.store(applied, Ordering::Release);
+    }
+
+    /// A snapshot has replaced the state.
+    pub(crate) fn restart(&self, applied: Index) {
+        let state = &mut *self.lock();
+        state.wake(self.applied() + 1, |_| true);
+        (state.records, state.bytes, state.first, state.progress) = (VecDeque::new(), 0, applied + 1, None);
+        self.applied.store(applied, Ordering::Release);
+    }
+
+    pub(crate) fn close(&self) {
+        let state = &mut *self.lock();
+        state.is_closed = true;
+        state.wake(self.applied() + 1, |_| true);
+    }
+
+    /// Waits up to `wait` for events in `keys`, and returns at least one if there is any.
+    /// Returns `None` if none is left and the node has stopped.
+    pub(crate) async fn poll(&self, cursor: Cursor, keys: &KeySet, wait: Duration) -> Option<Page> {
+        let (end, mut page, mut bytes) =
+            (Instant::now() + wait, Events { next: cursor, ..Events::default() }, 0);
+        let mut quarter = None;
+        loop {
+            let waiter = {
+                let mut state = self.lock();
+                let is_stale = *quarter.get_or_insert(self.quarter(&state)) < self.quarter(&state);
+                if page.next.index < state.first {
+                    return Some(if page.items.is_empty() {
+                        Page::Gap(state.first)
+                    } else {
+                        Page::Events(page)
+                    });
+                }
+                state.read(keys, self.applied(), &mut page, &mut bytes);
+                // The end of an index completes what the subscriber has received of it.
+                let has_news = !page.items.is_empty() || (cursor.skip > 0 && page.next.index > cursor.index);
+                match page.has_more {
+                    true if bytes <= PAGE_BYTES => None,
+                    _ if has_news => return Some(Page::Events(page)),
+                    _ if state.is_closed => return None,
+                    _ if is_stale || Instant::now() >= end => return Some(Page::Events(page)),
+                    _ => Some(Waiter::new(self, &mut state, keys)),
+                }
+            };
+            match waiter {
+                Some(waiter) => page.next = page.next.max(Cursor { index: waiter.wait(end).await, skip: 0 }),
+                None => tokio::task::yield_now().await,
+            }
+        }
+    }
+
+    fn quarter(&self, state: &State) -> u64 {
+        state.published / self.bytes_max.div_ceil(4).max(1) as u64
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Adds some records to a page. `bytes` is its size, and passes `PAGE_BYTES` once it is full.
+    fn read(&self, keys: &KeySet, applied: Index, page: &mut Events, bytes: &mut usize) {
+        let start_of = |index| self.records.partition_point(|record| record.index < index);
+        let start = start_of(page.next.index).saturating_add(page.next.skip.try_into().unwrap_or(usize::MAX));
+        let start = start.min(start_of(page.next.index.saturating_add(1)));
+        (page.has_more, page.progress) = (true, None);
+        for (scanned, record) in self.records.range(start..).enumerate() {
+            page.next = page.next.max(Cursor { index: record.index, skip: 0 });
+            if scanned == SCANNED_MAX {
+                return;
+            }
+            if record.key.as_ref().is_none_or(|key| keys.contains_any(&[key])) {
+                *bytes += record.cost();
+                if *bytes > PAGE_BYTES && !page.items.is_empty() {
+                    return;
+                }
+                page.items.push(Item { at: page.next, key: record.key.clone(), event: record.event.clone() });
+            }
+            page.next.skip += 1;
+        }
+        page.next = page.next.max(Cursor { index: applied + 1, skip: 0 });
+        (page.has_more, page.progress) = (false, self.progress.clone());
+    }
+
+    fn wake(&mut self, index: Index, is_concerned: impl Fn(&KeySet) -> bool) {
+        let woken = self.waiters.iter().filter(|(_, (keys, _))| is_concerned(keys)).map(|(id, _)| *id);
+        for (_, waiter) in Vec::from_iter(woken).iter().filter_map(|id| self.waiters.remove(id)) {
+            let _ = waiter.send(index);
+        }
+    }
+}
+
+/// A poll's place among the waiters.
+struct Waiter<'a> {
+    buffer: &'a Buffer,
+    id: u64,
+    woken: oneshot::Receiver<Index>,
+}
+
+impl<'a> Waiter<'a> {
+    fn new(buffer: &'a Buffer, state: &mut State, keys: &KeySet) -> Self {
+        let (sender, woken) = oneshot::channel();
+        state.last_waiter += 1;
+        state.waiters.insert(state.last_waiter, (keys.clone(), sender));
+        Self { buffer, id: state.last_waiter, woken }
+    }
+
+    /// Returns the first index that may have an event for the poll.
+    async fn wait(mut self, end: Instant) -> Index {
+        if let Ok(Ok(index)) = timeout_at(end, &mut self.woken).await {
+            return index;
+        }
+        let _state = self.buffer.lock();
+        self.woken.try_recv().unwrap_or(self.buffer.applied() + 1)
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.buffer.lock().waiters.remove(&self.id);
+    }
+}
+
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = 128;
+/// Well below the smallest message limit of a transport.
+const PAGE_BYTES: usize = 256 << 10;
+/// Limits how long a subscriber holds the lock that `apply` needs.
+const SCANNED_MAX: usize = 512;

@@ -1,0 +1,48 @@
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::buffer::{self, Record};
+use crate::types::state_machine::{ApplyContext, DiskStateMachine, OnDisk};
+use crate::types::typed;
+
+/// A state machine that emits events. Call `Self::emit` from `apply` or `migrate`, on the thread that runs it.
+///
+/// All replicas must emit the same events. Outside a node, as in a unit test, emitting does nothing.
+#[doc(alias("change data capture", "watch", "notification"))]
+pub trait Source {
+    /// The event type. It is sent with the names of its fields and variants, so it may gain fields later.
+    type Event: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Emits an event to all subscribers.
+    fn emit(context: &ApplyContext, event: &Self::Event) {
+        emit(context, None, event, false);
+    }
+
+    /// Emits an event to the subscribers whose [keys](super::Subscription::with_keys) include `key`.
+    fn emit_keyed(context: &ApplyContext, key: impl AsRef<[u8]>, event: &Self::Event) {
+        emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event, false);
+    }
+
+    /// Notes how far the state has come, for [`Subscription::progress`](super::Subscription::progress). It wakes no
+    /// subscriber, and only the latest is kept, so replicas may emit it for different commands.
+    ///
+    /// A client of release 0.1.2 receives it as an ordinary event.
+    fn emit_progress(context: &ApplyContext, event: &Self::Event) {
+        emit(context, None, event, true);
+    }
+}
+
+impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
+    type Event = T::Event;
+}
+
+fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize, is_progress: bool) {
+    let index = context.index();
+    // Empty bytes do not decode, so subscribers learn that they have missed an event.
+    let event = typed::encode(event).unwrap_or_else(|error| {
+        tracing::error!(index, cause = error.0, "an event of the change feed cannot be encoded");
+        Bytes::new()
+    });
+    buffer::push(Record { index, key, event, is_progress });
+}

@@ -1,0 +1,186 @@
+use std::io::Write as _;
+use std::path::Path;
+use std::{fmt, fs};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::NodeId;
+
+use super::file::NewFile;
+use super::{RecoveryError, new_cluster};
+use crate::engine::Applier;
+use crate::node::stop::{StopReason, guarded};
+use crate::storage::{Snapshot, SnapshotFiles, SnapshotMeta, Storage, Write, import};
+use crate::types::entry::EntryId;
+use crate::types::identity::{Identity, Instance};
+use crate::types::state_machine::StateMachine;
+use crate::types::wire::configuration::put_instances;
+use crate::types::wire::reader::{Reader, ReaderExt};
+
+/// A consistent, checksummed copy of the state machine, from [`Node::backup`](crate::Node::backup).
+///
+/// Use it when the whole cluster is lost. A single node needs no backup: start it with an empty directory.
+/// The methods that touch files or storage block. [`Node::backup_to`](crate::Node::backup_to) and
+/// [`restore_file`](Backup::restore_file) use the same files without holding the state in memory.
+///
+/// ```no_run
+/// # #[cfg(feature = "wal")]
+/// quorate_raft::recovery::Backup::load("monday.backup")?.restore(quorate_raft::Log::open("new-data")?, 1)?;
+/// # Ok::<(), quorate_raft::recovery::RecoveryError>(())
+/// ```
+#[derive(Clone, PartialEq, Eq)]
+pub struct Backup {
+    pub(crate) last: EntryId,
+    pub(crate) lineage: Vec<Instance>,
+    pub(crate) data: Bytes,
+}
+
+impl Backup {
+    /// The last log entry that the backup includes.
+    pub fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// Writes the backup to a new file, and syncs it and its directory. On Unix, only its owner can read it.
+    ///
+    /// The file gets its name once it is complete. A crash may leave a `.quorate-*.partial` file beside it.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::File`] if the file exists or cannot be written. No file is overwritten.
+    pub fn save(&self, path: impl AsRef<Path>) -> Result<(), RecoveryError> {
+        let path = path.as_ref();
+        let write = |mut new: NewFile| new.file.write_all(&self.to_bytes()).and_then(|()| new.finish());
+        NewFile::create(path)
+            .and_then(write)
+            .map_err(|source| RecoveryError::File { path: path.into(), source })
+    }
+
+    /// Reads and verifies a backup file.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::File`] or [`RecoveryError::InvalidBackup`].
+    pub fn load(path: impl AsRef<Path>) -> Result<Self, RecoveryError> {
+        let path = path.as_ref();
+        Self::from_bytes(fs::read(path).map_err(|source| RecoveryError::File { path: path.into(), source })?)
+    }
+
+    /// The contents of a backup file.
+    pub fn to_bytes(&self) -> Bytes {
+        let mut bytes = Self::header(self.last, &self.lineage);
+        bytes.reserve(self.data.len() + size_of::<u32>());
+        bytes.put_slice(&self.data);
+        bytes.put_u32_le(crc32c::crc32c(&bytes));
+        bytes.freeze()
+    }
+
+    /// What precedes the state in a file.
+    pub(crate) fn header(last: EntryId, lineage: &[Instance]) -> BytesMut {
+        let mut bytes = BytesMut::from(MAGIC);
+        bytes.put_u8(VERSION);
+        bytes.put_u64_le(last.term);
+        bytes.put_u64_le(last.index);
+        put_instances(&mut bytes, lineage);
+        bytes
+    }
+
+    /// Verifies and decodes the contents of a backup file.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::InvalidBackup`] for damaged, truncated or unrelated bytes.
+    pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, RecoveryError> {
+        let bytes: Bytes = bytes.into();
+        let parts = bytes.split_last_chunk().filter(|(body, _)| body.starts_with(MAGIC));
+        let (body, checksum) = parts.ok_or(NOT_A_BACKUP)?;
+        if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
+            return Err(CHECKSUM_MISMATCH);
+        }
+        Self::decode(bytes.slice_ref(body))
+    }
+
+    /// Decodes bytes that start with the magic prefix and lack the checksum.
+    pub(super) fn decode(body: Bytes) -> Result<Self, RecoveryError> {
+        let mut reader = Reader::new(body.slice(MAGIC.len()..));
+        match (reader.u8(), reader.id(), reader.instances()) {
+            (Ok(VERSION), Ok(last), Ok(lineage)) if (1..u64::MAX / 2).contains(&last.index) => {
+                Ok(Self { last, lineage, data: reader.rest() })
+            }
+            _ => Err(RecoveryError::InvalidBackup("this release does not know its format")),
+        }
+    }
+
+    /// Checks a new program against real data, in a test. It restores the state into `machine`, migrates it to that
+    /// program's version, and takes it through a snapshot. Returns the result, for assertions of your own.
+    ///
+    /// A backup has no commands, so test those with `quorate-harness`. Give an on-disk state machine a new database.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the [`Schema`](crate::state_machine::Schema) does not declare
+    /// as removed, even a lenient one.
+    #[doc(alias("dry run", "upgrade test"))]
+    pub fn check<S: StateMachine>(&self, machine: S) -> Result<S, RecoveryError> {
+        guarded(|| Applier::new(machine)?.rehearse_upgrade(self.last.index, &self.data)).map_err(|reason| {
+            match reason {
+                StopReason::StateMachine(cause) => RecoveryError::Incompatible(cause),
+                reason => RecoveryError::Incompatible(reason.to_string()),
+            }
+        })
+    }
+
+    /// Fills an empty storage, making `node` the only voter of a new cluster.
+    ///
+    /// Restore on one node only, start it as usual, and add empty nodes. Members of the old cluster cannot
+    /// affect the new one, and stop when they find it at a member's address.
+    ///
+    /// # Errors
+    ///
+    /// [`RecoveryError::NotEmpty`] if the storage holds a log, or the storage's error.
+    pub fn restore(&self, storage: impl Storage, node: impl Into<NodeId>) -> Result<(), RecoveryError> {
+        fill(storage, node.into(), |_| Ok(self.clone())).map(drop)
+    }
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("last", &self.last).field("bytes", &self.data.len()).finish()
+    }
+}
+
+/// Starts a new cluster in an empty storage, from the backup that `read` returns. Its data may be the marker of a file.
+pub(super) fn fill(
+    mut storage: impl Storage,
+    node: NodeId,
+    read: impl FnOnce(Option<&dyn SnapshotFiles>) -> Result<Backup, RecoveryError>,
+) -> Result<EntryId, RecoveryError> {
+    let _claim = storage.claim()?;
+    let recovered = storage.recover()?;
+    if recovered.latest_membership().is_some() {
+        return Err(RecoveryError::NotEmpty);
+    }
+    Identity::check_owner(&recovered, node)?;
+    let owner = Identity { node, restored: true, ..Identity::default() };
+    let files = storage.snapshot_files();
+    let mut record = |state| {
+        storage.write(&Write { hard_state: Some(state), ..Write::default() }).and_then(|()| storage.sync())
+    };
+    // After a crash from here on, no node starts empty. After an error, the caller decides.
+    record(new_cluster(owner, String::new(), recovered.store, EntryId::ZERO, Vec::new(), None)?.0)?;
+    files.as_deref().map(import::clear).transpose()?;
+    let Backup { last, lineage, data } =
+        read(files.as_deref()).inspect_err(|_| drop(record(recovered.hard_state)))?;
+    let (hard, membership) = new_cluster(owner, String::new(), recovered.store, last, lineage, None)?;
+    record(hard)?;
+    let snapshot = Some(Snapshot { meta: SnapshotMeta { last, membership }, data });
+    storage.write(&Write { snapshot, restart_after: Some(last), ..Write::default() })?;
+    storage.sync()?;
+    Ok(last)
+}
+
+pub(super) const NOT_A_BACKUP: RecoveryError =
+    RecoveryError::InvalidBackup("it is not a quorate-raft backup");
+pub(super) const CHECKSUM_MISMATCH: RecoveryError =
+    RecoveryError::InvalidBackup("it is damaged or truncated (checksum mismatch)");
+pub(super) const MAGIC: &[u8] = b"quorate-raft-backup\0";
+const VERSION: u8 = 1;

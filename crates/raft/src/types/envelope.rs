@@ -1,0 +1,232 @@
+//! The extensible form of a message between nodes.
+
+use quorate_core::{BootId, NodeId, StoreId};
+
+use crate::types::entry::{EntryId, Index, Term};
+use crate::types::identity::Instance;
+use crate::types::membership::{Configuration, Report};
+use crate::types::message::Message;
+
+/// A message between two [`Engine`](crate::engine::Engine)s: a Raft [`Message`] or a cluster management message,
+/// with the sender's cluster identity.
+///
+/// Convert it with [`wire::encode_envelope`](crate::wire::encode_envelope) and
+/// [`wire::decode_envelope`](crate::wire::decode_envelope).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Envelope(pub(crate) Contents);
+
+impl Envelope {
+    /// The Raft message inside, or `None` for a cluster management message.
+    pub fn message(&self) -> Option<&Message> {
+        match &self.0 {
+            Contents::Raft(_, message) => Some(message),
+            Contents::Control(..) => None,
+        }
+    }
+
+    /// Whether it answers a hello or a request for a digest.
+    pub(crate) fn is_control_reply(&self) -> bool {
+        let Contents::Control(_, message) = &self.0 else { return false };
+        matches!(message.control, Control::Hello(Hello { is_reply: true, .. }) | Control::Digest(..))
+    }
+
+    pub(crate) fn pulse(&self) -> Pulse {
+        match &self.0 {
+            Contents::Raft(Some(header), _) => header.pulse,
+            _ => Pulse::None,
+        }
+    }
+}
+
+/// Wraps a message of wire format 1.
+impl From<Message> for Envelope {
+    fn from(message: Message) -> Self {
+        Self(Contents::Raft(None, message))
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Contents {
+    /// Wire format 1 has no header.
+    Raft(Option<Header>, Message),
+    Control(Header, Box<ControlMessage>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Header {
+    pub(crate) instance: Option<Instance>,
+    pub(crate) log: LogState,
+    /// The store that the sender takes the receiver to have.
+    pub(crate) receiver: Option<StoreId>,
+    /// From a leader: the last entry that `receiver` acknowledged. Its term is zero if it is compacted.
+    pub(crate) acknowledged: EntryId,
+    /// The leader asked for this election, so voters do not wait for it to time out.
+    pub(crate) transfer: bool,
+    /// The lease that a heartbeat asks for or its reply grants, in milliseconds. Zero for none.
+    pub(crate) lease_ms: u32,
+    pub(crate) pulse: Pulse,
+}
+
+/// Marks the heartbeats of a group that may sleep, and their replies.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum Pulse {
+    #[default]
+    None = 0,
+    /// No read waits for it, so the links may delay it briefly.
+    Periodic = 1,
+    /// The same, and the leader now sleeps.
+    Last = 2,
+}
+
+/// Whether the sender holds any entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum LogState {
+    Empty = 0,
+    Unsynced = 1,
+    #[default]
+    Durable = 2,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ControlMessage {
+    pub(crate) term: Term,
+    pub(crate) store: StoreId,
+    pub(crate) control: Control,
+}
+
+/// All but `Hello`, `Query`, `Report`, `Repair` and `StopCheck` are valid only in the term in which they were sent.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Control {
+    Hello(Hello),
+    /// Asks the leader for a `Report`.
+    Query {
+        boot: BootId,
+        sequence: u64,
+    },
+    Report {
+        boot: BootId,
+        sequence: u64,
+        report: Report,
+    },
+    /// Asks the leader to append this if its own configuration still has the same version.
+    Configure(Configuration),
+    /// Asks the leader to hand over to this node.
+    Transfer(NodeId),
+    /// Asks a follower to stop forwarding proposals before a transfer.
+    Drain,
+    Drained,
+    /// Tells the leader how many bytes of snapshot chunks it may have in flight.
+    SnapshotWindow(u64),
+    /// The sender's transport sees two processes with this node ID.
+    Duplicate(NodeId),
+    /// Asks a sleeping leader for heartbeats.
+    Wake,
+    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends
+    /// at this index.
+    TimeoutNow(Index),
+    /// A `ReadIndex` that the leader may answer from its lease.
+    LeaseRead {
+        boot: BootId,
+        sequence: u64,
+    },
+    /// Asks for the digest of the state at this index.
+    Verify(Index),
+    /// The reply: the tag of the sender's program and its digest, if it could compute one.
+    Digest(Index, Option<(u32, u64)>),
+    /// Announces that this node's digest differed.
+    Diverged(Index, NodeId),
+    Repair(Repair),
+    Comparison(Comparison),
+    /// A step of the check with this number. Release 0.1.2 ignores it.
+    StopCheck(u64, StopCheck),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StopCheck {
+    /// The sender asks whether the voters could do without it. With `reserves`, it also implies `Absent`.
+    Request { reserves: bool },
+    /// To all voters: the sender is ready, and has just synced its log up to `last`. `version` is that of its configuration.
+    Ready { origin: NodeId, leader: NodeId, version: Index, commit: Index, last: Index, applied: Index },
+    /// To a leader, for each heartbeat: the sender may stop, or its disk has stalled.
+    Absent,
+    /// To the origin: the sender has received this node's `Ready`.
+    Heard(NodeId),
+    /// To the origin: the sender cannot be counted on.
+    Unready(Obstacle),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Obstacle {
+    Unhealthy = 0,
+    Changing = 1,
+    /// Its own reservation is undecided.
+    Reserving = 2,
+    Stopping = 3,
+}
+
+/// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as undecodable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Repair {
+    /// From a leader: a quorum has another digest than the receiver at this index.
+    Contradicted(Index),
+    /// The sender needs a snapshot from this index on.
+    Quarantined(Index),
+    /// Asks the leader for a blank entry, unless its log reaches this index.
+    Extend(Index),
+    /// The sender's log is corrupt. It asks whether there is a quorum without it.
+    LogDamaged(BootId),
+    /// The leader's answer that there is.
+    Confirmed(BootId),
+    /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver stays unrepaired.
+    MajorityLost(BootId),
+    /// From a leader: some replicas differ, and no quorum agrees with either.
+    Disputed,
+}
+
+/// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Comparison {
+    /// The sender wants a verdict. It has the index of the last digest that its process gave, or zero.
+    Request(Index),
+    /// From a leader: no quorum contradicts that digest. With zero, the leader compares nothing.
+    Passed(Index),
+    /// The same, but the other digests differ and are of other application versions.
+    Unmatched(Index),
+    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
+    /// the leader has only received the request.
+    Running(Index),
+    /// From a leader: a quorum has this digest at this index. The tag is that of one of them.
+    Agreed(Index, (u32, u64)),
+}
+
+/// Introduces a node to a peer that it has no working contact with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Hello {
+    pub(crate) is_reply: bool,
+    /// The highest format that the sender is ready to use: 2, or [`Hello::FORMAT_2_1`].
+    pub(crate) format: u8,
+    /// The version of the sender's configuration.
+    pub(crate) version: Index,
+    pub(crate) address: String,
+    pub(crate) receiver_is_member: bool,
+    pub(crate) bootstrap: Vec<NodeId>,
+    /// The sender voted for this node, which may have formed a cluster since.
+    pub(crate) awaits: Option<NodeId>,
+    pub(crate) joining: bool,
+    pub(crate) has_leader: bool,
+    pub(crate) predecessors: Vec<Instance>,
+    /// Sent only to a peer that is known to read format 2.1.
+    pub(crate) profile: Option<Profile>,
+}
+
+impl Hello {
+    pub(crate) const FORMAT_2_1: u8 = 3;
+}
+
+/// What format 2.1 adds to a hello.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Profile {
+    pub(crate) application: u32,
+    /// The sender's wall clock in nanoseconds since the Unix epoch, if its driver reports one.
+    pub(crate) wall: Option<u64>,
+}

@@ -1,0 +1,269 @@
+//! The errors of starting a node and of its calls.
+
+mod admin;
+mod misconfiguration;
+
+#[doc(no_inline)]
+pub use quorate_core::{HasOutcome, Outcome};
+
+pub use self::admin::{AdminError, UnusableAddress};
+pub use self::misconfiguration::Misconfiguration;
+use crate::types::state_machine::CommandError;
+use crate::types::storage_error::StorageError;
+
+/// A failed proposal. Check [`outcome`](Self::outcome) before retrying.
+///
+/// ```
+/// use quorate_raft::{Outcome, ProposeError};
+///
+/// assert_eq!(ProposeError::NoLeader.outcome(), Outcome::NotDone); // safe to retry
+/// assert_eq!(ProposeError::TimedOut.outcome(), Outcome::Unknown); // a retry may apply it twice
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProposeError {
+    /// Not committed: no leader was known before the proposal's deadline.
+    #[error("not committed: no leader within proposal_timeout; check that a majority is reachable")]
+    NoLeader,
+    /// Not committed: the named queue limit was reached. Retry with backoff.
+    #[error("not committed: queue limit reached ({0}); retry with backoff")]
+    Overloaded(&'static str),
+    /// Not committed: the command is larger than [`Config::command_bytes_max`](crate::Config).
+    #[error("not committed: the command has {len} bytes, over the limit of {max} (command_bytes_max)")]
+    TooLarge {
+        /// Its length in bytes.
+        len: usize,
+        /// The limit in bytes.
+        max: usize,
+    },
+    /// Not committed: the command failed to encode, or to decode from its own encoding.
+    #[error("not committed: {0}")]
+    Encode(#[from] CommandError),
+    /// Not committed, and never will be: another leader's entry took its place in the log.
+    #[error("not committed: a new leader replaced the entry; it is safe to retry")]
+    LeaderChanged,
+    /// Unknown: the proposal may have been appended, and no answer came before its deadline.
+    #[error("outcome unknown: the proposal timed out and may still take effect; check before retrying")]
+    TimedOut,
+    /// Unknown: the leader changed before it answered the forwarded proposal.
+    #[error(
+        "outcome unknown: the leader changed and the command may still take effect; check before retrying"
+    )]
+    LeaderLost,
+    /// Unknown: a snapshot covered the entry, or its index was applied before the leader's reply arrived.
+    #[error(
+        "outcome unknown: the command may have been applied, but its result was lost; check before retrying"
+    )]
+    Overtaken,
+    /// Unknown: the node stopped while the proposal was pending.
+    #[error("outcome unknown: the node stopped and the command may still take effect; check before retrying")]
+    Stopped,
+    /// Not committed: the node had already stopped.
+    #[error("not committed: the node is not running; retry on another node")]
+    NotRunning,
+    /// Not committed: the node has no leader, for a reason that needs an operator.
+    #[error("not committed: {0}")]
+    Misconfigured(#[source] Misconfiguration),
+    /// Not committed: this node is too far behind the leader to apply the command within `proposal_timeout`.
+    #[error("not committed: this node is still catching up with the leader; retry later or on another node")]
+    CatchingUp,
+    /// Not committed: the cluster's format or the state machine lacks what the request needs.
+    #[error("not committed: {0}")]
+    Unsupported(&'static str),
+    /// Unknown: the session has expired, was closed or never existed. This attempt was not applied, but an earlier one
+    /// may have been.
+    #[error(
+        "outcome unknown: the session has expired or was closed, and an earlier attempt may have taken effect; check, \
+         then open a new session"
+    )]
+    SessionExpired,
+    /// Unknown: the session has applied a later command. This attempt was not applied, but an earlier one may have
+    /// been.
+    #[error(
+        "outcome unknown: the session has already applied command {latest}, and no longer knows about {sequence}; \
+         send a session's commands one at a time"
+    )]
+    #[non_exhaustive]
+    Superseded {
+        /// The number of the refused command.
+        sequence: u64,
+        /// The number of the session's latest command.
+        latest: u64,
+    },
+    /// Done: the command was applied earlier, but its response failed to encode or decode, or was dropped for
+    /// [`session_bytes_max`](crate::Config::session_bytes_max).
+    #[error(
+        "the command took effect, but its response was not kept; check the state machine's response codec, and \
+         session_bytes_max"
+    )]
+    ResponseLost,
+    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that some member lacks.
+    #[error(
+        "not committed: the command needs application version {required}, but the cluster has {current}; upgrade or \
+         remove the older members, which `Node::members` shows, and check that none sets `format_revision` to 0"
+    )]
+    #[non_exhaustive]
+    VersionRequired {
+        /// The version that the command needs.
+        required: u32,
+        /// The version that the cluster has committed.
+        current: u32,
+    },
+    /// Not committed: this node is [quarantined](crate::manual::repair).
+    #[error(
+        "not committed: this node is quarantined until its damaged data is rebuilt; retry on another node"
+    )]
+    Quarantined,
+}
+
+impl ProposeError {
+    /// Whether the command took effect. Only [`ResponseLost`](Self::ResponseLost) is [`Outcome::Done`].
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::NoLeader
+            | Self::Overloaded(_)
+            | Self::TooLarge { .. }
+            | Self::Encode(_)
+            | Self::LeaderChanged
+            | Self::CatchingUp
+            | Self::Quarantined
+            | Self::Misconfigured(_)
+            | Self::Unsupported(_)
+            | Self::VersionRequired { .. }
+            | Self::NotRunning => Outcome::NotDone,
+            Self::TimedOut
+            | Self::LeaderLost
+            | Self::Overtaken
+            | Self::Stopped
+            | Self::SessionExpired
+            | Self::Superseded { .. } => Outcome::Unknown,
+            Self::ResponseLost => Outcome::Done,
+        }
+    }
+}
+
+/// A failed read. Reads have no effect, so retrying is safe.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// The read was not confirmed, or this node did not catch up, within `read_timeout`.
+    #[error("read timed out: no quorum confirmed it, or this node is behind; it is safe to retry")]
+    TimedOut,
+    /// The number of pending reads reached `reads_max`.
+    #[error("read refused: too many pending reads (reads_max); retry with backoff")]
+    Overloaded,
+    /// The node has stopped.
+    #[error("read failed: the node has stopped; retry on another node")]
+    Stopped,
+    /// The node has no leader, for a reason that needs an operator. [`Event::Misconfigured`](crate::Event)
+    /// and the log give the details.
+    #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
+    Misconfigured,
+    /// The [`ReadToken`](crate::ReadToken) comes from another cluster, or from this one before a restore or
+    /// forced recovery. Retrying with the same token fails again.
+    #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]
+    ForeignToken,
+    /// This node is too far behind the leader to answer within `read_timeout`.
+    #[error("read refused: this node is still catching up with the leader; retry later or on another node")]
+    CatchingUp,
+    /// For [`Node::backup`](crate::Node::backup) only: the state machine returned an error or panicked while it wrote
+    /// its snapshot. The node runs on, and logs the cause.
+    #[error("no backup was made: the state cannot be encoded; the node's log names the cause")]
+    Unencodable,
+    /// This node is [quarantined](crate::manual::repair).
+    #[error(
+        "read refused: this node is quarantined until its damaged data is rebuilt; retry on another node"
+    )]
+    Quarantined,
+}
+
+impl ReadError {
+    /// Returns [`Outcome::NotDone`].
+    pub fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
+/// An invalid setting, or recovered state that the node cannot use.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
+pub struct ConfigError {
+    /// The field of [`Config`](crate::Config), or `recovered`.
+    pub field: &'static str,
+    /// Why it is invalid.
+    pub reason: &'static str,
+}
+
+/// An invalid setting with its value, from [`Config::check`](crate::Config::check).
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}, but is {value}")]
+#[non_exhaustive]
+pub struct SettingError {
+    /// The field of [`Config`](crate::Config).
+    pub field: &'static str,
+    /// The rule that the value violates.
+    pub reason: &'static str,
+    /// The rejected value, with any value that the rule compares it to.
+    pub value: String,
+}
+
+impl SettingError {
+    pub(crate) fn new(field: &'static str, reason: &'static str, value: impl ToString) -> Self {
+        Self { field, reason, value: value.to_string() }
+    }
+}
+
+impl From<SettingError> for ConfigError {
+    fn from(SettingError { field, reason, .. }: SettingError) -> Self {
+        Self { field, reason }
+    }
+}
+
+/// Why a node did not start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting or the recovered state is invalid. A rejected value is logged, and
+    /// [`Config::check`](crate::Config::check) returns it.
+    #[error("invalid Raft config: {0}")]
+    Config(#[from] ConfigError),
+    /// The storage is empty, and an entry of [`Config::members`](crate::Config::members) cannot work.
+    #[error("invalid Raft member list: {0}")]
+    UnusableAddress(#[from] UnusableAddress),
+    /// The transport cannot dial an address of the [`Seed`](crate::Seed).
+    #[error("invalid Raft seed {address:?}: {reason}")]
+    #[non_exhaustive]
+    UnusableSeed {
+        /// The name or address.
+        address: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The storage cannot be read or written.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// The node could not register with the transport or the links.
+    #[error("cannot register Raft with the transport: {0}")]
+    Transport(String),
+    /// The operating system's random number generator failed.
+    #[error("cannot get random numbers from the operating system: {0}")]
+    Random(String),
+    /// The snapshot could not be restored into the state machine.
+    #[error("the node stopped while loading its snapshot: {0}; check that the state machine can read it")]
+    Restore(String),
+    /// The storage belongs to another node or to a fenced cluster.
+    #[error(transparent)]
+    Misconfigured(#[from] Misconfiguration),
+    /// A setting of the server for clients is invalid.
+    #[error(transparent)]
+    Server(quorate_core::InvalidConfig),
+}
+
+impl StartError {
+    /// Returns [`Outcome::NotDone`].
+    pub fn outcome(&self) -> Outcome {
+        Outcome::NotDone
+    }
+}
+
+quorate_core::impl_has_outcome!(AdminError, ProposeError, ReadError, StartError);

@@ -1,0 +1,321 @@
+//! The replicated state beside the user's: the clocks, the application version and the client sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::ApplyContext;
+use super::deadlines::Deadlines;
+use crate::types::entry::{Index, Term};
+use crate::types::error::ProposeError;
+use crate::types::session_id::SessionId;
+use crate::types::wire::WireError;
+use crate::types::wire::reader::{Reader, ReaderExt};
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Ledger {
+    wall: u64,
+    elapsed: u64,
+    /// The term and the leader's monotonic clock at the latest stamp.
+    pub(crate) stamped: (Term, u64),
+    sessions: BTreeMap<SessionId, Session>,
+    deadlines: Deadlines,
+    large: LargeResponses,
+    /// The application version. `None` before format 2.1.
+    pub(crate) application: Option<u32>,
+    /// The time from each term's last stamp to the next term's first, as far as a leader was known.
+    between_terms: u64,
+    pub(crate) delta: Option<Delta>,
+}
+
+/// How the sessions differ from a table that is stored outside the checkpoint.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Delta {
+    /// The index at which the table was stored.
+    pub(crate) base: Index,
+    changed: BTreeSet<SessionId>,
+    /// Whether the unchanged sessions have yet to be loaded.
+    pub(crate) is_partial: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Session {
+    timeout: u64,
+    deadline: u64,
+    /// The number of the latest command.
+    sequence: Option<u64>,
+    response: Option<Bytes>,
+}
+
+/// The evictable sessions that hold a large response, by deadline.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+struct LargeResponses {
+    sizes: BTreeMap<(u64, SessionId), usize>,
+    bytes: usize,
+}
+
+impl LargeResponses {
+    fn add(&mut self, id: SessionId, session: &Session) {
+        let size = session.response.as_ref().map_or(0, Bytes::len);
+        if size > SMALL_RESPONSE_BYTES && id.is_evictable() {
+            self.bytes = self.bytes + size - self.sizes.insert((session.deadline, id), size).unwrap_or(0);
+        }
+    }
+
+    fn remove(&mut self, id: SessionId, session: &Session) {
+        self.bytes -= self.sizes.remove(&(session.deadline, id)).unwrap_or(0);
+    }
+}
+
+/// `sessions_max` bounds the responses up to this size.
+const SMALL_RESPONSE_BYTES: usize = 512;
+const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
+
+/// The leader's clocks, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Stamp {
+    /// Zero if the leader could not check its clock.
+    pub(crate) wall: u64,
+    /// In format 2.1, zero is no earlier than the last stamp of an earlier term.
+    pub(crate) monotonic: u64,
+}
+
+impl Ledger {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.stamped.0 == 0 && self.application.unwrap_or(0) == 0
+    }
+
+    pub(crate) fn context(&self, index: Index) -> ApplyContext {
+        ApplyContext {
+            index,
+            unix_nanos: self.wall,
+            elapsed_nanos: self.elapsed,
+            lease_nanos: self.elapsed.saturating_add(self.between_terms),
+            application_version: self.application.unwrap_or(0),
+        }
+    }
+
+    /// Advances the clocks and expires sessions. Monotonic stamps of different terms cannot be compared.
+    pub(crate) fn advance(&mut self, term: Term, stamp: Stamp) {
+        if self.stamped.0 == term {
+            self.elapsed = self.elapsed.saturating_add(stamp.monotonic.saturating_sub(self.stamped.1));
+        } else if self.application.is_some() {
+            self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
+        }
+        (self.stamped, self.wall) = ((term, stamp.monotonic), self.wall.max(stamp.wall));
+        while self.deadlines.earliest() < self.elapsed {
+            let first = self.deadlines.first(|id| Some(self.sessions.get(&id)?.deadline));
+            let Some((_, id)) = first.filter(|(deadline, _)| *deadline < self.elapsed) else { break };
+            self.close(id);
+        }
+    }
+
+    pub(crate) fn reset_time(&mut self, stamp: Stamp) -> Result<(), ProposeError> {
+        if stamp.wall == 0 {
+            return Err(ProposeError::NoLeader);
+        }
+        self.wall = stamp.wall;
+        Ok(())
+    }
+
+    fn note_change(&mut self, id: SessionId) {
+        if let Some(delta) = &mut self.delta {
+            delta.changed.insert(id);
+        }
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        id: SessionId,
+        timeout: u64,
+        sessions_max: u64,
+    ) -> Result<(), ProposeError> {
+        if self.sessions.len() as u64 >= sessions_max {
+            let evicted = self.evictable().ok_or(ProposeError::Overloaded("sessions_max"))?;
+            self.close(evicted);
+        }
+        let deadline = self.elapsed.saturating_add(timeout);
+        self.insert(id, Session { timeout, deadline, sequence: None, response: None });
+        self.note_change(id);
+        Ok(())
+    }
+
+    /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
+    fn evictable(&mut self) -> Option<SessionId> {
+        self.application?;
+        let deadline = |id: SessionId| id.is_evictable().then(|| Some(self.sessions.get(&id)?.deadline))?;
+        let (deadline, id) = self.deadlines.first(deadline)?;
+        let used = deadline.saturating_sub(self.sessions.get(&id)?.timeout);
+        (self.elapsed.saturating_sub(used) >= EVICTION_IDLE_NANOS).then_some(id)
+    }
+
+    /// An existing session stays, so that its commands are not applied again.
+    fn insert(&mut self, id: SessionId, session: Session) {
+        let session = self.sessions.entry(id).or_insert(session);
+        self.deadlines.set(id, session.deadline);
+        self.large.add(id, session);
+    }
+
+    pub(crate) fn close(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.remove(&id) {
+            self.deadlines.remove(id);
+            self.large.remove(id, &session);
+            self.note_change(id);
+        }
+    }
+
+    /// Renews a session and records a command's number. Returns false for a retry of the latest command.
+    pub(crate) fn admit(&mut self, id: SessionId, sequence: u64) -> Result<bool, ProposeError> {
+        let session = self.sessions.get_mut(&id).ok_or(ProposeError::SessionExpired)?;
+        self.large.remove(id, session);
+        session.deadline = self.elapsed.saturating_add(session.timeout);
+        if let Some(delta) = &mut self.delta {
+            delta.changed.insert(id);
+        }
+        let admitted = match session.sequence {
+            Some(latest) if latest > sequence => Err(ProposeError::Superseded { sequence, latest }),
+            Some(latest) if latest == sequence => Ok(false),
+            _ => {
+                (session.sequence, session.response) = (Some(sequence), None);
+                Ok(true)
+            }
+        };
+        self.large.add(id, session);
+        admitted
+    }
+
+    pub(crate) fn response(&self, id: SessionId) -> Option<Bytes> {
+        self.sessions.get(&id)?.response.clone()
+    }
+
+    pub(crate) fn record(&mut self, id: SessionId, sequence: u64, response: Option<Bytes>) {
+        if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.sequence == Some(sequence))
+        {
+            session.response = response;
+            self.large.add(id, session);
+        }
+    }
+
+    /// Drops the oldest large responses of clients. Their sessions stay, so no command is applied again, and replicas need
+    /// not agree on the limit.
+    pub(crate) fn limit_responses(&mut self, bytes_max: usize) {
+        while self.large.bytes > bytes_max {
+            let Some(((_, id), size)) = self.large.sizes.pop_first() else { break };
+            self.large.bytes -= size;
+            self.sessions.entry(id).and_modify(|session| session.response = None);
+            self.note_change(id);
+        }
+    }
+
+    /// Converts the stored responses to another encoding.
+    pub(crate) fn convert_responses(&mut self, convert: impl Fn(Bytes) -> Option<Bytes>) {
+        for (id, session) in &mut self.sessions {
+            self.large.remove(*id, session);
+            session.response = session.response.take().and_then(&convert);
+            self.large.add(*id, session);
+        }
+    }
+
+    /// The number of sessions that a checkpoint holds, closed ones included, and about how many bytes they take.
+    pub(crate) fn checkpoint_size(&self) -> (usize, usize) {
+        let bytes = |session: Option<&Session>| {
+            42 + session.and_then(|it| it.response.as_ref()).map_or(0, Bytes::len)
+        };
+        match &self.delta {
+            Some(Delta { changed, .. }) => {
+                (changed.len(), changed.iter().map(|id| bytes(self.sessions.get(id))).sum())
+            }
+            None => (self.sessions.len(), self.sessions.values().map(Some).map(bytes).sum()),
+        }
+    }
+
+    /// Notes that all sessions were stored at this index.
+    pub(crate) fn rebase(&mut self, base: Index) {
+        self.delta = Some(Delta { base, ..Delta::default() });
+    }
+
+    /// Adds the sessions that have not changed since `base` was stored.
+    pub(crate) fn complete(&mut self, mut base: Self) {
+        let Some(delta) = &mut self.delta else { return };
+        delta.is_partial = false;
+        base.sessions.retain(|id, _| !delta.changed.contains(id));
+        base.sessions.into_iter().for_each(|(id, session)| self.insert(id, session));
+    }
+
+    /// Encodes the ledger with all sessions.
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        self.encode_head(if self.application.is_some() { REVISED } else { VERSION }, out);
+        Self::encode_sessions(self.sessions.iter(), out);
+    }
+
+    /// Encodes the ledger without the sessions that are stored elsewhere.
+    pub(crate) fn encode_changes(&self, out: &mut BytesMut) {
+        let Some(Delta { base, changed, .. }) = &self.delta else { return self.encode(out) };
+        self.encode_head(DELTA, out);
+        out.put_u64_le(*base);
+        out.put_u32_le(changed.len() as u32);
+        changed.iter().for_each(|id| out.put_u128_le((*id).into()));
+        let open: Vec<_> = changed.iter().filter_map(|id| self.sessions.get_key_value(id)).collect();
+        Self::encode_sessions(open.into_iter(), out);
+    }
+
+    fn encode_head(&self, version: u8, out: &mut BytesMut) {
+        out.put_u8(version);
+        for number in [self.wall, self.elapsed, self.stamped.0, self.stamped.1] {
+            out.put_u64_le(number);
+        }
+        if let Some(application) = self.application {
+            out.put_u32_le(application);
+            out.put_u64_le(self.between_terms);
+        }
+    }
+
+    fn encode_sessions<'a>(
+        sessions: impl ExactSizeIterator<Item = (&'a SessionId, &'a Session)>,
+        out: &mut BytesMut,
+    ) {
+        out.put_u32_le(sessions.len() as u32);
+        for (id, session) in sessions {
+            out.put_u128_le((*id).into());
+            out.put_u64_le(session.timeout);
+            out.put_u64_le(session.deadline);
+            out.put_u8(session.sequence.is_some().into());
+            out.put_u64_le(session.sequence.unwrap_or(0));
+            out.put_u8(session.response.is_some().into());
+            if let Some(response) = &session.response {
+                out.put_u32_le(response.len() as u32);
+                out.put_slice(response);
+            }
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
+        let version = reader.u8()?;
+        if !(VERSION..=DELTA).contains(&version) {
+            return Err(WireError::Field("version of the session table"));
+        }
+        let (wall, elapsed, stamped) = (reader.u64()?, reader.u64()?, (reader.u64()?, reader.u64()?));
+        let mut ledger = Self { wall, elapsed, stamped, ..Self::default() };
+        if version >= REVISED {
+            (ledger.application, ledger.between_terms) = (Some(reader.u32()?), reader.u64()?);
+        }
+        if version == DELTA {
+            let (base, changed) = (reader.u64()?, reader.list(|reader| reader.u128().map(SessionId::from))?);
+            ledger.delta = Some(Delta { base, changed, is_partial: true });
+        }
+        for _ in 0..reader.count(1)? {
+            let (id, timeout, deadline) = (reader.u128()?.into(), reader.u64()?, reader.u64()?);
+            let sequence = reader.optional_u64("sequence")?;
+            let response = reader.optional(Reader::counted_bytes)?;
+            ledger.insert(id, Session { timeout, deadline, sequence, response });
+        }
+        reader.finish()?;
+        Ok(ledger)
+    }
+}
+
+const VERSION: u8 = 1;
+/// Adds the application version and the time between terms.
+const REVISED: u8 = 2;
+/// Also names a stored table and the sessions that have changed since, and holds only those.
+const DELTA: u8 = 3;

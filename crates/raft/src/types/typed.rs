@@ -1,0 +1,118 @@
+use bytes::Bytes;
+use quorate_core::schema::Dropped;
+use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::types::state_machine::{Command, CommandError, ResponseCodec};
+
+/// A [`Command`] for a serde type.
+///
+/// A node stores it with the names of its fields and variants, so the type may gain both later; see
+/// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value that
+/// does not decode from its own encoding, or that is nested more than 512 levels deep.
+///
+/// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is bincode. That
+/// has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`.
+/// [`decode`](Command::decode) reads both encodings.
+///
+/// ```
+/// use quorate_raft::state_machine::{Command, Typed};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize, PartialEq, Debug)]
+/// struct Add(u64);
+///
+/// let bytes = Typed(Add(3)).encode()?;
+/// assert_eq!(Typed::<Add>::decode(bytes)?.0, Add(3));
+/// # Ok::<(), quorate_raft::state_machine::CommandError>(())
+/// ```
+#[doc(alias("serde", "bincode"))]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Typed<T>(pub T);
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
+    fn encode(&self) -> Result<Bytes, CommandError> {
+        Bincode::default().encode_complete(&self.0).map_err(invalid)
+    }
+
+    fn decode(bytes: Bytes) -> Result<Self, CommandError> {
+        Self::decode_slice(&bytes)
+    }
+
+    fn decode_slice(bytes: &[u8]) -> Result<Self, CommandError> {
+        decode(bytes).map(Self)
+    }
+
+    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
+        Some(encode(&self.0))
+    }
+
+    fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
+        let decoded = SelfDescribing::new().decode_noting(bytes, dropped);
+        decoded.map(Self).map_err(|error| CommandError(explain(&error, bytes)))
+    }
+
+    fn type_layout() -> u64 {
+        SelfDescribing::layout::<T>(0)
+    }
+
+    const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> ResponseCodec<Typed<T>> {
+    /// The codec that stores a response as a [`Typed`] command is stored.
+    pub fn typed() -> Self {
+        Self {
+            encode: Command::encode,
+            encode_self_describing: Some(|response| encode(&response.0)),
+            decode: Command::decode,
+        }
+    }
+}
+
+impl<R: Serialize + DeserializeOwned> ResponseCodec<R> {
+    /// The codec that stores any serde response, with the names of its fields and variants.
+    pub fn serde() -> Self {
+        Self::new(encode, |bytes| decode(&bytes))
+    }
+}
+
+impl<T> From<T> for Typed<T> {
+    fn from(command: T) -> Self {
+        Self(command)
+    }
+}
+
+pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, CommandError> {
+    SelfDescribing::new().encode(value).map_err(invalid)
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CommandError> {
+    SelfDescribing::new().decode_stored(bytes).map_err(|error| CommandError(explain(&error, bytes)))
+}
+
+pub(crate) fn invalid(error: CodecError) -> CommandError {
+    CommandError(cause(&error))
+}
+
+/// An error without the codec's advice, which is meant for messages.
+pub(crate) fn cause(error: &CodecError) -> String {
+    match error {
+        CodecError::Decode(cause) => cause.clone(),
+        error => error.to_string(),
+    }
+}
+
+/// Says why stored bytes do not decode, and which program can read them.
+pub(crate) fn explain(error: &CodecError, bytes: &[u8]) -> String {
+    let cause = cause(error);
+    if SelfDescribing::has_prefix(bytes) {
+        format!("{cause} (the stored value does not fit this program's type)")
+    } else {
+        format!(
+            "{cause} (the value is bincode, so the type must not change while `Status::has_bincode_data` is set)"
+        )
+    }
+}

@@ -1,0 +1,371 @@
+//! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends with the
+//! chunk's CRC-32C.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use quorate_core::{BootId, NodeId, StoreId};
+
+use super::configuration::{put_bytes, put_instances, put_list, put_optional, put_store};
+use super::reader::{Reader, ReaderExt};
+use super::{WireError, put_id, put_message};
+use crate::types::envelope::{
+    Comparison, Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Obstacle, Profile,
+    Pulse, Repair, StopCheck,
+};
+use crate::types::identity::Instance;
+use crate::types::membership::{Configuration, Replica, Report};
+use crate::types::message::{Message, Payload};
+
+/// Encodes an envelope as a head and the payloads that follow it. No payload is copied.
+pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
+    let (mut head, mut payloads) = (BytesMut::with_capacity(144), Vec::new());
+    match &envelope.0 {
+        Contents::Raft(header, message) => {
+            if let Some(header) = header {
+                let checksum = chunk_checksum(message);
+                put_header(&mut head, header, if checksum.is_some() { Kind::Chunk } else { Kind::Raft });
+                head.extend(checksum.iter().flat_map(|checksum| checksum.to_le_bytes()));
+            }
+            put_message(message, &mut head, &mut payloads);
+        }
+        Contents::Control(header, message) => {
+            put_header(&mut head, header, Kind::Control);
+            head.put_u64_le(message.term);
+            head.put_u128_le(message.store.get());
+            put_control(&mut head, &message.control);
+        }
+    }
+    (head.freeze(), payloads)
+}
+
+/// Decodes the concatenated head and payloads of a message in wire format 1 or 2.
+///
+/// # Errors
+///
+/// [`WireError`] unless the bytes are exactly one valid message.
+pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
+    if bytes.first() != Some(&VERSION) {
+        return super::decode(bytes).map(Envelope::from);
+    }
+    let mut reader = Reader::new(bytes);
+    reader.u8()?;
+    let kind = reader.one_of(&[Kind::Raft, Kind::Control, Kind::Chunk], "envelope kind")?;
+    let header = Header {
+        instance: Instance::decode(reader.u64()?),
+        log: reader.one_of(&[LogState::Empty, LogState::Unsynced, LogState::Durable], "log state")?,
+        receiver: reader.store()?,
+        acknowledged: reader.id()?,
+        transfer: reader.flag("transfer flag")?,
+        lease_ms: reader.u32()?,
+        pulse: reader.one_of(&[Pulse::None, Pulse::Periodic, Pulse::Last], "heartbeat mark")?,
+    };
+    if kind != Kind::Control {
+        let checksum = (kind == Kind::Chunk).then(|| reader.u32()).transpose()?;
+        let message = super::decode(reader.rest())?;
+        if checksum != chunk_checksum(&message) {
+            return Err(WireError::Field("snapshot checksum"));
+        }
+        return Ok(Envelope(Contents::Raft(Some(header), message)));
+    }
+    let (term, store) = (reader.u64()?, StoreId::new(reader.u128()?));
+    let control = decode_control(&mut reader)?;
+    reader.finish()?;
+    Ok(Envelope(Contents::Control(header, Box::new(ControlMessage { term, store, control }))))
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    Raft,
+    Control,
+    Chunk,
+}
+
+fn chunk_checksum(message: &Message) -> Option<u32> {
+    let Payload::Snapshot { offset, data, .. } = &message.payload else { return None };
+    Some(crc32c::crc32c_append(crc32c::crc32c(&offset.to_le_bytes()), data))
+}
+
+fn put_header(out: &mut BytesMut, header: &Header, kind: Kind) {
+    out.put_slice(&[VERSION, kind as u8]);
+    out.put_u64_le(Instance::encode(header.instance));
+    out.put_u8(header.log as u8);
+    put_store(out, header.receiver);
+    put_id(out, header.acknowledged);
+    out.put_u8(header.transfer.into());
+    out.put_u32_le(header.lease_ms);
+    out.put_u8(header.pulse as u8);
+}
+
+fn put_control(out: &mut BytesMut, control: &Control) {
+    match control {
+        Control::Hello(hello) => {
+            out.put_slice(&[
+                if hello.profile.is_some() { 11 } else { 1 },
+                hello.is_reply.into(),
+                hello.format,
+            ]);
+            out.put_u64_le(hello.version);
+            put_bytes(out, hello.address.as_bytes());
+            out.put_u8(hello.receiver_is_member.into());
+            put_list(out, &hello.bootstrap, |out, node| out.put_u64_le(node.get()));
+            put_optional(out, hello.awaits.map(NodeId::get));
+            out.put_slice(&[hello.joining.into(), hello.has_leader.into()]);
+            put_instances(out, &hello.predecessors);
+            if let Some(profile) = hello.profile {
+                out.put_u32_le(profile.application);
+                put_optional(out, profile.wall);
+            }
+        }
+        Control::Query { boot, sequence } => {
+            out.put_u8(2);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+        }
+        Control::Report { boot, sequence, report } => {
+            out.put_u8(3);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+            report.configuration.encode(out);
+            put_list(out, &report.replicas, |out, (node, replica)| {
+                out.put_u64_le(node.get());
+                out.put_u128_le(replica.store.get());
+                put_optional(out, replica.lag);
+                out.put_u8(replica.caught_up.into());
+                if report.configuration.revision.is_some() {
+                    put_optional(out, replica.application.map(u64::from));
+                }
+            });
+        }
+        Control::Configure(configuration) => {
+            out.put_u8(4);
+            configuration.encode(out);
+        }
+        Control::Transfer(target) => {
+            out.put_u8(5);
+            out.put_u64_le(target.get());
+        }
+        Control::SnapshotWindow(bytes) => {
+            out.put_u8(20);
+            out.put_u64_le(*bytes);
+        }
+        Control::Duplicate(node) => {
+            out.put_u8(21);
+            out.put_u64_le(node.get());
+        }
+        Control::Comparison(message) => {
+            let (kind, index) = match *message {
+                Comparison::Request(index) => (29, index),
+                Comparison::Passed(index) => (30, index),
+                Comparison::Running(index) => (31, index),
+                Comparison::Agreed(index, _) => (32, index),
+                Comparison::Unmatched(index) => (34, index),
+            };
+            out.put_u8(kind);
+            out.put_u64_le(index);
+            if let Comparison::Agreed(_, (application, digest)) = *message {
+                out.put_u32_le(application);
+                out.put_u64_le(digest);
+            }
+        }
+        Control::Repair(repair) => {
+            let (kind, word) = match *repair {
+                Repair::Contradicted(index) => (22, index),
+                Repair::Quarantined(index) => (23, index),
+                Repair::Extend(index) => (24, index),
+                Repair::LogDamaged(boot) => (25, boot.get()),
+                Repair::Confirmed(boot) => (26, boot.get()),
+                Repair::MajorityLost(boot) => (27, boot.get()),
+                Repair::Disputed => (28, 0),
+            };
+            out.put_u8(kind);
+            out.put_u64_le(word);
+        }
+        Control::StopCheck(number, step) => put_stop_check(out, *number, *step),
+        Control::Drain => out.put_u8(6),
+        Control::Drained => out.put_u8(7),
+        Control::Wake => out.put_u8(10),
+        Control::TimeoutNow(last) => {
+            out.put_u8(8);
+            out.put_u64_le(*last);
+        }
+        Control::Verify(index) => {
+            out.put_u8(12);
+            out.put_u64_le(*index);
+        }
+        Control::Digest(index, digest) => {
+            out.put_u8(13);
+            out.put_u64_le(*index);
+            out.put_u8(digest.is_some().into());
+            if let Some((application, digest)) = digest {
+                out.put_u32_le(*application);
+                out.put_u64_le(*digest);
+            }
+        }
+        Control::Diverged(index, node) => {
+            out.put_u8(14);
+            out.put_u64_le(*index);
+            out.put_u64_le(node.get());
+        }
+        Control::LeaseRead { boot, sequence } => {
+            out.put_u8(9);
+            out.put_u64_le(boot.get());
+            out.put_u64_le(*sequence);
+        }
+    }
+}
+
+fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
+    Ok(match reader.u8()? {
+        kind @ (1 | 11) => Control::Hello(Hello {
+            is_reply: reader.flag("reply flag")?,
+            format: reader.u8()?,
+            version: reader.u64()?,
+            address: reader.address()?,
+            receiver_is_member: reader.flag("member flag")?,
+            bootstrap: reader.list(Reader::node)?,
+            awaits: reader.optional_u64("vote")?.map(NodeId::new),
+            joining: reader.flag("joining flag")?,
+            has_leader: reader.flag("leader flag")?,
+            predecessors: reader.instances()?,
+            profile: match kind {
+                1 => None,
+                _ => Some(Profile { application: reader.u32()?, wall: reader.optional_u64("wall clock")? }),
+            },
+        }),
+        2 => Control::Query { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        3 => {
+            let (boot, sequence) = (BootId::new(reader.u64()?), reader.u64()?);
+            let configuration = Configuration::decode(reader)?;
+            let replicas = reader.list(|reader| {
+                let (node, store) = (reader.node()?, StoreId::new(reader.u128()?));
+                let (lag, caught_up) = (reader.optional_u64("lag")?, reader.flag("catch-up flag")?);
+                let reported =
+                    configuration.revision.map_or(Ok(None), |_| reader.optional_u64(APPLICATION))?;
+                let application =
+                    reported.map(u32::try_from).transpose().or(Err(WireError::Field(APPLICATION)))?;
+                Ok((node, Replica { store, lag, caught_up, application }))
+            })?;
+            Control::Report { boot, sequence, report: Report { configuration, replicas } }
+        }
+        4 => Control::Configure(Configuration::decode(reader)?),
+        5 => Control::Transfer(reader.node()?),
+        20 => Control::SnapshotWindow(reader.u64()?),
+        21 => Control::Duplicate(reader.node()?),
+        6 => Control::Drain,
+        7 => Control::Drained,
+        8 => Control::TimeoutNow(reader.u64()?),
+        9 => Control::LeaseRead { boot: BootId::new(reader.u64()?), sequence: reader.u64()? },
+        10 => Control::Wake,
+        12 => Control::Verify(reader.u64()?),
+        13 => Control::Digest(reader.u64()?, reader.optional(|reader| Ok((reader.u32()?, reader.u64()?)))?),
+        14 => Control::Diverged(reader.u64()?, reader.node()?),
+        22 => Control::Repair(Repair::Contradicted(reader.u64()?)),
+        23 => Control::Repair(Repair::Quarantined(reader.u64()?)),
+        24 => Control::Repair(Repair::Extend(reader.u64()?)),
+        25 => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
+        26 => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
+        27 => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
+        28 => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
+        29 => Control::Comparison(Comparison::Request(reader.u64()?)),
+        30 => Control::Comparison(Comparison::Passed(reader.u64()?)),
+        31 => Control::Comparison(Comparison::Running(reader.u64()?)),
+        32 => Control::Comparison(Comparison::Agreed(reader.u64()?, (reader.u32()?, reader.u64()?))),
+        33 => Control::StopCheck(reader.u64()?, decode_stop_check(reader)?),
+        34 => Control::Comparison(Comparison::Unmatched(reader.u64()?)),
+        _ => return Err(WireError::Field("kind")),
+    })
+}
+
+fn put_stop_check(out: &mut BytesMut, number: u64, step: StopCheck) {
+    out.put_u8(33);
+    out.put_u64_le(number);
+    match step {
+        StopCheck::Request { reserves } => out.put_slice(&[0, reserves.into()]),
+        StopCheck::Ready { origin, leader, version, commit, last, applied } => {
+            out.put_u8(1);
+            [origin.get(), leader.get(), version, commit, last, applied]
+                .into_iter()
+                .for_each(|word| out.put_u64_le(word));
+        }
+        StopCheck::Heard(node) => {
+            out.put_u8(2);
+            out.put_u64_le(node.get());
+        }
+        StopCheck::Unready(obstacle) => out.put_slice(&[3, obstacle as u8]),
+        StopCheck::Absent => out.put_u8(4),
+    }
+}
+
+fn decode_stop_check(reader: &mut Reader) -> Result<StopCheck, WireError> {
+    use Obstacle::{Changing, Reserving, Stopping, Unhealthy};
+    Ok(match reader.u8()? {
+        0 => StopCheck::Request { reserves: reader.one_of(&[false, true], "reserves")? },
+        1 => StopCheck::Ready {
+            origin: reader.node()?,
+            leader: reader.node()?,
+            version: reader.u64()?,
+            commit: reader.u64()?,
+            last: reader.u64()?,
+            applied: reader.u64()?,
+        },
+        2 => StopCheck::Heard(reader.node()?),
+        3 => StopCheck::Unready(reader.one_of(&[Unhealthy, Changing, Reserving, Stopping], "obstacle")?),
+        4 => StopCheck::Absent,
+        _ => return Err(WireError::Field("step")),
+    })
+}
+
+const VERSION: u8 = 2;
+const APPLICATION: &str = "application version";
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_stop_check_has_a_frozen_layout(number: u64, words: [u64; 6], cut: prop::sample::Index) {
+            let [origin, leader, version, commit, last, applied] = words;
+            let ready = StopCheck::Ready { origin: origin.into(), leader: leader.into(), version, commit, last, applied };
+            let (heard, fields) = (StopCheck::Heard(words[0].into()), words.map(u64::to_le_bytes).concat());
+            let (request, unready) = (StopCheck::Request { reserves: true }, StopCheck::Unready(Obstacle::Stopping));
+            let steps = [(request, &[1][..]), (ready, &fields), (heard, &fields[..8]), (unready, &[3]), (StopCheck::Absent, &[])];
+            for (kind, (step, fields)) in (0..).zip(steps) {
+                let mut out = BytesMut::new();
+                put_stop_check(&mut out, number, step);
+                let bytes = out.freeze();
+                prop_assert_eq!(&bytes, &[&[33][..], &number.to_le_bytes(), &[kind], fields].concat());
+                prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut.index(bytes.len())))).is_err());
+                prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(Control::StopCheck(number, step)));
+            }
+        }
+
+        #[test]
+        fn an_agreed_digest_has_a_frozen_layout(index: u64, application: u32, digest: u64, cut in 0..21usize) {
+            let (control, mut out) = (Control::Comparison(Comparison::Agreed(index, (application, digest))), BytesMut::new());
+            put_control(&mut out, &control);
+            let bytes = out.freeze();
+            prop_assert_eq!(&bytes, &[&[32][..], &index.to_le_bytes(), &application.to_le_bytes(), &digest.to_le_bytes()].concat());
+            prop_assert!(decode_control(&mut Reader::new(bytes.slice(..cut))).is_err());
+            prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(control));
+        }
+
+        #[test]
+        fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
+            let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
+            let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
+            let repairs = indexed.into_iter().chain(others).chain([Repair::Disputed]).map(Control::Repair);
+            let comparisons = [Comparison::Request, Comparison::Passed, Comparison::Running, Comparison::Unmatched].map(|new| new(word));
+            for (kind, control) in (22..32).chain([34]).zip(repairs.chain(comparisons.map(Control::Comparison))) {
+                let word = if kind == 28 { 0 } else { word };
+                let mut out = BytesMut::new();
+                put_control(&mut out, &control);
+                let bytes = out.freeze();
+                prop_assert_eq!(&bytes, &[&[kind][..], &word.to_le_bytes()].concat());
+                prop_assert!(decode_control(&mut Reader::new(bytes.slice(..8))).is_err());
+                prop_assert_eq!(decode_control(&mut Reader::new(bytes)), Ok(control));
+            }
+        }
+    }
+}
