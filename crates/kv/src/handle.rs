@@ -6,4 +6,4 @@ pub use quorate_raft::handle::{
     UnsafeToStop, Watch,
 };
 
-pub use crate::lease::{LeaseEvent, LeaseStatus};
+pub use crate::client::lease::{LeaseEvent, LeaseStatus};

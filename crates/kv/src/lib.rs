@@ -7,14 +7,21 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-pub mod error;
+// The layers, from the bottom. Each imports only those before it.
+mod types;
+
+mod store;
+
+mod client;
+
+mod member;
+
+// Public modules that draw on those layers.
 pub mod handle;
-pub mod lock;
 pub mod manual;
 #[cfg(feature = "sharded")]
 #[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
 pub mod sharded;
-pub mod txn;
 
 /// Reads the file of a stopped member, for `quorate-admin`.
 #[cfg(feature = "redb")]
@@ -23,32 +30,24 @@ pub mod offline {
     pub use crate::store::disk::offline::{Summary, examine};
 }
 
-mod batch;
-mod entry;
-mod kv;
-mod lease;
-mod member;
-mod message;
-mod scan;
-mod store;
-mod usage;
-mod watch;
-mod wire;
+pub use client::lock;
+pub use types::{error, txn};
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
-pub use entry::{Change, Entry, Revision, encode};
+pub use client::kv::Kv;
+pub use client::lease::Lease;
+pub use client::scan::Scan;
+pub use client::watch::Watch;
 #[doc(inline)]
 pub use error::Error;
-pub use kv::Kv;
-pub use lease::{Lease, LeaseId};
 pub use member::Member;
 pub use quorate_raft as raft;
 #[doc(no_inline)]
 pub use quorate_raft::{Config, Handle, Log, Seed, client::ServerConfig, feed::Keys};
-pub use scan::Scan;
 pub use store::Store;
 #[doc(inline)]
 pub use txn::{Condition, Op, Txn};
-pub use usage::{Limits, Usage};
-pub use watch::Watch;
+pub use types::entry::{Change, Entry, Revision, encode};
+pub use types::lease_id::LeaseId;
+pub use types::usage::{Limits, Usage};

@@ -17,7 +17,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use self::maintenance::Maintenance;
-use crate::message::{Command, StoreCommand};
+use crate::client::kv::Services;
+use crate::store::TICK_INTERVAL;
+use crate::types::message::{Command, StoreCommand};
 use crate::{Error, Keys, Kv, Store, Watch};
 
 /// A replica of the store, in this process. It dereferences to a [`Kv`], and serves remote ones.
@@ -29,13 +31,6 @@ pub struct Member {
     kv: Kv,
     node: Node<Store>,
     maintenance: Arc<Maintenance>,
-}
-
-/// What a member runs beside its node.
-#[derive(Debug)]
-pub(crate) struct Services {
-    _server: Server,
-    _tasks: JoinSet<()>,
 }
 
 impl Member {
@@ -195,7 +190,5 @@ async fn run_clock(node: Node<Store>, mut until_expiry: watch::Receiver<Option<D
     }
 }
 
-/// Regular ticks limit the time that is lost when a leader fails.
-pub(crate) const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const DIVERGENCE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -36,11 +36,10 @@ use quorate_sharded::Client;
 pub use quorate_sharded::Config;
 use quorate_transport::Transport;
 
-use crate::error::Size;
-use crate::kv::{accepted, unexpected};
-use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery};
 pub use crate::store::range::Range;
-use crate::txn::TxnResult;
+use crate::types::error::Size;
+use crate::types::message::{Command, Query, Reply, StoreCommand, StoreQuery, accepted, unexpected};
+use crate::types::txn::TxnResult;
 use crate::{Entry, Error, Keys, Op, Revision, Txn};
 
 /// One process of a sharded store.
@@ -100,7 +99,7 @@ impl ShardedKv {
             let reply = accepted(self.0.query(keys.start(), StoreQuery(query)).await?)?;
             let Reply::Range { entries, next, .. } = reply else { return Err(unexpected(&reply)) };
             found.extend(entries);
-            rest = next.map(|next| crate::scan::from_key(&keys, &next));
+            rest = next.map(|next| crate::client::scan::from_key(&keys, &next));
         }
         Ok(found)
     }

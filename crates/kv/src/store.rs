@@ -35,9 +35,10 @@ use self::damage::Damage;
 use self::state::State;
 use self::tables::{Tables, View};
 use crate::Usage;
-use crate::batch::CALLS_MAX;
-use crate::error::Refusal;
-use crate::message::{Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply};
+use crate::types::error::Refusal;
+use crate::types::message::{
+    BATCH_CALLS_MAX, Command, Event, Reply, StoreCommand, StoreEvent, StoreQuery, StoreReply,
+};
 
 /// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
 ///
@@ -225,9 +226,7 @@ impl Machine {
         let until = self.state.until_expiry();
         self.until_expiry.send_if_modified(|known| {
             let known = std::mem::replace(known, until);
-            until.is_some_and(|until| {
-                known.is_none_or(|known| until < known && until < crate::member::TICK_INTERVAL)
-            })
+            until.is_some_and(|until| known.is_none_or(|known| until < known && until < TICK_INTERVAL))
         });
     }
 }
@@ -257,7 +256,7 @@ impl DiskStateMachine for Machine {
         if let Some(context) = context.last().filter(|_| revision > before) {
             Store::emit_progress(context, &StoreEvent(Event::Progress(revision)));
         }
-        self.state.changes.shrink_to(CALLS_MAX);
+        self.state.changes.shrink_to(BATCH_CALLS_MAX);
         self.state.save()?;
         self.publish();
         Ok(replies)
@@ -411,6 +410,9 @@ impl fmt::Debug for Store {
 
 /// Adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
 pub(crate) const APPLICATION_VERSION: u32 = 1;
+
+/// Regular ticks limit the time that is lost when a leader fails.
+pub(crate) const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

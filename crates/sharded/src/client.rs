@@ -2,13 +2,15 @@
 
 mod admin;
 mod backup;
+pub(crate) mod backup_file;
 mod nodes;
 mod recovery;
+pub(crate) mod status;
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,9 +30,11 @@ use tokio::time::{sleep, timeout};
 
 use self::nodes::Nodes;
 pub(crate) use self::recovery::Remedy;
-use crate::metadata::Metadata;
-use crate::protocol::{Peers, Reports, Request, Served, Target, Whole, decode, encode};
-use crate::range::Ticket;
+use crate::protocol::{Peers, Reports, Request, Served, Target, Whole};
+use crate::state::metadata::Metadata;
+use crate::state::range::Ticket;
+use crate::types::blocking::lock;
+use crate::types::codec::{decode, encode};
 use crate::{Error, Shard, Status};
 
 /// Sends commands and queries to the range of their key. Clones share the cached map.
@@ -455,10 +459,6 @@ impl<S> fmt::Debug for Client<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client").field("timeout", &self.0.timeout).finish_non_exhaustive()
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Keys become the bounds of ranges, which the metadata holds.

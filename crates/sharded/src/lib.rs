@@ -33,34 +33,29 @@ pub mod manual {
 
 pub mod recovery;
 
-mod backup_file;
-mod blocking;
-mod client;
-mod config;
-mod coordinator;
-mod error;
-mod machine;
-mod metadata;
-mod pace;
-mod protocol;
-mod range;
-mod released;
-mod server;
-mod shard;
-mod status;
+// The layers, from the bottom. Each imports only those before it.
+mod types;
 
+mod state;
+
+mod protocol;
+
+mod client;
+
+mod server;
+
+pub use client::status::{Event, NodeState, NodeStatus, RangeStatus, Status};
 pub use client::{Client, ClientConfig};
-pub use config::Config;
-pub use error::{Error, StartError};
 pub use protocol::PROTOCOL;
 pub use quorate_partition as partition;
 pub use quorate_raft as raft;
 #[doc(no_inline)]
 pub use quorate_raft::{Handle, Log, NodeId, Seed, feed::Keys, state_machine::Schema};
-#[doc(hidden)]
-pub use released::Released;
 pub use server::Server;
 #[doc(hidden)]
 pub use server::trial::check_split;
-pub use shard::{Context, Shard};
-pub use status::{Event, NodeState, NodeStatus, RangeStatus, Status};
+pub use types::config::Config;
+pub use types::error::{Error, StartError};
+#[doc(hidden)]
+pub use types::shard::Released;
+pub use types::shard::{Context, Shard};

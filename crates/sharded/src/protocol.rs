@@ -12,16 +12,15 @@ use futures_util::future::BoxFuture;
 use quorate_core::{NodeId, Outcome};
 use quorate_partition::{BoxError, Delta, PartitionId, PartitionMap, Redirect};
 use quorate_raft::client::Servers;
-use quorate_transport::{
-    Access, Bincode, Codec, CodecError, Message, ProtocolId, Reason, SelfDescribing, StatusCode, Transport,
-};
+use quorate_transport::{Access, Bincode, Codec, Message, ProtocolId, Reason, StatusCode, Transport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::client::lock;
-use crate::metadata::{Metadata, Replicas, Restore, recovery};
-use crate::range::{Assumption, Handover, Page, RestoreStep, Ticket};
+use crate::state::metadata::{Metadata, Replicas, Restore, recovery};
+use crate::state::range::{Assumption, Handover, Page, RestoreStep, Ticket};
+use crate::types::blocking::lock;
+use crate::types::codec::{cause, decode, encode};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0050);
@@ -350,14 +349,6 @@ impl Peers {
     }
 }
 
-pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
-    SelfDescribing::new().encode(value).map_err(cause)
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    SelfDescribing::new().decode(bytes).map_err(cause)
-}
-
 /// On the transport, an encoded request or answer is a bincode byte string.
 pub(crate) fn frame(bytes: &Bytes) -> Result<Bytes, String> {
     Bincode::default().encode(bytes).map_err(cause)
@@ -373,14 +364,6 @@ fn without_advice(error: &str) -> &str {
         .iter()
         .find_map(|advice| error.split_once(advice))
         .map_or(error, |it| it.0)
-}
-
-/// An error without the codec's advice.
-pub(crate) fn cause(error: CodecError) -> String {
-    match error {
-        CodecError::Decode(cause) => cause,
-        error => error.to_string(),
-    }
 }
 
 /// The failure of an import that must wait for an upgrade.

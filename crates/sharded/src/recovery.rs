@@ -14,7 +14,7 @@ pub use quorate_raft::storage::EntryId;
 use quorate_raft::storage::Storage;
 use quorate_wal::Disk;
 
-use crate::backup_file::{Reader, file_error};
+use crate::client::backup_file::{Reader, file_error};
 use crate::{Config, Error, Shard};
 
 /// Why [`rejoin`] has deleted nothing, or must be repeated.

@@ -1,6 +1,7 @@
 //! A node: a replica of the metadata group, and of each range that the metadata assigns to it.
 
 mod admin;
+mod coordinator;
 mod downloads;
 mod handlers;
 mod health;
@@ -40,11 +41,11 @@ use self::downloads::Downloads;
 use self::launcher::Launcher;
 use self::replicas::{Idle, METADATA_REPLICA, Replica};
 use self::storage::Store;
-use crate::client::{self, lock};
-use crate::machine::{Entry, Machine};
-use crate::metadata::{Command, Metadata, Rejection, recovery};
 use crate::protocol::{PROTOCOL, Peers, ReplicaState, Reports};
-use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, coordinator};
+use crate::state::machine::{Entry, Machine};
+use crate::state::metadata::{Command, Metadata, Rejection, recovery};
+use crate::types::blocking::lock;
+use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, client};
 
 /// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
 ///

@@ -9,8 +9,8 @@ use quorate_raft::status::RoleKind;
 use quorate_raft::{Handle, Node};
 use tokio::time::{Instant, sleep};
 
-use crate::message::{Command, StoreCommand};
 use crate::store::APPLICATION_VERSION;
+use crate::types::message::{Command, StoreCommand};
 use crate::{Revision, Store};
 
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! The tables on disk: opening, writing in the background, and replacing the file.
 
 mod blocks;
+mod compat;
 mod files;
-mod format_1;
 mod history_block;
 mod layout;
 pub(crate) mod offline;
@@ -18,8 +18,8 @@ use std::thread::{self, JoinHandle};
 use bytes::Bytes;
 use quorate_raft::state_machine::Checkpoint;
 
+use self::compat::Format1;
 use self::files::{Files, Format, Locked};
-use self::format_1::Format1;
 use self::layout::Redb;
 use self::overlay::Overlay;
 use super::buffer::Buffer;

@@ -10,7 +10,7 @@ use quorate_core::wire::Reader;
 use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
 use super::tables::View;
 use crate::Revision;
-use crate::wire::{self, Wire, wire_struct};
+use crate::types::wire::{self, Wire, wire_struct};
 
 pub(super) struct HistoryRecord {
     /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.

@@ -10,9 +10,9 @@ use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, R
 use super::state::State;
 use super::tables::View;
 use crate::LeaseId;
-use crate::error::{Refusal, Size};
-use crate::message::Reply;
-use crate::wire;
+use crate::types::error::{Refusal, Size};
+use crate::types::message::Reply;
+use crate::types::wire;
 
 impl State {
     pub(super) fn grant(&mut self, ttl: Duration, context: &ApplyContext) -> Result<Reply, Refusal> {

@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use super::rows::{self, KEYS, Record};
 use super::state::State;
 use super::tables::{Tables, View};
-use crate::error::Refusal;
-use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
-use crate::{Keys, Txn, wire};
+use crate::types::error::Refusal;
+use crate::types::message::{Command, Query, Reply, StoreCommand, StoreQuery, StoreReply};
+use crate::types::wire;
+use crate::{Keys, Txn};
 
 /// The [`Shard`] of a sharded store, for `quorate_sharded::Server`. It keeps its keys in memory.
 pub struct Range(State);

@@ -6,10 +6,9 @@ use super::history::{self, HistoryRow};
 use super::rows::{self, HISTORY, Record, numbered_row};
 use super::state::State;
 use super::tables::View;
-use crate::batch::{self, CALLS_MAX};
-use crate::error::Refusal;
-use crate::message::{HistoryPage, Query, Reply, ScanPage};
-use crate::wire::Packed;
+use crate::types::error::Refusal;
+use crate::types::message::{BATCH_BYTES_MAX, BATCH_CALLS_MAX, HistoryPage, Query, Reply, ScanPage};
+use crate::types::wire::Packed;
 use crate::{Change, Keys, Revision, Usage};
 
 impl State {
@@ -42,9 +41,9 @@ impl State {
     }
 
     fn get_each(&self, keys: Packed) -> Result<Packed, Refusal> {
-        let mut replies = Vec::with_capacity(batch::BYTES_MAX);
-        for key in keys.values().take(CALLS_MAX) {
-            if replies.len() >= 2 * batch::BYTES_MAX {
+        let mut replies = Vec::with_capacity(BATCH_BYTES_MAX);
+        for key in keys.values().take(BATCH_CALLS_MAX) {
+            if replies.len() >= 2 * BATCH_BYTES_MAX {
                 break;
             }
             Packed::push(&Reply::Entry(self.entry(&key)?), &mut replies);

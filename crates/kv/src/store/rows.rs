@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::row_key::RowKey;
 use super::tables::invalid;
-use crate::wire::{self, Wire, wire_struct};
+use crate::types::wire::{self, Wire, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Revision};
 
 /// A lease and a key, to nothing.

@@ -8,7 +8,7 @@ use super::history::{self, HistoryRecord, HistoryRow};
 use super::row_key::RowKey;
 use super::rows::{self, END, HISTORY, Record, numbered_row};
 use super::tables::{Rows, View, WRONG_DIGEST, invalid};
-use crate::wire;
+use crate::types::wire;
 
 /// Writes all rows, and the end mark only if they match `digest`. It holds about `batch_bytes` of the history at a time.
 pub(super) fn write(view: &dyn View, digest: u64, batch_bytes: u64, out: &mut dyn Write) -> io::Result<()> {

@@ -12,11 +12,10 @@ use super::rows::{
     self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Record, RecordHead, key_row, numbered_row,
 };
 use super::tables::{Tables, View};
-use crate::batch::CALLS_MAX;
-use crate::error::{Refusal, Size};
-use crate::message::Reply;
-use crate::txn::{Kind, OpResult, TxnResult};
-use crate::wire::{self, Packed, Wire};
+use crate::types::error::{Refusal, Size};
+use crate::types::message::{BATCH_CALLS_MAX, Reply};
+use crate::types::txn::{Kind, OpResult, TxnResult};
+use crate::types::wire::{self, Packed, Wire};
 use crate::{Change, Condition, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
 pub(super) struct State {
@@ -136,7 +135,7 @@ impl State {
     /// Stops before a transaction that no client puts in a batch, which keeps the replies small.
     pub(super) fn transact_each(&mut self, txns: Packed) -> Result<Packed, Refusal> {
         let mut replies = Scratch::default();
-        for txn in txns.values().take(CALLS_MAX).take_while(Txn::is_small_put) {
+        for txn in txns.values().take(BATCH_CALLS_MAX).take_while(Txn::is_small_put) {
             match self.transact(txn) {
                 Err(failure @ Refusal::Storage(_)) => return Err(failure),
                 result => Packed::push(&result.map_or_else(Reply::Refused, Reply::Txn), &mut replies),

@@ -7,8 +7,8 @@ use quorate_core::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::{Client, Shared};
-use crate::metadata::{Metadata, Rejection};
 use crate::protocol::{Acted, Admin, Request, Whole};
+use crate::state::metadata::{Metadata, Rejection};
 use crate::{Error, NodeState, RangeStatus, Shard, Status};
 
 /// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.

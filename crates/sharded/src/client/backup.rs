@@ -10,13 +10,14 @@ use quorate_raft::recovery::NewFile;
 use tokio::time::{Instant, sleep};
 
 use super::admin::{accepted, in_doubt};
-use super::{Client, Payload, Shared, lock};
-use crate::backup_file::{Reader, Writer, file_error};
-use crate::blocking::blocking;
-use crate::metadata::{Metadata, Restore};
-use crate::pace::Pace;
+use super::{Client, Payload, Shared};
+use crate::client::backup_file::{Reader, Writer, file_error};
 use crate::protocol::{Acted, Admin, Request};
-use crate::range::{Page, Part, RestoreStep, Span};
+use crate::state::metadata::{Metadata, Restore};
+use crate::state::range::{Page, Part, RestoreStep};
+use crate::types::blocking::{blocking, lock};
+use crate::types::pace::Pace;
+use crate::types::span::Span;
 use crate::{Error, Shard};
 
 /// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.

@@ -9,9 +9,9 @@ use quorate_partition::{BoxError, Delta};
 use quorate_transport::AddressError;
 use serde::de::DeserializeOwned;
 
-use super::lock;
 use crate::Error;
 use crate::protocol::{Changes, Peers, Request};
+use crate::types::blocking::lock;
 
 #[derive(Clone)]
 pub(super) struct Nodes {

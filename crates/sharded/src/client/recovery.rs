@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep};
 
 use super::admin::in_doubt;
 use super::{Client, Shared};
-use crate::metadata::recovery::{Source, no_copy};
-use crate::metadata::{Group, Metadata};
 use crate::protocol::{Acted, Action, Admin, ReplicaState, Request};
+use crate::state::metadata::recovery::{Source, no_copy};
+use crate::state::metadata::{Group, Metadata};
 use crate::{Error, Shard};
 
 /// What the operator allows.

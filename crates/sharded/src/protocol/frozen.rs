@@ -1,7 +1,7 @@
 //! The calls and answers as release 0.1.2 sends them. `frozen.txt` has the escaped bytes of one on each line.
 
 use super::*;
-use crate::range::Span;
+use crate::types::span::Span;
 
 fn line<T: Serialize + DeserializeOwned>(value: T) -> String {
     let bytes = encode(&value).unwrap();

@@ -7,13 +7,13 @@ use quorate_raft::{Node, SerdeStateMachine, StateMachine};
 use super::Shared;
 use super::replicas::RangeNode;
 use crate::Shard;
-use crate::blocking::blocking;
-use crate::coordinator::group::Group;
-use crate::machine::Entry;
-use crate::metadata::recovery::{Source, no_copy};
-use crate::metadata::{self, Metadata, Rejection, Restore, recovery};
 use crate::protocol::{Acted, Action, Admin};
-use crate::range::{Applied, Command, NOT_EMPTY, RestoreStep};
+use crate::server::coordinator::group::Group;
+use crate::state::machine::Entry;
+use crate::state::metadata::recovery::{Source, no_copy};
+use crate::state::metadata::{self, Metadata, Rejection, Restore, recovery};
+use crate::state::range::{Applied, Command, NOT_EMPTY, RestoreStep};
+use crate::types::blocking::blocking;
 
 impl<S: Shard> Shared<S> {
     pub(super) async fn administer(&self, request: Admin) -> Result<Acted, BoxError> {
@@ -101,7 +101,7 @@ impl<S: Shard> Shared<S> {
         let work = async move {
             if let RestoreStep::Install(digest) = step {
                 // A state that the program cannot take would stop all replicas.
-                let read = move |range: &crate::range::Range<S>| {
+                let read = move |range: &crate::state::range::Range<S>| {
                     range.awaits_restore().then(|| range.imported_part(digest))
                 };
                 let Some(part) = node.read(move |range| read(range)).await?.transpose()? else {

@@ -10,10 +10,10 @@ use tokio::time::{Instant, timeout};
 
 use super::Shared;
 use crate::Shard;
-use crate::blocking::blocking;
-use crate::client::lock;
-use crate::protocol::{Acted, Served, Target, encode};
-use crate::range::{Page, Part};
+use crate::protocol::{Acted, Served, Target};
+use crate::state::range::{Page, Part};
+use crate::types::blocking::{blocking, lock};
+use crate::types::codec::encode;
 
 /// By a random ID, which no other process incarnation has.
 #[derive(Default)]

@@ -16,16 +16,16 @@ use super::Shared;
 use super::admin::commit_version;
 use super::replicas::RangeNode;
 use crate::Shard;
-use crate::client::lock;
-use crate::machine::Entry;
-use crate::metadata::recovery::Source;
-use crate::metadata::{self, Metadata, Rejection};
 use crate::protocol::{
-    Acted, Action, Directory, LOWER_VERSION, Local, Request, Served, Target, cause, decode, encode, frame,
-    unframe,
+    Acted, Action, Directory, LOWER_VERSION, Local, Request, Served, Target, frame, unframe,
 };
-use crate::range::{Applied, Command, Handover, Ticket};
-use crate::shard::catch_panic;
+use crate::state::machine::Entry;
+use crate::state::metadata::recovery::Source;
+use crate::state::metadata::{self, Metadata, Rejection};
+use crate::state::range::{Applied, Command, Handover, Ticket};
+use crate::types::blocking::lock;
+use crate::types::codec::{cause, decode, encode};
+use crate::types::shard::catch_panic;
 
 /// Answers a call from another process, if it is for this cluster and the caller's credential allows it.
 pub(super) async fn respond<S: Shard>(

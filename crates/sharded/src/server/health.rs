@@ -8,9 +8,9 @@ use quorate_raft::status::Availability;
 
 use super::{STARTING, Shared};
 use crate::Shard;
-use crate::client::lock;
-use crate::metadata::Metadata;
-use crate::metadata::recovery::Source;
+use crate::state::metadata::Metadata;
+use crate::state::metadata::recovery::Source;
+use crate::types::blocking::lock;
 
 impl<S: Shard> Shared<S> {
     pub(super) fn health(&self) -> Result<(), Unhealthy> {

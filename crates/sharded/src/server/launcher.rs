@@ -15,8 +15,8 @@ use quorate_raft::{Config, Node, StateMachine};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::storage::Store;
-use crate::blocking::blocking;
 use crate::protocol::ReplicaState;
+use crate::types::blocking::blocking;
 use crate::{Event, Status};
 
 pub(super) struct Launcher {

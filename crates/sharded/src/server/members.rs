@@ -14,8 +14,8 @@ use tokio::time::{sleep, timeout};
 use super::Shared;
 use super::replicas::RangeNode;
 use crate::Shard;
-use crate::metadata::{Command, Group, Metadata, recovery};
 use crate::protocol::{Acted, ReplicaState, Request};
+use crate::state::metadata::{Command, Group, Metadata, recovery};
 
 /// Tends the groups that this node leads.
 pub(super) async fn maintain<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 
 use super::Shared;
 use crate::Shard;
-use crate::client::lock;
-use crate::metadata::{Health, Metadata};
 use crate::protocol::{Reports, Request};
+use crate::state::metadata::{Health, Metadata};
+use crate::types::blocking::lock;
 
 /// Clears [`Shared::obstacle`] once no repair is outstanding. It then stays clear.
 pub(super) async fn await_repairs<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {

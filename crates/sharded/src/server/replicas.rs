@@ -15,12 +15,13 @@ use tokio::time::Instant;
 
 use super::Shared;
 use super::launcher::{Launcher, watch};
-use crate::client::lock;
-use crate::machine::Machine;
-use crate::metadata::recovery::Source;
-use crate::metadata::{Metadata, Process};
 use crate::protocol::ReplicaState;
-use crate::range::{Range, Span};
+use crate::state::machine::Machine;
+use crate::state::metadata::recovery::Source;
+use crate::state::metadata::{Metadata, Process};
+use crate::state::range::Range;
+use crate::types::blocking::lock;
+use crate::types::span::Span;
 use crate::{Event, Shard};
 
 pub(super) type RangeNode<S> = Node<Machine<Range<S>>>;

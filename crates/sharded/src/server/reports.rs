@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Shared;
 use super::replicas::RangeNode;
 use super::trial::try_split;
-use crate::blocking::blocking;
-use crate::client::lock;
-use crate::metadata::{Metadata, Replicas};
-use crate::protocol::{Activity, Report, Reports, encode};
-use crate::shard::catch_panic;
+use crate::protocol::{Activity, Report, Reports};
+use crate::state::metadata::{Metadata, Replicas};
+use crate::types::blocking::{blocking, lock};
+use crate::types::codec::encode;
+use crate::types::shard::catch_panic;
 use crate::{Event, Shard};
 
 pub(super) async fn measure<S: Shard>(server: &Shared<S>) -> Result<Infallible, BoxError> {

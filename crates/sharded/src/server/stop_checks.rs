@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Server, Shared};
 use crate::Shard;
-use crate::client::lock;
 use crate::protocol::Request;
+use crate::types::blocking::lock;
 
 /// A server may stop if the metadata group and each of its ranges keep a working majority. A check asks 256 ranges at a time,
 /// and ends at the first refusal or after ten times [`call_timeout`](crate::Config::call_timeout).

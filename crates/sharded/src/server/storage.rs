@@ -11,7 +11,7 @@ use quorate_raft::storage::{
 use quorate_wal::Disk;
 
 use crate::Config;
-use crate::config::GROUPS;
+use crate::types::config::GROUPS;
 
 /// Hides the type of the log's disk.
 pub(super) trait Store: Send + Sync {

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use crate::Shard;
-use crate::protocol::{decode, encode};
-use crate::shard::catch_panic;
+use crate::types::codec::{decode, encode};
+use crate::types::shard::catch_panic;
 
 type Keys = BTreeSet<Vec<u8>>;
 

@@ -14,9 +14,9 @@ use tokio::time::{sleep, timeout};
 use super::Shared;
 use super::launcher::Launcher;
 use super::replicas::Keeper;
-use crate::client::lock;
-use crate::metadata::Metadata;
 use crate::protocol::Request;
+use crate::state::metadata::Metadata;
+use crate::types::blocking::lock;
 use crate::{Event, NodeState, Shard, Status};
 
 /// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the user's.

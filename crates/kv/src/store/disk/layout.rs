@@ -16,7 +16,7 @@ use crate::store::damage::Damage;
 use crate::store::row_key::RowKey;
 use crate::store::rows::{self, END, HISTORY, LEASES};
 use crate::store::tables::{BUFFER_BYTES, Rows, View, WRONG_DIGEST};
-use crate::wire;
+use crate::types::wire;
 
 type Raw = &'static [u8];
 type Definition = TableDefinition<'static, Raw, Raw>;

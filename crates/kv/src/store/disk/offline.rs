@@ -8,8 +8,8 @@ use quorate_raft::state_machine::Checkpoint;
 use redb::StorageBackend;
 
 use super::blocks::{Blocks, TRUNCATED, VERSION};
+use super::compat::Format1;
 use super::files::{self, Format, Locked};
-use super::format_1::Format1;
 use super::layout::Redb;
 use super::overlay::Overlay;
 use crate::Usage;

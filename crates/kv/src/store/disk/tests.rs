@@ -23,11 +23,11 @@ use tempfile::TempDir;
 use super::blocks::Blocks;
 use super::files::Locked;
 use super::offline::examine;
-use super::{format_1, history_block, layout};
-use crate::error::Refusal;
-use crate::message::{Command, Query, Reply, StoreCommand, StoreQuery};
+use super::{compat, history_block, layout};
 use crate::store::damage::Damage;
 use crate::store::snapshot;
+use crate::types::error::Refusal;
+use crate::types::message::{Command, Query, Reply, StoreCommand, StoreQuery};
 use crate::{Keys, Limits, Op, Store, Txn};
 
 /// The store in memory, and the place for the other.
@@ -119,7 +119,7 @@ impl Model {
             (redb::Database::create(&self.path).unwrap(), self.memory.snapshot().slice(11..));
         let mut transaction = database.begin_write().unwrap();
         transaction.set_quick_repair(true);
-        let mut rows = transaction.open_table(format_1::ROWS).unwrap();
+        let mut rows = transaction.open_table(compat::ROWS).unwrap();
         while rest.len() > 4 {
             let [key, value] = [(); 2].map(|()| {
                 let length = rest.get_u32_le();
@@ -129,7 +129,7 @@ impl Model {
         }
         drop(rows);
         let checkpoint = Checkpoint::default().to_bytes();
-        transaction.open_table(format_1::CHECKPOINT).unwrap().insert((), &checkpoint[..]).unwrap();
+        transaction.open_table(compat::CHECKPOINT).unwrap().insert((), &checkpoint[..]).unwrap();
         transaction.commit().unwrap();
         let crashed = fs::read(&self.path).unwrap();
         drop(database);

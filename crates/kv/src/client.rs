@@ -1,0 +1,8 @@
+//! The calls of a local or remote user, and what is built on them.
+
+pub(crate) mod batch;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub mod lock;
+pub(crate) mod scan;
+pub(crate) mod watch;

@@ -1,0 +1,183 @@
+//! One batch, which any of its callers drives. `futures::Shared` would lose a wake-up if the caller that is polling it is then dropped.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use quorate_raft::client::{Client, ClientError, runtime_id};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::{unconstrained, yield_now};
+
+use super::{BATCH_BYTES_MAX, Kind, lock};
+use crate::types::message::{
+    BATCH_CALLS_MAX, Command, Query, Reply, StoreCommand, StoreQuery, StoreReply, unexpected,
+};
+use crate::types::wire::{self, Packed};
+use crate::{Error, Store};
+
+pub(super) struct Batch {
+    kind: Kind,
+    /// It has the batch's timers and tasks, so no caller on another one may join.
+    runtime: Option<Handle>,
+    callers: AtomicUsize,
+    stage: Mutex<Stage>,
+    signal: Arc<Signal>,
+}
+
+enum Stage {
+    Open {
+        client: Client<Store>,
+        requests: Vec<u8>,
+        count: usize,
+    },
+    Sending(BoxFuture<'static, Result<Packed, Error>>),
+    /// The encoded replies. The calls after the last were not done.
+    Done(Result<Vec<Bytes>, Error>),
+}
+
+/// Wakes all who wait for a batch.
+struct Signal {
+    needs_poll: AtomicBool,
+    waiters: Notify,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.needs_poll.store(true, SeqCst);
+        self.waiters.notify_waiters();
+    }
+}
+
+impl Batch {
+    /// Its first caller has position 0.
+    pub(super) fn new(kind: Kind, client: Client<Store>, request: &[u8]) -> Self {
+        // Later calls are often alike.
+        let mut requests = Vec::with_capacity(BATCH_BYTES_MAX.min((request.len() + 2) * BATCH_CALLS_MAX));
+        wire::write_bytes(request, &mut requests);
+        let (stage, signal) = (
+            Stage::Open { client, requests, count: 1 },
+            Signal { needs_poll: true.into(), waiters: Notify::new() },
+        );
+        Self {
+            kind,
+            runtime: Handle::try_current().ok(),
+            callers: 1.into(),
+            stage: stage.into(),
+            signal: signal.into(),
+        }
+    }
+
+    /// Returns the caller's position, if the batch takes it.
+    pub(super) fn join(&self, request: &[u8]) -> Option<usize> {
+        let Stage::Open { requests, count, .. } = &mut *lock(&self.stage) else { return None };
+        let fits = *count < BATCH_CALLS_MAX && requests.len() + 2 + request.len() <= BATCH_BYTES_MAX;
+        // Its last caller may have left, and be about to stop it.
+        let add = |callers| (callers > 0 && fits && self.is_local()).then_some(callers + 1);
+        self.callers.fetch_update(SeqCst, SeqCst, add).ok()?;
+        wire::write_bytes(request, requests);
+        *count += 1;
+        Some(*count - 1)
+    }
+
+    pub(super) fn leave(&self) {
+        if self.callers.fetch_sub(1, SeqCst) == 1 {
+            self.stop();
+        }
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        self.runtime.as_ref().map(Handle::id) == runtime_id()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        matches!(*lock(&self.stage), Stage::Done(_))
+    }
+
+    /// Ends its retries.
+    pub(super) fn stop(&self) {
+        let mut stage = lock(&self.stage);
+        let replies = match *stage {
+            Stage::Open { .. } => Ok(Vec::new()),
+            Stage::Sending(_) => {
+                Err(ClientError::Indeterminate("its batch has held up later writes".to_owned()).into())
+            }
+            Stage::Done(_) => return,
+        };
+        self.finish(&mut stage, replies);
+    }
+
+    /// Waits for the end of the batch. Returns the reply at `position`, or `None` if that call was not done.
+    pub(super) async fn reply(&self, position: usize, drives: bool) -> Option<Result<Bytes, Error>> {
+        loop {
+            let woken = self.signal.waiters.notified();
+            {
+                let mut stage = lock(&self.stage);
+                if matches!(*stage, Stage::Open { .. }) && !self.is_local() {
+                    // Its runtime may be idle, so all its calls go alone.
+                    self.finish(&mut stage, Ok(Vec::new()));
+                } else if drives && self.signal.needs_poll.swap(false, SeqCst) {
+                    self.advance(&mut stage);
+                }
+                if let Stage::Done(replies) = &*stage {
+                    return replies
+                        .as_ref()
+                        .map(|it| it.get(position).cloned())
+                        .map_err(Error::clone)
+                        .transpose();
+                }
+            }
+            // A future that wakes itself expects a return to the scheduler.
+            if drives && self.signal.needs_poll.load(SeqCst) { yield_now().await } else { woken.await }
+        }
+    }
+
+    fn advance(&self, stage: &mut Stage) {
+        if let Stage::Open { client, requests, .. } = stage {
+            let sending = send(self.kind, client.clone(), Packed(std::mem::take(requests).into()));
+            let panicked =
+                |_| Err(ClientError::Indeterminate("sending its batch has panicked".to_owned()).into());
+            // Tokio defers the wake-up of a task whose budget is spent, and drops that if `block_on` returns.
+            let sending = AssertUnwindSafe(unconstrained(sending)).catch_unwind();
+            *stage = Stage::Sending(sending.map(move |result| result.unwrap_or_else(panicked)).boxed());
+        }
+        let Stage::Sending(sending) = stage else { return };
+        let (_entered, waker) =
+            (self.runtime.as_ref().map(Handle::enter), Waker::from(Arc::clone(&self.signal)));
+        if let Poll::Ready(replies) = sending.poll_unpin(&mut Context::from_waker(&waker)) {
+            self.finish(stage, replies.map(|replies| replies.items().collect()));
+        }
+    }
+
+    fn finish(&self, stage: &mut Stage, replies: Result<Vec<Bytes>, Error>) {
+        *stage = Stage::Done(replies);
+        self.signal.waiters.notify_waiters();
+    }
+}
+
+async fn send(kind: Kind, client: Client<Store>, requests: Packed) -> Result<Packed, Error> {
+    let result = match kind {
+        Kind::Gets => client.query(StoreQuery(Query::Batch(requests))).await,
+        Kind::Puts => client.propose(StoreCommand(Command::Batch(requests))).await,
+    };
+    match result {
+        Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
+        // This server is damaged, has a lower limit, or is of a cluster that was restored from an older backup.
+        Ok(StoreReply(Reply::Refused(_)))
+        | Err(ClientError::VersionRequired(_) | ClientError::TooLarge(_) | ClientError::Codec(_)) => {
+            Ok(Packed::default())
+        }
+        Ok(StoreReply(other)) => Err(unexpected(&other)),
+        // The store may have refused any of its puts.
+        Err(ClientError::ResponseLost(cause)) => Err(ClientError::Indeterminate(cause).into()),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,421 @@
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::OptionFuture;
+use quorate_raft::client::{Admin, Client, ClientError, Consistency, Server};
+use quorate_raft::feed::Subscription;
+use quorate_raft::session::ReadToken;
+use quorate_raft::state_machine::Schema;
+use quorate_transport::Transport;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::task::JoinSet;
+
+use crate::client::batch::{self, Batcher, Call, Kind};
+use crate::client::scan;
+use crate::types::error::Size;
+use crate::types::message::{
+    Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, unexpected,
+};
+use crate::types::txn::{Compare, TxnResult};
+use crate::types::wire::{self, Wire};
+use crate::{
+    Condition, Entry, Error, Keys, Lease, LeaseId, Limits, Op, Revision, Scan, Store, Txn, Usage, Watch,
+};
+
+/// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
+///
+/// Each call is linearizable, and retries through elections and failed servers for up to 15 s. A write is applied once.
+///
+/// # Errors
+///
+/// Each call can fail with [`Error::Client`] if no majority answers in time. Its [outcome](Error::outcome) says whether a
+/// write may still take effect. A write can also fail with [`Error::TooLarge`] or [`Error::Full`], and then changes
+/// nothing.
+///
+/// # Cancel safety
+///
+/// If the future of a write is dropped, the write may still be applied, once.
+#[derive(Clone, Debug)]
+#[doc(alias("client", "etcd"))]
+pub struct Kv {
+    pub(crate) client: Client<Store>,
+    pub(crate) consistency: Consistency,
+    is_batching: bool,
+    gets: Arc<Batcher>,
+    puts: Arc<Batcher>,
+    /// A member's handles keep all of it running.
+    _services: Option<Arc<Services>>,
+}
+
+impl Kv {
+    /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It connects on first
+    /// use. For other settings, convert a [`Client`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Client`] for a seed that the transport cannot dial.
+    pub fn connect(transport: Arc<dyn Transport>, seed: impl AsRef<str>) -> Result<Self, Error> {
+        Ok(Client::connect(transport, seed)?.into())
+    }
+
+    pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
+        let (gets, puts) = (Batcher::new(Kind::Gets), Batcher::new(Kind::Puts));
+        Self {
+            client,
+            consistency: Consistency::Linearizable,
+            is_batching: false,
+            gets,
+            puts,
+            _services: services,
+        }
+    }
+
+    /// A handle whose gets, scans and usage have another consistency level. [`Consistency::Sequential`] and
+    /// [`Consistency::Local`] need no majority, but may be stale.
+    #[must_use]
+    #[doc(alias("serializable", "stale read"))]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        Self { consistency, ..self.clone() }
+    }
+
+    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which raises their throughput. Clone it
+    /// for the tasks that share the connection.
+    ///
+    /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster takes batches.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not committed the
+    /// store's version 1, and [`ClientError::TooLarge`] if the members' `command_bytes_max` is below 17 KiB.
+    #[doc(alias("pipelining", "coalesce", "group commit"))]
+    pub async fn with_batching(&self) -> Result<Self, Error> {
+        batch::probe(&self.client).await.map(|()| Self { is_batching: true, ..self.clone() })
+    }
+
+    /// Reads a key.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
+        let key = key.as_ref();
+        Size::Key.check(key.len() as u64)?;
+        let may_join = self.is_batching && self.consistency == Consistency::Linearizable;
+        let mut call = may_join.then(|| self.gets.enter(&self.client, |out| wire::write_bytes(key, out)));
+        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
+            Some(reply) => reply,
+            None => Box::pin(self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key)))).await,
+        };
+        match reply? {
+            Reply::Entry(entry) => Ok(entry),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next revision misses no change.
+    pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
+        Size::Key.check(key.as_ref().len() as u64)?;
+        let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
+        Ok((page.entries.pop(), page.current))
+    }
+
+    /// Reads a typed value, and [applies `schema`](Entry::decode_checked) to stored fields that `T` lacks.
+    pub async fn get_checked<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        schema: Schema,
+    ) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode_checked(schema)).transpose()
+    }
+
+    /// Reads and [decodes](Entry::decode) a typed value. Unlike [`get_checked`](Self::get_checked), it cannot refuse to drop a field.
+    pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
+        self.get(key).await?.map(|entry| entry.decode()).transpose()
+    }
+
+    /// Puts a value, and returns the new revision. It takes the key off any lease.
+    #[doc(alias = "set")]
+    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put(key, value))).await?.revision)
+    }
+
+    /// [Encodes](crate::encode) and puts a typed value.
+    pub async fn put_typed<T: Serialize + DeserializeOwned>(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: &T,
+    ) -> Result<Revision, Error> {
+        self.put(key, crate::encode(value)?).await
+    }
+
+    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has ended.
+    #[doc(alias("ttl", "expire"))]
+    pub async fn put_with_lease(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        lease: LeaseId,
+    ) -> Result<Revision, Error> {
+        Ok(self.txn(Txn::new().then(Op::put_with_lease(key, value, lease))).await?.revision)
+    }
+
+    /// Puts a value if the key does not exist. Returns whether it did so.
+    pub async fn put_if_absent(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<bool, Error> {
+        Ok(self.txn(Txn::new().when(Condition::absent(&key)).then(Op::put(key, value))).await?.succeeded)
+    }
+
+    /// Puts a value if the key has the `expected` one. Returns whether it did so.
+    ///
+    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
+    /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
+    #[doc(alias("cas", "compare_and_swap"))]
+    pub async fn compare_and_set(
+        &self,
+        key: impl AsRef<[u8]>,
+        expected: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+    ) -> Result<bool, Error> {
+        let txn = Txn::new().when(Condition::value(&key, Compare::Equal, expected)).then(Op::put(key, value));
+        Ok(self.txn(txn).await?.succeeded)
+    }
+
+    /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
+    ///
+    /// For more than [16 MiB](Size::Deletions), use [`delete_in_parts`](Self::delete_in_parts).
+    pub async fn delete(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
+    }
+
+    /// Deletes a prefix or a range of any size, in key order, with one revision for each part of up to about 4 MiB. Returns the
+    /// number of deleted keys.
+    ///
+    /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it again to delete the rest.
+    pub async fn delete_in_parts(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        let (mut rest, mut deleted) = (Some(keys.into()), 0);
+        while let Some(keys) = rest.clone() {
+            match self.delete_part(keys).await {
+                Ok((count, next)) => (deleted, rest) = (deleted + count, next),
+                // The part has grown since it was read.
+                Err(Error::TooLarge { what: Size::Deletions, .. }) => {}
+                Err(error) if deleted == 0 => return Err(error),
+                Err(error) => {
+                    let cause =
+                        format!("{deleted} keys were deleted, and a further call deletes the rest ({error})");
+                    return Err(ClientError::Indeterminate(cause).into());
+                }
+            }
+        }
+        Ok(deleted)
+    }
+
+    /// Also returns the keys that are left.
+    async fn delete_part(&self, keys: Keys) -> Result<(u64, Option<Keys>), Error> {
+        let page = self.scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false).await?;
+        let part = page.next.as_ref().map_or(keys.clone(), |next| Keys::range(keys.start(), next));
+        let count = if page.entries.is_empty() { 0 } else { self.delete(part).await? };
+        Ok((count, page.next.map(|next| scan::from_key(&keys, &next))))
+    }
+
+    /// Runs a transaction. If any operation fails, none takes effect.
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
+        txn.check()?;
+        self.puts.settle().await;
+        let may_join = self.is_batching && txn.is_small_put();
+        let mut call = may_join.then(|| self.puts.enter(&self.client, |out| txn.write(out)));
+        let reply = match OptionFuture::from(call.as_mut().map(Call::reply)).await.flatten() {
+            Some(reply) => reply,
+            None => Box::pin(self.propose(Command::Txn(txn))).await,
+        };
+        match reply? {
+            Reply::Txn(result) => Ok(result),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Reads a prefix or a range in pages, all at one revision.
+    #[doc(alias("range", "list"))]
+    pub fn scan(&self, keys: impl Into<Keys>) -> Scan {
+        Scan::new(self.clone(), keys.into())
+    }
+
+    /// Counts the keys of a prefix or a range, at one revision. It reads their keys, so its cost grows with their number.
+    pub async fn count(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
+        self.scan(keys).count().await
+    }
+
+    /// Watches a key, a prefix or a range. The watch has each change that is committed after this call returns.
+    pub async fn watch(&self, keys: impl Into<Keys>) -> Result<Watch, Error> {
+        Watch::from_now(self.clone(), keys.into()).await
+    }
+
+    /// Watches from a past or future revision, inclusive. To follow a [scan](Self::scan), pass its revision plus one.
+    pub fn watch_from(&self, keys: impl Into<Keys>, revision: Revision) -> Watch {
+        Watch::from_revision(self.clone(), keys.into(), revision, ReadToken::default())
+    }
+
+    /// Grants a lease, and renews it in the background until it is dropped.
+    pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        Lease::start(self.clone(), self.lease_call(Command::Grant(ttl))).await
+    }
+
+    /// Renews an existing lease, now and then in the background. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Lease, Error> {
+        Lease::start(self.clone(), self.lease_call(Command::Renew(lease))).await
+    }
+
+    /// Grants a lease that ends after `ttl`, from 100 ms to 365 days, unless it is [renewed](Self::renew).
+    pub async fn grant(&self, ttl: Duration) -> Result<LeaseId, Error> {
+        Ok(self.lease_call(Command::Grant(ttl)).await?.0)
+    }
+
+    /// Starts a lease's time to live again, ahead of this client's other calls. It fails with [`Error::LeaseNotFound`] if the
+    /// lease has ended.
+    pub async fn renew(&self, lease: LeaseId) -> Result<(), Error> {
+        self.lease_call(Command::Renew(lease)).await.map(drop)
+    }
+
+    /// The time until a lease ends. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    pub async fn time_to_live(&self, lease: LeaseId) -> Result<Duration, Error> {
+        Ok(self.lease_call(Command::Inspect(lease)).await?.1)
+    }
+
+    /// Ends a lease, and deletes its keys in one revision. It fails with [`Error::LeaseNotFound`] if it has ended.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        self.propose(Command::Revoke(lease)).await.map(drop)
+    }
+
+    /// The store's revision, size and limits.
+    pub async fn usage(&self) -> Result<Usage, Error> {
+        match self.query(self.consistency, Query::Usage).await? {
+            Reply::Usage(usage) => Ok(usage),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes, or at
+    /// [`Member::reclaim_space`](crate::Member::reclaim_space).
+    #[doc(alias("quota", "compact"))]
+    pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
+        self.propose(Command::SetLimits(limits)).await.map(drop)
+    }
+
+    /// Sets [`Limits::bytes_max`] alone, so a concurrent change of another limit is kept. Returns the limits in force.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not
+    /// committed the store's version 1. [`set_limits`](Self::set_limits) works there.
+    pub async fn set_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
+        self.change_limits(Some(bytes), None).await
+    }
+
+    /// Like [`set_bytes_max`](Self::set_bytes_max), for [`Limits::history_bytes_max`].
+    pub async fn set_history_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
+        self.change_limits(None, Some(bytes)).await
+    }
+
+    /// The cluster's administration. Remote servers must allow it.
+    pub fn admin(&self) -> Admin {
+        self.client.admin()
+    }
+
+    /// Frees this client's idle sessions in the cluster, which otherwise expire or are evicted.
+    pub async fn close(&self) -> Result<(), Error> {
+        Ok(self.client.close().await?)
+    }
+
+    pub(crate) async fn query(&self, consistency: Consistency, query: Query) -> Result<Reply, Error> {
+        past_damage(|| async {
+            accepted(self.client.query_with(consistency, StoreQuery(query.clone())).await?)
+        })
+        .await
+    }
+
+    /// `revisions` are the one to read, and the last whose puts are wanted.
+    pub(crate) async fn scan_page(
+        &self,
+        consistency: Consistency,
+        keys: Keys,
+        revisions: Option<(Revision, Revision)>,
+        limit: u64,
+        has_values: bool,
+    ) -> Result<ScanPage, Error> {
+        let (revision, put_by) = (revisions.map(|it| it.0), revisions.map_or(Revision::MAX, |it| it.1));
+        let reply = match self
+            .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values, put_by })
+            .await
+        {
+            // The server runs release 0.1.2.
+            Err(Error::Client(ClientError::Codec(_))) => {
+                self.query(consistency, Query::Range { keys, revision, limit }).await
+            }
+            reply => reply,
+        };
+        match reply? {
+            Reply::Scan(page) => Ok(page),
+            Reply::Range { revision, entries, next } => Ok(ScanPage { current: revision, entries, next }),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn query_and_subscribe(
+        &self,
+        query: Query,
+    ) -> Result<(Reply, Subscription<StoreEvent>), Error> {
+        past_damage(|| async {
+            let (reply, feed) = self.client.query_and_subscribe(StoreQuery(query.clone())).await?;
+            Ok((accepted(reply)?, feed))
+        })
+        .await
+    }
+
+    async fn propose(&self, command: Command) -> Result<Reply, Error> {
+        accepted(match command {
+            Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
+            _ => self.client.propose(StoreCommand(command)).await?,
+        })
+    }
+
+    async fn change_limits(
+        &self,
+        bytes_max: Option<u64>,
+        history_bytes_max: Option<u64>,
+    ) -> Result<Limits, Error> {
+        match self.propose(Command::ChangeLimits { bytes_max, history_bytes_max }).await? {
+            Reply::Usage(usage) => Ok(usage.limits),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {
+        match self.propose(command).await? {
+            Reply::Lease { id, remaining } => Ok((id, remaining)),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+/// Uses a client with other settings, such as another group or timeout.
+impl From<Client<Store>> for Kv {
+    fn from(client: Client<Store>) -> Self {
+        Self::new(client, None)
+    }
+}
+
+/// Repeats a read that a member's database failed, for 2.5 s. A damaged member is quarantined within a second, and the
+/// client then moves to another.
+async fn past_damage<T, F: Future<Output = Result<T, Error>>>(read: impl Fn() -> F) -> Result<T, Error> {
+    for attempt in 0..8 {
+        match read().await {
+            Err(Error::Storage(_)) => {}
+            result => return result,
+        }
+        tokio::time::sleep(Duration::from_millis(10 << attempt)).await;
+    }
+    read().await
+}
+
+/// What a member runs beside its node.
+#[derive(Debug)]
+pub(crate) struct Services {
+    pub(crate) _server: Server,
+    pub(crate) _tasks: JoinSet<()>,
+}

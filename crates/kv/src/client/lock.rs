@@ -1,0 +1,323 @@
+//! Locks and leader elections, with fencing tokens.
+//!
+//! Each holder or waiter puts a key on a lease of its own: the name, a zero byte, and the lease's ID in hexadecimal. The key
+//! with the lowest `create_revision` holds the lock, and each waiter watches only the key before its own.
+//!
+//! ```
+//! use std::time::Duration;
+//! use quorate_kv::{Error, Kv, Op, Txn};
+//!
+//! async fn publish_report(kv: &Kv) -> Result<(), Error> {
+//!     let lock = kv.lock("locks/report", Duration::from_secs(10)).await?;
+//!     // A holder can be paused, so the write checks the lock itself.
+//!     let written = kv.txn(Txn::new().when(lock.is_held()).then(Op::put("report", "done"))).await?;
+//!     println!("token {}: {}", lock.token(), written.succeeded);
+//!     lock.release().await
+//! }
+//! ```
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use quorate_raft::client::Consistency;
+use tokio::time::{sleep, timeout};
+
+use crate::types::txn::Compare;
+use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
+
+impl Kv {
+    /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that has crashed is free
+    /// after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to renew a lease of that `ttl`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future leaves the queue, in an outage only after `ttl`. One that is not polled for `ttl` loses its place, so it does not block the others.
+    #[doc(alias = "mutex")]
+    pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
+        self.campaign(name, "", ttl).await
+    }
+
+    /// Takes a lock if no one holds it or waits for it, and returns `None` otherwise.
+    pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
+        let queue = Queue::new(self, name);
+        let claim = queue.claim(ttl).await?;
+        let token = queue.kv.put_with_lease(&claim.key, "", claim.lease).await?;
+        match queue.holder().await?.0 {
+            Some(holder) if holder.token == token => {
+                Ok(Some(Lock { lease: self.keep_alive(claim.lease).await?, claim, token }))
+            }
+            _ => claim.revoke().await.map(|()| None),
+        }
+    }
+
+    /// Waits to become the leader of an election, as for [`lock`](Self::lock), and publishes `value`, such as an address.
+    #[doc(alias("elect", "leader election"))]
+    pub async fn campaign(
+        &self,
+        name: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Lock, Error> {
+        let queue = Queue::new(self, name);
+        let mut losses = 0;
+        loop {
+            match queue.acquire(value.as_ref(), ttl, &mut losses).await {
+                Err(Error::LeaseNotFound(_)) if losses < LOSSES_MAX => losses += 1,
+                result => return result,
+            }
+        }
+    }
+
+    /// The holder of a lock, or the leader of an election.
+    #[doc(alias = "leader")]
+    pub async fn holder(&self, name: impl AsRef<[u8]>) -> Result<Option<Holder>, Error> {
+        Ok(Queue::new(self, name).holder().await?.0)
+    }
+
+    /// Follows the [`holder`](Self::holder).
+    pub fn observe(&self, name: impl AsRef<[u8]>) -> Observer {
+        Observer { queue: Queue::new(self, name), watch: None, reported: None }
+    }
+}
+
+/// A held lock, or the leadership of an election. Dropping it tries for 2 s to release it, in the background.
+#[derive(Debug)]
+#[must_use = "dropping the lock releases it"]
+pub struct Lock {
+    claim: Claim,
+    lease: Lease,
+    token: Revision,
+}
+
+impl Lock {
+    /// The fencing token, which is greater than that of each earlier holder. Send it with each request to an outside resource,
+    /// which must refuse a token below the highest that it has seen.
+    ///
+    /// After a restore, that needs [`Store::with_monotonic_revisions`](crate::Store::with_monotonic_revisions).
+    pub fn token(&self) -> Revision {
+        self.token
+    }
+
+    /// The condition that guards a write to the store.
+    pub fn is_held(&self) -> Condition {
+        Condition::lease(&self.claim.key, Compare::Equal, Some(self.claim.lease))
+    }
+
+    /// The lock's lease, for its health and events, or for keys that end with the lock.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// Returns when the lock may pass to another holder, as [`Lease::lost`] does. To take a lock away, revoke its
+    /// [lease](Holder::lease): only [`is_held`](Self::is_held) notices that its key was deleted or overwritten.
+    pub async fn lost(&self) {
+        self.lease.lost().await;
+    }
+
+    /// Continues after [`lost`](Self::lost), with the same token, if the lock has not passed on.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Lease::resume`].
+    pub async fn resume(&mut self) -> Result<(), Error> {
+        self.guarded(Txn::new()).await?;
+        self.lease.resume().await
+    }
+
+    /// Publishes another value.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseNotFound`] if the lock is no longer held.
+    pub async fn proclaim(&self, value: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.guarded(Txn::new().then(Op::put_with_lease(&self.claim.key, value, self.claim.lease))).await
+    }
+
+    /// Releases the lock, and waits for that. It also succeeds if the lock was lost.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Client`] without a majority. The lock is then free after its time to live at the latest.
+    #[doc(alias("unlock", "resign"))]
+    pub async fn release(self) -> Result<(), Error> {
+        self.claim.revoke().await
+    }
+
+    async fn guarded(&self, txn: Txn) -> Result<(), Error> {
+        let result = self.claim.kv.txn(txn.when(self.is_held())).await?;
+        if result.succeeded { Ok(()) } else { Err(Error::LeaseNotFound(self.claim.lease)) }
+    }
+}
+
+/// The holder of a lock, or the leader of an election.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
+#[non_exhaustive]
+pub struct Holder {
+    /// Its [fencing token](Lock::token).
+    pub token: Revision,
+    /// What it has published.
+    pub value: Bytes,
+    /// Revoking it frees the lock.
+    pub lease: LeaseId,
+}
+
+/// Follows a lock's holder, from [`Kv::observe`].
+#[derive(Debug)]
+#[must_use = "an observer does nothing unless it is awaited"]
+pub struct Observer {
+    queue: Queue,
+    watch: Option<Watch>,
+    reported: Option<Option<Holder>>,
+}
+
+impl Observer {
+    /// Returns the holder: at once on the first call, and then when it or its value has changed. It may skip a brief holder.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no change.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Client`] without a majority. It can be called again.
+    pub async fn next(&mut self) -> Result<Option<Holder>, Error> {
+        loop {
+            if let Some(watch) = &mut self.watch {
+                // Whatever ends the wait, the scan finds the truth.
+                let _ = watch.next().await;
+                self.watch = None;
+            }
+            let (holder, scan) = self.queue.holder().await?;
+            self.watch = Some(scan.watch());
+            if self.reported.replace(holder.clone()).is_none_or(|earlier| earlier != holder) {
+                return Ok(holder);
+            }
+        }
+    }
+}
+
+/// The keys of one lock.
+#[derive(Debug)]
+struct Queue {
+    kv: Kv,
+    prefix: Vec<u8>,
+}
+
+impl Queue {
+    fn new(kv: &Kv, name: impl AsRef<[u8]>) -> Self {
+        Self { kv: kv.with_consistency(Consistency::Linearizable), prefix: [name.as_ref(), &[0]].concat() }
+    }
+
+    fn key(&self, lease: LeaseId) -> Vec<u8> {
+        [&self.prefix, format!("{:016x}", u64::from(lease)).as_bytes()].concat()
+    }
+
+    async fn claim(&self, ttl: Duration) -> Result<Claim, Error> {
+        let lease = self.kv.grant(ttl).await?;
+        Ok(Claim { kv: self.kv.clone(), key: self.key(lease), lease, is_revoked: false })
+    }
+
+    /// The claims in order of arrival, and the scan that has read them. Other keys may share the prefix.
+    async fn read(&self) -> Result<(Vec<Entry>, Scan), Error> {
+        loop {
+            let mut scan = self.kv.scan(Keys::prefix(&self.prefix));
+            let mut claims = match scan.all().await {
+                Err(Error::Compacted { .. } | Error::Restored) => continue,
+                claims => claims?,
+            };
+            claims.retain(|entry| entry.lease.is_some_and(|lease| entry.key == self.key(lease)));
+            claims.sort_by_key(|entry| entry.create_revision);
+            return Ok((claims, scan));
+        }
+    }
+
+    async fn holder(&self) -> Result<(Option<Holder>, Scan), Error> {
+        let (claims, scan) = self.read().await?;
+        let holder =
+            |it: Entry| Some(Holder { token: it.create_revision, value: it.value, lease: it.lease? });
+        Ok((claims.into_iter().next().and_then(holder), scan))
+    }
+
+    /// The future renews the lease itself until it has the lock, so the claim of a suspended one expires.
+    ///
+    /// A renewal resets `losses`.
+    async fn acquire(&self, value: &[u8], ttl: Duration, losses: &mut usize) -> Result<Lock, Error> {
+        let claim = through_outages(|| self.claim(ttl)).await?;
+        let renewals = async {
+            let mut pause = ttl / 3;
+            loop {
+                sleep(pause).await;
+                pause = match timeout(ttl / 4, self.kv.renew(claim.lease)).await {
+                    Ok(Ok(())) => {
+                        *losses = 0;
+                        ttl / 3
+                    }
+                    Ok(Err(error)) if !error.is_transient() => return error,
+                    _ => Duration::ZERO,
+                };
+            }
+        };
+        let token = match select(pin!(self.wait_for_turn(&claim, value)), pin!(renewals)).await {
+            Either::Left((token, _)) => token?,
+            Either::Right((error, _)) => return Err(error),
+        };
+        Ok(Lock { lease: through_outages(|| self.kv.keep_alive(claim.lease)).await?, claim, token })
+    }
+
+    async fn wait_for_turn(&self, claim: &Claim, value: &[u8]) -> Result<Revision, Error> {
+        through_outages(|| self.kv.put_with_lease(&claim.key, value, claim.lease)).await?;
+        loop {
+            let (claims, scan) = through_outages(|| self.read()).await?;
+            let own = claims
+                .iter()
+                .position(|entry| entry.key == claim.key)
+                .ok_or(Error::LeaseNotFound(claim.lease))?;
+            let Some(ahead) = claims[..own].last() else { return Ok(claims[own].create_revision) };
+            let _ = scan.watch_keys(Keys::one(&ahead.key)).next().await;
+        }
+    }
+}
+
+/// A claim must not be given up in an outage: it would outlast that, and block its own successor.
+async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
+    loop {
+        match call().await {
+            Err(error) if error.is_transient() => {}
+            result => return result,
+        }
+    }
+}
+
+/// A place in a queue, which ends when it is dropped.
+#[derive(Debug)]
+struct Claim {
+    kv: Kv,
+    key: Vec<u8>,
+    lease: LeaseId,
+    is_revoked: bool,
+}
+
+impl Claim {
+    async fn revoke(mut self) -> Result<(), Error> {
+        let result = self.kv.revoke(self.lease).await;
+        self.is_revoked = true;
+        if matches!(result, Err(Error::LeaseNotFound(_))) { Ok(()) } else { result }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if let (false, Ok(runtime)) = (self.is_revoked, tokio::runtime::Handle::try_current()) {
+            let (kv, lease) = (self.kv.clone(), self.lease);
+            runtime.spawn(async move { timeout(REVOCATION_MAX, kv.revoke(lease)).await });
+        }
+    }
+}
+
+/// How many leases in a row may end without a renewal before a call gives up. A slow link may never keep a short one alive.
+const LOSSES_MAX: usize = 3;
+/// A revocation in the background keeps a member running, so it must end soon.
+const REVOCATION_MAX: Duration = Duration::from_secs(2);

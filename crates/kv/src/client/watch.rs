@@ -1,0 +1,290 @@
+mod history;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::Stream;
+use quorate_raft::client::{ClientError, Consistency};
+use quorate_raft::feed::{FeedError, Subscription};
+use quorate_raft::session::ReadToken;
+use tokio::time::timeout;
+
+use self::history::{Fetched, Read, Reading, started};
+use crate::types::message::{Event, Query, Reply, StoreEvent, unexpected};
+use crate::{Change, Error, Keys, Kv, Revision};
+
+/// Yields the changes of some keys: each revision once, whole and in order, across elections and failed servers.
+///
+/// It is also a [`Stream`], which ends after an error that is not [transient](Error::is_transient). A client's watches share
+/// their requests, and each buffers up to about 1 MiB while it is not awaited. A slower one reads from the history, and delays
+/// nothing else.
+#[must_use = "a watch does nothing unless it is awaited"]
+pub struct Watch {
+    kv: Kv,
+    keys: Keys,
+    has_previous: bool,
+    /// The first revision that has not been received whole, and the first key that is missing from it.
+    from: (Revision, Bytes),
+    received: VecDeque<Change>,
+    feed: Option<Subscription<StoreEvent>>,
+    /// While it is set, the history is read in place of the feed.
+    reading: Option<Reading>,
+    /// Whether that read only hurries the watch, because the feed has the same changes.
+    is_probing: bool,
+    /// Names the cluster whose revisions these are.
+    log: ReadToken,
+    ended: Option<Error>,
+}
+
+impl Watch {
+    pub(crate) async fn from_now(kv: Kv, keys: Keys) -> Result<Self, Error> {
+        let (reply, feed) = kv.query_and_subscribe(Query::Usage).await?;
+        let Reply::Usage(usage) = reply else { return Err(unexpected(&reply)) };
+        let (log, feed) = (kv.client.read_token(), Some(started(feed, keys.clone())));
+        Ok(Self { feed, ..Self::new(kv, keys, usage.revision + 1, log) })
+    }
+
+    pub(crate) fn from_revision(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
+        let mut watch = Self::new(kv, keys, revision, log);
+        if tokio::runtime::Handle::try_current().is_ok() {
+            watch.read_history();
+        }
+        watch
+    }
+
+    fn new(kv: Kv, keys: Keys, revision: Revision, log: ReadToken) -> Self {
+        let (from, received) = ((revision.max(1), Bytes::new()), VecDeque::new());
+        Self {
+            kv,
+            keys,
+            has_previous: false,
+            from,
+            received,
+            feed: None,
+            reading: None,
+            is_probing: false,
+            log,
+            ended: None,
+        }
+    }
+
+    /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
+    ///
+    /// The changes then come from the history, which must still have them. That costs a read for each batch. Servers of
+    /// release 0.1.2 refuse it.
+    #[doc(alias = "prev_kv")]
+    pub fn with_previous(mut self) -> Self {
+        self.has_previous = true;
+        if self.reading.is_some() {
+            self.read_history();
+        }
+        self
+    }
+
+    /// The revision up to which all changes have been yielded. To continue in another process, watch from the next one.
+    ///
+    /// It also follows the store while only other keys change, with a delay of up to 2 s.
+    #[doc(alias("progress notify", "bookmark"))]
+    pub fn progress(&self) -> Revision {
+        let feed = self.feed.as_ref().filter(|_| self.reading.is_none());
+        match (self.received.front(), feed.and_then(Subscription::progress)) {
+            (Some(change), _) => change.revision - 1,
+            (None, Some(StoreEvent(Event::Progress(revision)))) => revision.max(self.from.0 - 1),
+            (None, _) => self.from.0 - 1,
+        }
+    }
+
+    /// Waits for the next revision that changed any of the keys, and returns those changes in key order.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no change.
+    ///
+    /// # Errors
+    ///
+    /// After a [transient](Error::is_transient) error, call again, and nothing is missed. Any other is final. After
+    /// [`Error::Compacted`] or [`Error::Restored`], [scan](Kv::scan) and watch from there.
+    pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
+        poll_fn(|cx| self.poll_changes(cx)).await
+    }
+
+    /// Like [`next`](Self::next), but returns `None` once the [progress](Self::progress) has reached `revision`. It asks the
+    /// store instead of waiting for a change, so it brings a cache up to date with a read or a write.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no change.
+    ///
+    /// # Errors
+    ///
+    /// As for [`next`](Self::next), or [`Error::FutureRevision`], which does not end the watch.
+    #[doc(alias("request progress", "catch up"))]
+    pub async fn next_until(&mut self, revision: Revision) -> Result<Option<Vec<Change>>, Error> {
+        let mut probes = 0;
+        while self.progress() < revision {
+            if let Some(next) = self.pop() {
+                return next.map(Some);
+            }
+            // The feed may have what the history has lost, so it goes first.
+            let is_idle = self.reading.is_none() && self.feed.is_some();
+            let step = poll_fn(|cx| self.poll_step(cx));
+            match if is_idle { timeout(PROBE_PAUSE * probes.min(1), step).await } else { Ok(step.await) } {
+                Ok(step) => step?,
+                Err(_) if self.progress() >= revision => break,
+                Err(_) => {
+                    if probes > 0 {
+                        self.check_reachable(revision, probes).await?;
+                    }
+                    self.skip_quiet_revisions();
+                    self.read_history();
+                    (self.is_probing, probes) = (true, probes + 1);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Tells why probes of the history have not reached `revision`.
+    async fn check_reachable(&mut self, revision: Revision, probes: u32) -> Result<(), Error> {
+        let usage = self.kv.with_consistency(Consistency::Linearizable).usage().await?;
+        if revision > usage.revision {
+            return Err(Error::FutureRevision { requested: revision, current: usage.revision });
+        }
+        let stalled = || ClientError::Unavailable("the watch's server reports no progress".to_owned()).into();
+        if probes < PROBES_MAX { Ok(()) } else { Err(stalled()) }
+    }
+
+    fn poll_changes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Change>, Error>> {
+        loop {
+            if let Some(next) = self.pop() {
+                return Poll::Ready(next);
+            }
+            ready!(self.poll_step(cx))?;
+        }
+    }
+
+    fn pop(&mut self) -> Option<Result<Vec<Change>, Error>> {
+        let Some(revision) =
+            self.received.front().map(|change| change.revision).filter(|it| *it < self.from.0)
+        else {
+            return self.ended.clone().map(Err);
+        };
+        let count = self.received.partition_point(|change| change.revision == revision);
+        Some(Ok(self.received.drain(..count).collect()))
+    }
+
+    /// Receives a page of the history, or a command's events.
+    fn poll_step(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let result = match (&mut self.reading, &mut self.feed) {
+            (None, Some(feed)) => {
+                let batch = ready!(feed.poll_next(cx));
+                self.receive_events(batch.map(|batch| batch.events))
+            }
+            (reading, _) => {
+                let Some(fetched) = ready!(reading.as_mut().map_or(Poll::Ready(None), |it| it.poll_next(cx)))
+                else {
+                    self.read_history();
+                    // A runtime that is shutting down ends each read at once, so this must not loop.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                };
+                self.receive_page(fetched)
+            }
+        };
+        if let Some(error) = result.as_ref().err().filter(|error| !error.is_transient()) {
+            self.skip_quiet_revisions();
+            (self.ended, self.feed, self.reading) = (Some(error.clone()), None, None);
+        }
+        Poll::Ready(result)
+    }
+
+    /// One command's events hold whole revisions.
+    fn receive_events(&mut self, events: Result<Vec<StoreEvent>, FeedError>) -> Result<(), Error> {
+        let events = match events {
+            Ok(events) => events,
+            Err(FeedError::Gap { .. }) => {
+                self.skip_quiet_revisions();
+                self.feed = None;
+                return Ok(());
+            }
+            Err(FeedError::Restored) => return Err(Error::Restored),
+            Err(FeedError::Client(error)) => return Err(error.into()),
+            Err(error) => return Err(Error::Codec(error.to_string())),
+        };
+        let from = self.from.0;
+        for StoreEvent(event) in events {
+            let revision = match event {
+                Event::Progress(revision) => revision,
+                Event::Change(change) if change.revision < from => continue,
+                Event::Change(change) if self.has_previous => {
+                    self.from.0 = change.revision;
+                    self.read_history();
+                    break;
+                }
+                Event::Change(change) => {
+                    let revision = change.revision;
+                    self.received.push_back(change);
+                    revision
+                }
+            };
+            self.from.0 = self.from.0.max(revision.saturating_add(1));
+        }
+        Ok(())
+    }
+
+    fn receive_page(&mut self, fetched: Result<Fetched, Error>) -> Result<(), Error> {
+        let Fetched { page, log, feed } = match fetched {
+            Err(Error::Compacted { .. }) if self.is_probing => {
+                self.received.retain(|change| change.revision < self.from.0);
+                (self.from.1, self.reading, self.is_probing) = (Bytes::new(), None, false);
+                return Ok(());
+            }
+            fetched => fetched.inspect_err(|_| self.read_history())?,
+        };
+        (self.log, self.from) = (log, page.end().max(self.from.clone()));
+        self.received.extend(page.changes);
+        if page.next.is_none() {
+            (self.reading, self.is_probing, self.feed) = (None, false, feed.or(self.feed.take()));
+        }
+        Ok(())
+    }
+
+    /// Lets the history be read from the feed's progress on, because older revisions may be gone.
+    fn skip_quiet_revisions(&mut self) {
+        self.from.0 = self.from.0.max(self.progress() + 1);
+    }
+
+    fn read_history(&mut self) {
+        let read = Read {
+            kv: self.kv.clone(),
+            keys: self.keys.clone(),
+            from: self.from.clone(),
+            log: self.log,
+            has_previous: self.has_previous,
+            needs_feed: self.feed.is_none(),
+        };
+        self.reading = Some(read.start());
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<Vec<Change>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.ended.is_some() { Poll::Ready(None) } else { self.poll_changes(cx).map(Some) }
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("ended", &self.ended).finish_non_exhaustive()
+    }
+}
+
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
+const PROBES_MAX: u32 = 100;

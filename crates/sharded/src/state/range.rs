@@ -1,0 +1,395 @@
+//! The state machine of one range. Its log alone decides which keys the range serves.
+
+mod offspring;
+mod recovery;
+mod sessions;
+
+use std::hash::Hasher;
+use std::ops::RangeInclusive;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use quorate_core::Fingerprint;
+use quorate_core::schema::Dropped;
+use quorate_raft::{ApplyContext, SerdeStateMachine};
+use quorate_transport::SelfDescribing;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::offspring::{FIRST_SNAPSHOT, Offspring};
+pub(crate) use self::recovery::{Assumption, NOT_EMPTY, Part, RestoreStep};
+use self::recovery::{RestoreState, Salvage};
+pub(crate) use self::sessions::Ticket;
+use self::sessions::{Seen, Sessions};
+use crate::types::codec::{decode, encode};
+use crate::types::span::Span;
+use crate::{Context, Schema, Shard};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Command<C> {
+    /// Only the logs of release 0.1.1 have commands without a ticket.
+    Apply {
+        key: Bytes,
+        ticket: Option<Ticket>,
+        command: C,
+    },
+    /// A part of the split or merge with this epoch.
+    Handover(u64, Handover),
+    Assume(Assumption),
+    Restore(RestoreStep),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Handover {
+    /// Stops serving the keys from this one on, and keeps their state for export.
+    Freeze(Bytes),
+    /// Stores a page without serving its keys.
+    Import(Page),
+    /// Starts serving the keys, which follow the range's own, with the imported state that has this digest.
+    Adopt { keys: Span, digest: u64 },
+    /// Deletes the frozen state.
+    Release,
+    /// The `Import` of release 0.1.1.
+    ImportEntries(Vec<(Bytes, Bytes)>),
+    /// The `Adopt` of release 0.1.1.
+    AdoptEntries(Span),
+    /// Freezes the keys of a new range, which each node then starts from its own replica.
+    Split(Offspring),
+    /// Deletes the salvage.
+    Discard,
+}
+
+/// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their digests match.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Page {
+    pub(crate) digest: u64,
+    pub(crate) offset: usize,
+    pub(crate) bytes: Bytes,
+    pub(crate) is_last: bool,
+    /// The state's application version. Release 0.1.2 has no migrations, and sends none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<u32>,
+}
+
+impl Page {
+    pub(crate) fn of(
+        all: &Bytes,
+        digest: u64,
+        version: Option<u32>,
+        offset: usize,
+        bytes_max: usize,
+    ) -> Self {
+        let [start, end] = [offset, offset.saturating_add(bytes_max)].map(|at| at.min(all.len()));
+        Self { digest, offset, bytes: all.slice(start..end), is_last: end == all.len(), version }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(crate) enum Applied {
+    /// The encoded response, or why it has no encoding.
+    Done {
+        clock: u64,
+        response: Result<Bytes, String>,
+    },
+    /// The range does not serve the key.
+    Elsewhere,
+    /// The range has forgotten whether it applied this command, and did not apply it now.
+    Expired {
+        clock: u64,
+    },
+    HandedOver(Result<(), String>),
+}
+
+/// What follows the keys from one range to another.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Contents<S: Shard> {
+    pub(crate) state: S,
+    sessions: Sessions,
+    /// Since the Unix epoch.
+    time: Duration,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    restore: Option<RestoreState>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Range<S: Shard> {
+    /// A new range serves no keys.
+    pub(crate) keys: Option<Span>,
+    /// The last handover that changed `keys`. It fences repeated and delayed ones.
+    pub(crate) epoch: u64,
+    pub(crate) contents: Contents<S>,
+    application_version: u32,
+    /// The encoded contents that handover `epoch` froze, with their digest, until it releases them.
+    frozen: Option<(u64, Bytes)>,
+    /// Their application version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    frozen_version: Option<u32>,
+    /// The range that starts from them, after a split in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    offspring: Option<Offspring>,
+    /// The stamp of the latest [`Assumption`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    assumed: Option<(u64, u64)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    salvage: Option<Salvage>,
+    /// The pages of a handover that the range has yet to adopt.
+    imported: Vec<Page>,
+    /// The same from release 0.1.1.
+    pub(crate) imported_entries: Vec<(Bytes, Bytes)>,
+}
+
+impl<S: Shard> SerdeStateMachine for Range<S> {
+    type Command = Command<S::Command>;
+    type Response = Applied;
+
+    const APPLICATION_VERSION: u32 = S::APPLICATION_VERSION;
+    const SCHEMA: Schema = S::SCHEMA;
+
+    fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Applied {
+        let time = context.time().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        (self.contents.time, self.application_version) =
+            (self.contents.time.max(time), context.application_version());
+        match command {
+            Command::Apply { key, ticket, command } => self.execute(&key, ticket, command),
+            Command::Handover(epoch, handover) => Applied::HandedOver(self.hand_over(epoch, handover)),
+            Command::Restore(step) => Applied::HandedOver(self.restore_step(step)),
+            Command::Assume(assumption) => {
+                self.assume(assumption);
+                Applied::HandedOver(Ok(()))
+            }
+        }
+    }
+
+    fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
+        // Release 0.1.2 has recorded no version for a state on its way.
+        self.frozen_version = self.frozen_version.or(self.frozen.as_ref().map(|_| versions.start() - 1));
+        self.imported.iter_mut().for_each(|page| _ = page.version.get_or_insert(versions.start() - 1));
+        self.application_version = *versions.end();
+        if let Some(keys) = &self.keys {
+            let context =
+                Context::of(keys, SystemTime::UNIX_EPOCH + self.contents.time, self.application_version);
+            self.contents.state.migrate(versions, &context);
+        }
+    }
+
+    fn required_version(command: &Self::Command) -> u32 {
+        if let Command::Apply { command, .. } = command { S::required_version(command) } else { 0 }
+    }
+}
+
+impl<S: Shard> Range<S> {
+    /// `None` if the range does not serve the key.
+    pub(crate) fn query(&self, key: &[u8], query: S::Query) -> Option<S::Answer> {
+        let time = SystemTime::UNIX_EPOCH + self.contents.time;
+        let context = Context::of(self.keys_around(key)?, time, self.application_version);
+        Some(self.contents.state.query(key, query, &context))
+    }
+
+    /// Its keys, if it serves this one.
+    pub(crate) fn keys_around(&self, key: &[u8]) -> Option<&Span> {
+        let contains = |keys: &&Span| *keys.start <= *key && keys.end.as_deref().is_none_or(|end| key < end);
+        self.keys.as_ref().filter(contains).filter(|_| !self.awaits_restore())
+    }
+
+    /// A page of what handover `epoch` froze, or `None` if it has released that.
+    pub(crate) fn export(&self, epoch: u64, offset: usize, bytes_max: usize) -> Option<Page> {
+        let (digest, all) = self.frozen.as_ref().filter(|_| epoch == self.epoch)?;
+        Some(Page::of(
+            all,
+            *digest,
+            self.frozen_version.or(Some(self.application_version)),
+            offset,
+            bytes_max,
+        ))
+    }
+
+    /// How many bytes it has imported of the state with this digest.
+    pub(crate) fn imported(&self, digest: u64) -> usize {
+        self.imported
+            .last()
+            .filter(|page| page.digest == digest)
+            .map_or(0, |page| page.offset + page.bytes.len())
+    }
+
+    fn execute(&mut self, key: &[u8], ticket: Option<Ticket>, command: S::Command) -> Applied {
+        let is_served = self.keys_around(key).is_some();
+        let Some(keys) = self.keys.as_ref().filter(|_| is_served) else { return Applied::Elsewhere };
+        let Contents { state, sessions, time, .. } = &mut self.contents;
+        let context = Context::of(keys, SystemTime::UNIX_EPOCH + *time, self.application_version);
+        let response = match ticket.map_or(Seen::Never, |ticket| sessions.look_up(ticket)) {
+            Seen::Unknown => return Applied::Expired { clock: sessions.clock() },
+            Seen::Before(response) => response,
+            Seen::Never => {
+                let response = encode(&state.apply(key, command, &context));
+                ticket.into_iter().for_each(|ticket| sessions.record(ticket, response.clone()));
+                response
+            }
+        };
+        Applied::Done { clock: sessions.clock(), response }
+    }
+
+    fn hand_over(&mut self, epoch: u64, handover: Handover) -> Result<(), String> {
+        match handover {
+            Handover::Release if epoch == self.epoch => (self.frozen, self.offspring) = (None, None),
+            Handover::Release => {}
+            Handover::Discard => self.salvage = None,
+            _ if epoch <= self.epoch => {}
+            Handover::Freeze(start) => self.freeze(epoch, start)?,
+            Handover::Split(offspring) => {
+                self.freeze(epoch, offspring.keys.start.clone())?;
+                self.offspring = Some(offspring);
+            }
+            Handover::Import(page) => self.import(page)?,
+            Handover::Adopt { keys, digest } => {
+                let (contents, version) = self.imported_contents(digest)?;
+                self.absorb(&contents, version, &keys);
+                self.epoch = epoch;
+            }
+            Handover::ImportEntries(entries) => self.imported_entries.extend(entries),
+            Handover::AdoptEntries(keys) => {
+                let released = S::RELEASED.ok_or("this type has no entries")?;
+                let state = (released.state)(std::mem::take(&mut self.imported_entries));
+                self.adopt(&keys, Contents { state, ..Contents::default() }, None);
+                self.epoch = epoch;
+            }
+        }
+        Ok(())
+    }
+
+    fn import(&mut self, page: Page) -> Result<(), String> {
+        if page.offset == 0 && self.imported.first().is_none_or(|first| first.digest != page.digest) {
+            self.imported.clear();
+        }
+        let (digest, length) =
+            self.imported.last().map_or((page.digest, 0), |it| (it.digest, it.offset + it.bytes.len()));
+        if digest != page.digest || page.offset > length {
+            return Err(INTERRUPTED.into());
+        }
+        // A repeated page is skipped. It can end later if its sender has another page size.
+        let bytes = page.bytes.slice(page.bytes.len().min(length - page.offset)..);
+        self.imported.extend((!bytes.is_empty()).then_some(Page { offset: length, bytes, ..page }));
+        Ok(())
+    }
+
+    /// The whole import with this digest, and its application version.
+    fn imported_contents(&self, digest: u64) -> Result<(Bytes, Option<u32>), String> {
+        let last =
+            self.imported.last().filter(|last| last.digest == digest && last.is_last).ok_or(INTERRUPTED)?;
+        Ok((Vec::from_iter(self.imported.iter().map(|page| &page.bytes[..])).concat().into(), last.version))
+    }
+
+    /// Adopts encoded contents. Another replica may be able to decode them, so one that is not cannot go on.
+    fn absorb(&mut self, bytes: &[u8], version: Option<u32>, keys: &Span) {
+        let contents = self
+            .decode_adopted(bytes)
+            .unwrap_or_else(|error| panic!("cannot decode the state of adopted keys: {error}"));
+        self.adopt(keys, contents, version);
+    }
+
+    /// A replica with a newer program may have encoded them.
+    fn decode_adopted(&self, bytes: &[u8]) -> Result<Contents<S>, String> {
+        let mut dropped = Dropped::new(S::SCHEMA);
+        let contents =
+            SelfDescribing::new().decode_noting(bytes, &mut dropped).map_err(|error| error.to_string())?;
+        let is_upgrade = S::APPLICATION_VERSION > self.application_version;
+        if is_upgrade { dropped } else { dropped.allowing_additions() }.enforce::<S>().map(|()| contents)
+    }
+
+    /// A state that does not survive its encoding stays where it is.
+    fn freeze(&mut self, epoch: u64, start: Bytes) -> Result<(), String> {
+        let kept = self.keys.clone().filter(|keys| keys.start < start);
+        let Contents { state, sessions, time, restore } = &mut self.contents;
+        let leaving = if kept.is_some() { state.split(&start) } else { std::mem::take(state) };
+        let leaving = Contents { state: leaving, sessions: sessions.clone(), time: *time, restore: *restore };
+        match encode(&leaving).and_then(|bytes| decode::<Contents<S>>(&bytes).map(|_| bytes)) {
+            Ok(bytes) => self.keep_frozen(bytes),
+            Err(error) => {
+                if kept.is_some() {
+                    state.merge(leaving.state)
+                } else {
+                    *state = leaving.state
+                }
+                return Err(format!("the state does not decode from its own encoding: {error}"));
+            }
+        }
+        (self.frozen_version, self.offspring) = (Some(self.application_version), None);
+        (self.epoch, self.keys) = (epoch, kept.map(|keys| Span { end: Some(start), ..keys }));
+        Ok(())
+    }
+
+    fn keep_frozen(&mut self, bytes: Bytes) {
+        self.frozen = Some((fingerprint(&bytes), bytes));
+    }
+
+    /// For the snapshots of release 0.1.1.
+    pub(crate) fn set_frozen(&mut self, state: S) -> Result<(), String> {
+        encode(&Contents { state, ..Contents::default() }).map(|bytes| self.keep_frozen(bytes))
+    }
+
+    /// `version` is the application version of the adopted state, which is at most the range's.
+    fn adopt(&mut self, keys: &Span, mut adopted: Contents<S>, version: Option<u32>) {
+        if let Some(version) = version.filter(|version| *version < self.application_version) {
+            let context = Context::of(keys, SystemTime::UNIX_EPOCH + adopted.time, self.application_version);
+            adopted.state.migrate(version + 1..=self.application_version, &context);
+        }
+        let Contents { state, sessions, time, restore } = &mut self.contents;
+        if self.keys.is_some() {
+            state.merge(adopted.state)
+        } else {
+            (*state, *restore) = (adopted.state, adopted.restore)
+        }
+        sessions.merge(adopted.sessions);
+        *time = adopted.time.max(*time);
+        let start = self.keys.take().map_or_else(|| keys.start.clone(), |own| own.start);
+        self.keys = Some(Span { start, end: keys.end.clone() });
+        (self.imported, self.imported_entries) = Default::default();
+    }
+}
+
+fn fingerprint(bytes: &[u8]) -> u64 {
+    let mut digest = Fingerprint::default();
+    digest.write(bytes);
+    digest.finish()
+}
+
+const INTERRUPTED: &str = "the import was interrupted by one from another replica";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Strict {
+        total: u64,
+    }
+
+    impl Shard for Strict {
+        type Command = ();
+        type Response = ();
+        type Query = ();
+        type Answer = ();
+        const SCHEMA: Schema = Schema::strict();
+        fn apply(&mut self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn split(&mut self, _: &[u8]) -> Self {
+            Self::default()
+        }
+        fn merge(&mut self, _: Self) {}
+        fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+            [("", self.total)].into_iter()
+        }
+    }
+
+    #[test]
+    fn a_strict_range_adopts_a_newer_programs_addition_but_no_rename() {
+        let adopt = |state| {
+            let mut contents = serde_json::to_value(Contents::<Strict>::default()).unwrap();
+            contents["state"] = state;
+            Range::<Strict>::default().decode_adopted(&encode(&contents).unwrap()).map(|it| it.state.total)
+        };
+        assert_eq!(adopt(serde_json::json!({ "total": 7, "mode": "new" })), Ok(7));
+        assert!(adopt(serde_json::json!({ "sum": 7 })).is_err());
+    }
+}
