@@ -1,7 +1,7 @@
 //! Latencies at a quorum of three when one answer in a hundred stalls for 50 ms, in virtual time: beside the second-fastest of
 //! three answers drawn from the same distribution, which no quorum of three can beat.
 
-#[path = "../../crates/replication/tests/tail/world.rs"]
+#[path = "../../crates/quorum/tests/tail/world.rs"]
 mod world;
 
 use quorate_benches::{measure, versus};

@@ -16,7 +16,7 @@ use quorate_replication::{
 use quorate_transport::{MemoryNetwork, MemoryTransport};
 use tokio::time::timeout;
 
-use crate::leaders_driver::Warnings;
+use crate::warnings::Warnings;
 
 const KEYSPACE: KeyspaceId = KeyspaceId::new(100);
 

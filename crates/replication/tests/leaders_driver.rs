@@ -1,6 +1,5 @@
 //! `Replica` and `Site` over an in-memory network, on Tokio's paused clock.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -18,8 +17,8 @@ use quorate_replication::{
     Store, Tenant, View,
 };
 use quorate_transport::{MemoryConfig, MemoryNetwork, MemoryTransport};
-use tracing::field::{Field, Visit};
-use tracing::{Level, Metadata, span};
+
+use crate::warnings::Warnings;
 
 fn join(network: &MemoryNetwork, node: u64) -> Arc<MemoryTransport> {
     Arc::new(network.join(NodeId::new(node)))
@@ -308,51 +307,6 @@ async fn a_single_node_works_with_the_defaults_and_a_missing_log_is_reported() {
     let unfounded = Replica::start(join(&network, 3), storage(3), Config::new(3, [2, 3])).await.unwrap();
     assert_eq!(unfounded.promote(Promotion::Forced).await, Err(Error::Unfounded));
     assert_eq!(unfounded.get("a").await, Err(Error::Unfounded));
-}
-
-/// Captures warnings and errors from the log.
-#[derive(Clone, Default)]
-pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
-
-impl Warnings {
-    /// Captures this thread's log until the guard is dropped.
-    pub(crate) fn capture() -> (Self, impl Sized) {
-        let warnings = Self::default();
-        // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
-        let second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-        (warnings.clone(), (tracing::subscriber::set_default(warnings), second))
-    }
-
-    pub(crate) fn contains(&self, text: &str) -> bool {
-        self.0.lock().expect("no panic").iter().any(|line| line.contains(text))
-    }
-}
-
-impl Visit for Warnings {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            self.0.lock().expect("no panic").push(format!("{value:?}"));
-        }
-    }
-}
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
-    }
-
-    fn event(&self, event: &tracing::Event<'_>) {
-        event.record(&mut self.clone());
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-    fn enter(&self, _: &span::Id) {}
-    fn exit(&self, _: &span::Id) {}
 }
 
 #[tokio::test(start_paused = true)]

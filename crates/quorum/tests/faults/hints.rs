@@ -1,0 +1,98 @@
+//! Hinted handoff with dead fallback nodes, full disks and long outages.
+
+use quorate_clocks::ManualSource;
+use quorate_quorum::keyspace::Context;
+use quorate_quorum::level::Sloppy;
+use quorate_quorum::protocol::{Action, Done};
+use quorate_storage::Key;
+
+use super::*;
+use crate::cluster::{Cluster, LATEST, key, plain};
+use crate::warnings::Warnings;
+
+#[test]
+fn a_sloppy_write_skips_a_dead_fallback_node() {
+    let mut cluster = Cluster::new(5, 1, |config| {
+        plain(config);
+        config.strategy = Box::new(|_: &Key, _: &[Member], _: usize, owners: &mut Vec<NodeId>| {
+            owners.extend([1, 2, 3].map(NodeId::new));
+        });
+    });
+    cluster.crash(3);
+    cluster.crash(4);
+    let put = Action::PutSloppy {
+        sloppy: Sloppy { nodes: 3 },
+        value: Some("v".into()),
+        context: Context::default(),
+    };
+    let done = cluster.call(1, &key(LATEST, "k"), put).expect("node 5 takes the hint").done;
+    assert!(matches!(done, Done::WrittenSloppy { owners: 2, hinted: 1, .. }), "{done:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_hints_are_logged() {
+    let (log, _guard) = Warnings::capture();
+    let (network, wall) = (Network::new(), Arc::new(ManualSource::new(Time::from_millis(1 << 40))));
+    let builder = Store::builder(Arc::new(network.links.join(NodeId::new(1))), disk(1), config(1, &view(2)));
+    let store = builder.wall(wall.clone()).start().await.unwrap();
+    write_keys(&store, Level::ONE).await;
+    settle().await;
+    assert!(!log.contains("expired"));
+    wall.advance(Duration::from_secs(4 * 3600));
+    settle().await;
+    assert!(log.contains("20 hints have expired"));
+    assert_eq!(store.progress().hints_expired, 20);
+}
+
+#[cfg(feature = "wal")]
+#[test]
+fn hints_pause_on_a_full_disk_and_resume_when_it_has_room() {
+    use quorate_quorum::config::HintLimits;
+    use quorate_quorum::hints::{HintsOnDisk, Shelf};
+    use quorate_wal::{Config, Log, SimulatedDisk};
+    let disk = SimulatedDisk::new(1);
+    disk.set_capacity(Some(32 << 10));
+    let log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
+    let mut shelf = Shelf::new(Box::new(HintsOnDisk::new(log)), HintLimits::default()).unwrap();
+    let mut keep = || {
+        let kept = shelf.keep(Time::ZERO, NodeId::new(1), &key(LATEST, "k"), &vec![0; 500].into());
+        (kept.unwrap(), shelf.sync().is_ok())
+    };
+    assert!((0..100).any(|_| keep() == (true, false)), "the disk fills up");
+    assert_eq!(keep(), (false, false));
+    disk.set_capacity(None);
+    assert_eq!(keep(), (true, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sloppy_write_survives_a_crash_of_its_fallback_node_and_a_change_of_replicas() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let config = |node| Config {
+        start: Start::Found,
+        strategy: Box::new(|_: &Key, all: &[Member], _: usize, owners: &mut Vec<NodeId>| {
+            owners.push(all[0].node)
+        }),
+        ..config(node, &View::new(1, members(1..=3)))
+    };
+    let start = |node: u64| network.start(&disks[node as usize - 1], config(node));
+    let (one, two, three) = tokio::join!(start(1), start(2), start(3));
+    settle().await;
+    network.links.isolate(NodeId::new(1));
+    assert_eq!(names(&three).put_sloppy("key", "value", Sloppy { nodes: 1 }).await, Ok((0, 1)));
+    three.shutdown().await;
+    disks[2].crash(0);
+    network.links.mend_all();
+    network.links.cut(NodeId::new(1), NodeId::new(3));
+    let joint = one.view().joint(members([2]));
+    one.change(joint.clone()).await.unwrap();
+    one.change(joint.complete()).await.unwrap();
+    let three = start(3).await;
+    assert_eq!(three.progress().hints_queued, 1);
+    settle().await;
+    one.shutdown().await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert_eq!(names(&two).get("key").await, Ok(Some("value".into())));
+    assert_eq!((three.progress().hints_queued, three.progress().hints_delivered), (0, 1));
+    three.shutdown().await;
+    assert_eq!(start(3).await.progress().hints_queued, 0);
+}

@@ -1,0 +1,20 @@
+//! The integration tests, linked as one binary. A new test file needs a `mod` line here.
+
+mod cluster;
+#[cfg(feature = "driver")]
+#[path = "../../storage/tests/support/warnings.rs"]
+mod warnings;
+
+mod converge;
+#[cfg(feature = "driver")]
+mod driver;
+#[cfg(feature = "driver")]
+mod faults;
+mod history;
+mod laws;
+mod membership;
+mod node;
+mod ring;
+mod simulation;
+mod tail;
+mod wire;

@@ -1,0 +1,183 @@
+//! Clocks that are wrong for a while.
+
+use std::time::Duration;
+
+use quorate_core::{BootId, NodeId, StoreId, Time};
+use quorate_quorum::config::{AntiEntropy, AskFirst, Hedge, Repair};
+use quorate_quorum::keyspace::Context;
+use quorate_quorum::protocol::{Action, Input, Node};
+use quorate_quorum::{Config, Level, Member, Start, View};
+use quorate_storage::Recovered;
+
+use super::{owners_of, put, read, values};
+use crate::cluster::{Cluster, LATEST, bytes, key, plain};
+
+fn skew(cluster: &mut Cluster, node: u64, skew: Duration) {
+    cluster.skew.insert(NodeId::new(node), skew);
+    cluster.tell_wall(NodeId::new(node));
+}
+
+#[test]
+fn timestamps_from_a_wrong_clock_hide_nothing_after_its_correction() {
+    for seed in Cluster::seeds(20) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(3, seed, plain);
+        let (k, other) = (key(LATEST, "k"), key(LATEST, "other"));
+        cluster.call(2, &k, put("old", Level::QUORUM)).expect("up");
+        skew(&mut cluster, 1, Duration::from_secs(3600));
+        let refused = cluster.call(1, &k, put("from the future", Level::QUORUM));
+        assert!(refused.is_err(), "{refused:?}");
+        skew(&mut cluster, 1, Duration::ZERO);
+        if seed % 2 == 0 {
+            cluster.run_for(Duration::from_millis(100));
+            cluster.crash(1);
+            cluster.start(1, Start::Found);
+        }
+        cluster.call(2, &k, put("new", Level::QUORUM)).expect("two clocks have always been right");
+        for node in 1..=3 {
+            let (found, _) = values(cluster.call(node, &k, read(Level::QUORUM)));
+            assert_eq!(found, [bytes("new")], "node {node}");
+        }
+        cluster.call(1, &other, put("value", Level::QUORUM)).expect("its clock is right again");
+        cluster.run_for(Duration::from_secs(60));
+        assert_eq!(cluster.record(1, &k), cluster.record(2, &k), "it takes what the others have");
+    }
+}
+
+/// The restart forgets the refusal, and the node's reserved timestamps are an hour ahead.
+#[test]
+fn a_node_whose_clock_was_wrong_when_it_stopped_soon_writes_again() {
+    for seed in Cluster::seeds(20) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(3, seed, plain);
+        let (k, other) = (key(LATEST, "k"), key(LATEST, "other"));
+        skew(&mut cluster, 1, Duration::from_secs(3600));
+        cluster.call(1, &k, put("from the future", Level::QUORUM)).expect_err("it is refused");
+        cluster.run_for(Duration::from_millis(100));
+        cluster.crash(1);
+        cluster.skew.clear();
+        cluster.start(1, Start::Found);
+        let _ = cluster.call(1, &other, put("first", Level::QUORUM));
+        cluster.call(1, &other, put("second", Level::QUORUM)).expect("its clock is right again");
+        for node in 1..=3 {
+            let (found, _) = values(cluster.call(node, &other, read(Level::QUORUM)));
+            assert_eq!(found, [bytes("second")], "node {node}");
+        }
+    }
+}
+
+#[test]
+fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
+    let (mut cluster, k) = (Cluster::new(3, 1, plain), key(LATEST, "k"));
+    (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600)));
+    cluster.call(1, &k, put("old", Level::ALL)).expect("up");
+    cluster.sync_all();
+    cluster.crash(1);
+    cluster.call(2, &k, put("new", Level::QUORUM)).expect("two are up");
+    cluster.crash(3);
+    cluster.now += Duration::from_secs(60);
+    cluster.damage(2, &k);
+    skew(&mut cluster, 2, Duration::from_secs(3600 - 45));
+    cluster.start(1, Start::Found);
+    cluster.run_for(Duration::from_secs(1));
+    let record = cluster.record(1, &k).expect("it was stored");
+    let record = record.slice(..record.len() - 9);
+    let id = quorate_quorum::protocol::HintId(1);
+    cluster.input(NodeId::new(1), Input::Replay { id, owner: NodeId::new(2), key: k.clone(), record });
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.call(1, &k, read(Level::QUORUM)).is_err());
+}
+
+type Change = fn(&mut Config);
+
+/// Unusable durations are rejected at construction instead of overflowing later.
+#[test]
+fn no_configured_duration_panics_a_node() {
+    let refused: [(&str, Change); 2] = [
+        ("drift_max", |config| config.drift_max = Duration::MAX),
+        ("anti_entropy.every", |config| {
+            config.anti_entropy = Some(AntiEntropy { every: Duration::MAX, ..AntiEntropy::default() });
+        }),
+    ];
+    for (field, change) in refused {
+        let id = NodeId::new(1);
+        let mut config = Config::new(id, View::new(3, [Member::new(id)]));
+        change(&mut config);
+        let recovered = Recovered { store: StoreId::new(1), ..Recovered::default() };
+        let error = Node::new(config, recovered, BootId::new(1), 1, Time::ZERO).expect_err("it overflows");
+        assert_eq!(error.field, field);
+    }
+    let taken: [Change; 5] = [
+        |config| config.drift_max = Duration::from_secs(3600),
+        |config| {
+            let every = Duration::from_secs(365 * 24 * 3600);
+            config.anti_entropy = Some(AntiEntropy { every, ..AntiEntropy::default() });
+        },
+        |config| config.tombstones_after = Duration::MAX,
+        |config| config.resend_after = Duration::MAX,
+        |config| config.ask = AskFirst::Enough { hedge: Hedge::After(Duration::MAX) },
+    ];
+    for change in taken {
+        let mut cluster = Cluster::new(3, 1, |config| {
+            plain(config);
+            config.repair = Repair::Blocking;
+        });
+        cluster.run_for(Duration::from_secs(1));
+        let id = NodeId::new(2);
+        let mut config = Config::new(id, cluster.view.clone());
+        plain(&mut config);
+        change(&mut config);
+        cluster.crash(2);
+        cluster.start_with(config);
+        let key = key(LATEST, "k");
+        for value in [Some(bytes("v")), None] {
+            let put = Action::Put { level: Level::ALL, value, context: Context::default() };
+            cluster.call(2, &key, put).expect("all are up");
+        }
+        assert!(values(cluster.call(2, &key, read(Level::ALL))).0.is_empty());
+        cluster.run_for(Duration::from_secs(60));
+    }
+}
+
+/// The first write is on all replicas or on a quorum, and has the later timestamp.
+#[test]
+fn a_write_by_a_clock_that_is_behind_is_not_lost_to_an_earlier_one() {
+    for seed in Cluster::seeds(20) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(5, seed, plain);
+        (1..=4).for_each(|node| skew(&mut cluster, node, Duration::from_millis(300)));
+        // A coordinator that is a replica would have seen the first write.
+        let keys: Vec<_> = (0..100).map(|at| key(LATEST, &format!("k{at}"))).collect();
+        let others = keys.into_iter().filter(|key| !owners_of(&cluster, key).contains(&5));
+        let others: Vec<_> = others.take(2).collect();
+        for (k, level) in others.into_iter().zip([Level::ALL, Level::QUORUM]) {
+            cluster.call(4, &k, put("first", level)).expect("up");
+            cluster.run_for(Duration::from_millis(20));
+            cluster.call(5, &k, put("second", level)).expect("up");
+            for node in 1..=5 {
+                let (found, _) = values(cluster.call(node, &k, read(Level::QUORUM)));
+                assert_eq!(found, [bytes("second")], "{level:?}, node {node}");
+            }
+        }
+    }
+}
+
+/// A reader may have overwritten the write since, so it must not be repeated.
+#[test]
+fn a_delayed_write_loses_to_its_successor() {
+    for seed in Cluster::seeds(20) {
+        println!("seed {seed}");
+        let mut cluster = Cluster::new(3, seed, plain);
+        let k = key(LATEST, "k");
+        cluster.cut = vec![(1, 3)];
+        let first = cluster.submit(1, &k, put("first", Level::ALL), None);
+        cluster.run_for(Duration::from_millis(20));
+        let (found, _) = values(cluster.call(2, &k, read(Level::QUORUM)));
+        assert_eq!(found, [bytes("first")]);
+        cluster.call(2, &k, put("second", Level::ALL)).expect("node 2 reaches all");
+        cluster.cut.clear();
+        cluster.wait(first).expect("all are reached");
+        let (found, _) = values(cluster.call(3, &k, read(Level::ALL)));
+        assert_eq!(found, [bytes("second")]);
+    }
+}

@@ -1,0 +1,95 @@
+//! A disk with records, metadata and hints.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::{NodeId, Rng, StoreId};
+use quorate_quorum::hints::{HintLog, HintsInMemory, KeptHint};
+use quorate_storage::io::WriteId;
+use quorate_storage::{Recovered, StateName, StorageError, Write};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::cluster::Disk as Contents;
+
+/// A disk. A crash keeps the synced batches and a prefix of the unsynced ones.
+#[derive(Clone, Debug)]
+pub(crate) struct Disk {
+    pub(crate) store: StoreId,
+    pub(crate) durable: Contents,
+    pub(crate) seen: Contents,
+    pub(crate) writes: VecDeque<(WriteId, Vec<Write>)>,
+    pub(crate) hints: HintsOnDisk,
+}
+
+/// Hints that survive a crash of the process.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HintsOnDisk(Arc<Mutex<HintsInMemory>>);
+
+impl HintsOnDisk {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HintsInMemory> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl HintLog for HintsOnDisk {
+    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
+        self.lock().recover()
+    }
+    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
+        self.lock().append(owner, index, hint)
+    }
+    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
+        self.lock().read(owner, index)
+    }
+    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
+        self.lock().remove_before(owner, index)
+    }
+    fn sync(&mut self) -> Result<(), StorageError> {
+        Ok(())
+    }
+}
+
+impl Disk {
+    pub(crate) fn new(rng: &mut Rng) -> Self {
+        let store = StoreId::new(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
+        let (durable, seen) = (Contents::default(), Contents::default());
+        Self { store, durable, seen, writes: VecDeque::new(), hints: HintsOnDisk::default() }
+    }
+
+    /// Loses all but some of the first unsynced batches.
+    pub(crate) fn crash(&mut self, rng: &mut Rng) {
+        let kept = rng.index(self.writes.len() + 1);
+        for (_, batch) in std::mem::take(&mut self.writes).into_iter().take(kept) {
+            self.durable.apply(&batch);
+        }
+        self.seen = self.durable.clone();
+    }
+
+    /// What a snapshot of the volume would hold.
+    pub(crate) fn copy(&self) -> Self {
+        let hints = HintsOnDisk(Arc::new(Mutex::new(self.hints.lock().clone())));
+        let (durable, seen) = (self.durable.clone(), self.durable.clone());
+        Self { store: self.store, durable, seen, writes: VecDeque::new(), hints }
+    }
+
+    /// What `restore` makes of a backup of this disk: new storage, with an entry that names the original.
+    pub(crate) fn restored(&self, rng: &mut Rng) -> Self {
+        let original = self.store.get().to_le_bytes();
+        let checksum = xxh3_64_with_seed(&original, RESTORED.0.into()).to_le_bytes();
+        let mut disk = Self { store: Self::new(rng).store, ..self.copy() };
+        disk.durable.states.insert(RESTORED, [&original[..], &[2], &checksum[..4]].concat().into());
+        disk
+    }
+
+    /// Whether it was restored and no node has run on it yet.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.durable.states.get(&RESTORED).is_some_and(|entry| !entry.is_empty())
+    }
+
+    pub(crate) fn recovered(&self) -> Recovered {
+        Recovered { store: self.store, states: self.durable.states.clone().into_iter().collect() }
+    }
+}
+
+const RESTORED: StateName = StateName(0xff01);

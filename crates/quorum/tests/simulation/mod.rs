@@ -1,0 +1,68 @@
+//! A replicated store under all faults: lost, duplicated and delayed messages, partitions, crashes, disk loss, pauses,
+//! clock skew, slow links, membership changes and operator errors. The checkers of `quorate-sim` verify every run.
+//!
+//! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-quorum --test integration simulation::a_store_keeps -- --nocapture` runs many more
+//! seeds; `QUORATE_SEED=17 cargo test …` replays one.
+
+mod carts;
+mod clients;
+mod disk;
+mod host;
+mod operator;
+mod options;
+mod scenario;
+
+use quorate_sim::Seeds;
+
+use self::options::{CART_SESSIONS, MODES};
+use self::scenario::simulate;
+
+#[test]
+fn a_few_seeds_keep_the_invariants() {
+    Seeds::exactly(0..6, REPLAY).check(|run| simulate(run, MODES));
+}
+
+/// A node outside the cluster has missed the replacement of all its members.
+#[test]
+fn a_stray_node_does_not_stop_a_sole_member() {
+    Seeds::exactly(8237..8238, REPLAY).check(|run| simulate(run, MODES));
+}
+
+/// A delayed page of a state transfer arrives after a consensus key's deletion was due to be purged.
+#[test]
+fn a_late_page_revives_no_deleted_value() {
+    Seeds::exactly(4201..4202, REPLAY).check(|run| simulate(run, MODES));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_store_keeps_its_invariants_under_faults() {
+    Seeds::from_env(0..400, REPLAY).expect("seeds").check(|run| simulate(run, MODES));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn sessions_on_causal_keys_see_causes_first() {
+    let replay = "cargo test --release -p quorate-quorum --test integration simulation::sessions";
+    Seeds::from_env(0..50, replay).expect("seeds").check(|run| simulate(run, &[CART_SESSIONS]));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn every_kind_of_operator_error_is_injected() {
+    let made = std::sync::Mutex::new(std::collections::BTreeSet::new());
+    Seeds::exactly(0..400, REPLAY).check(|run| {
+        let mistakes = scenario::simulate_counting(run, &["register", "consensus"])?;
+        made.lock().expect("no panic").extend(mistakes);
+        Ok(())
+    });
+    assert_eq!(Vec::from_iter(made.into_inner().expect("no panic")), operator::MISTAKES);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn seeds_replay_exactly() {
+    Seeds::exactly(0..20, REPLAY).check_twice(|run| simulate(run, MODES));
+}
+
+const REPLAY: &str = "cargo test --release -p quorate-quorum --test integration simulation::a_store_keeps";
