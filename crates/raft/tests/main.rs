@@ -9,6 +9,8 @@ mod conformance;
 #[cfg(all(feature = "driver", feature = "typed"))]
 mod coordination;
 mod core;
+#[cfg(all(feature = "driver", feature = "typed"))]
+mod decoding;
 #[cfg(feature = "driver")]
 mod driver;
 #[cfg(all(feature = "driver", feature = "wal"))]

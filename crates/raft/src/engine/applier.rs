@@ -104,6 +104,8 @@ struct Pending<S: StateMachine> {
     contexts: Vec<ApplyContext>,
     /// The commands that belong to sessions, by position.
     once: Vec<(usize, SessionId, u64)>,
+    /// The current entry's command, if it is known.
+    decoded: Option<S::Command>,
     answers: Vec<Answer<S::Response>>,
 }
 
@@ -201,15 +203,28 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError::StateMachine`] if a command does not decode or the state machine fails, or
     /// [`ApplyError::Storage`] if the file of idle sessions cannot be read or written.
     pub fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Answer<S::Response>>, ApplyError> {
+        self.apply_decoded(batch, Vec::new())
+    }
+
+    /// `decoded` has an item for each [`EntryPayload::Command`], or is empty. The commands that it lacks are decoded here.
+    pub(crate) fn apply_decoded(
+        &mut self,
+        batch: Vec<Committed>,
+        decoded: Vec<Option<S::Command>>,
+    ) -> Result<Vec<Answer<S::Response>>, ApplyError> {
         self.session_file.load(&mut self.checkpoint.ledger)?;
-        let (count, instance) = (batch.len(), self.instance());
+        let (count, instance, mut decoded) = (batch.len(), self.instance(), decoded.into_iter());
         let mut pending = Pending {
             commands: Vec::with_capacity(count),
             contexts: Vec::with_capacity(count),
             once: Vec::new(),
+            decoded: None,
             answers: Vec::with_capacity(count),
         };
         for Committed { id, payload, .. } in batch {
+            if matches!(payload, EntryPayload::Command(_)) {
+                pending.decoded = decoded.next().flatten();
+            }
             match payload {
                 EntryPayload::Command(bytes) if is_stamped(&bytes) && self.instance().is_some() => {
                     self.stamped(id, bytes, &mut pending)?;
@@ -305,7 +320,9 @@ impl<S: StateMachine> Applier<S> {
         pending: &mut Pending<S>,
     ) -> Result<(), ApplyError> {
         let (bytes, mut dropped) = (&payload[start..], Dropped::new(self.drops.schema));
-        let command = if S::Command::IS_SHORT_LIVED {
+        let command = if let Some(command) = pending.decoded.take() {
+            Ok(command)
+        } else if S::Command::IS_SHORT_LIVED {
             S::Command::decode(payload.slice(start..))
         } else {
             S::Command::decode_noting(bytes, &mut dropped)

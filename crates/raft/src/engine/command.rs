@@ -32,30 +32,30 @@ impl EncodedCommand {
     ///
     /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
     pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
-        Self::with_status::<S>(command, None, || *status)
+        Self::with_status::<S>(command, None, || *status).map(|(encoded, _)| encoded)
     }
 
-    /// Reads the status only if the command depends on it, because a node's handles share it behind a lock.
+    /// Reads the status only if the command depends on it, because a node's handles share it behind a lock. Also returns what the
+    /// check of the encoding has decoded, if there was one.
     pub(crate) fn with_status<S: StateMachine>(
         command: &S::Command,
         source: Option<&[u8]>,
         status: impl Fn() -> Status,
-    ) -> Result<Self, ProposeError> {
-        let (bytes, fallback) = match command.encode_self_describing() {
+    ) -> Result<(Self, Option<S::Command>), ProposeError> {
+        let ((bytes, decoded), fallback) = match command.encode_self_describing() {
             None => (checked::<S>(command.encode(), source)?, None),
             Some(encoded) => {
-                let fallback = || checked::<S>(command.encode(), source).map_err(needs_format_2_1);
+                let fallback = || {
+                    checked::<S>(command.encode(), source).map(|(bytes, _)| bytes).map_err(needs_format_2_1)
+                };
                 (checked::<S>(encoded, source)?, (status().format_revision == 0).then(fallback))
             }
         };
         let application = S::required_version(command);
         let is_conditional =
             fallback.is_some() || (application > 0 && application > status().application_version);
-        Ok(Self {
-            bytes,
-            growth: 0,
-            conditions: is_conditional.then(|| Box::new(Conditions { application, fallback })),
-        })
+        let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback }));
+        Ok((Self { bytes, growth: 0, conditions }, decoded))
     }
 
     /// Makes the command part of a proposal, such as [`Proposal::Command`].
@@ -65,6 +65,12 @@ impl EncodedCommand {
             *bytes = proposal(std::mem::take(bytes)).encode();
         }
         Self { bytes: proposal(self.bytes).encode(), ..self }
+    }
+
+    /// Whether the log will hold these bytes, and not another encoding.
+    #[cfg(feature = "driver")]
+    pub(crate) fn is_final(&self) -> bool {
+        self.conditions.is_none()
     }
 
     /// The size that counts against `command_bytes_max`.
@@ -105,15 +111,15 @@ impl Conditions {
 fn checked<S: StateMachine>(
     encoded: Result<Bytes, CommandError>,
     source: Option<&[u8]>,
-) -> Result<Bytes, CommandError> {
+) -> Result<(Bytes, Option<S::Command>), CommandError> {
     let bytes = encoded?;
     if source == Some(&bytes) {
-        return Ok(bytes);
+        return Ok((bytes, None));
     }
     // The first clone allocates, and `Typed` needs none.
     let is_typed = S::Command::IS_BINCODE.is_some();
     match if is_typed { S::Command::decode_slice(&bytes) } else { S::Command::decode(bytes.clone()) } {
-        Ok(_) => Ok(bytes),
+        Ok(decoded) => Ok((bytes, Some(decoded))),
         Err(CommandError(cause)) => {
             Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
         }

@@ -124,6 +124,16 @@ pub(super) fn is_stamped(command: &[u8]) -> bool {
     command.starts_with(MAGIC) && command.len() > KIND_AT
 }
 
+/// The application's command in bytes for which [`is_stamped`] holds, if they have one.
+pub(super) fn command(bytes: &[u8]) -> Option<&[u8]> {
+    match bytes[KIND_AT] {
+        0 => bytes.get(KIND_AT + 1..),
+        // After the session and the sequence number.
+        2 => bytes.get(KIND_AT + 25..),
+        _ => None,
+    }
+}
+
 /// On a leader: fills in the clocks of a stamped command.
 pub(super) fn stamp(state: &State, command: Bytes) -> Bytes {
     if !is_stamped(&command) || state.configuration().is_format_1() {
@@ -198,6 +208,11 @@ mod tests {
             };
             let found = split_stamped(&bytes).map(|(stamp, command)| (stamp.wall, stamp.monotonic, command.to_vec()));
             prop_assert_eq!(found, expected);
+            let expected = match Proposal::decode(bytes.clone().into()) {
+                Ok((_, Proposal::Stamped(command) | Proposal::Once { command, .. })) => Some(command),
+                _ => None,
+            };
+            prop_assert_eq!(command(&bytes), expected.as_deref());
         }
     }
 }

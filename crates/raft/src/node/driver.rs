@@ -33,7 +33,7 @@ use self::observer::Observer;
 use self::seed::SeedRequest;
 pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
-pub(crate) use self::work::{Gauge, Quota, ReadJob, Reply, Request};
+pub(crate) use self::work::{Gauge, Pending, Quota, ReadJob, Reply, Request};
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
@@ -60,7 +60,7 @@ pub(crate) struct RaftHost<S: StateMachine> {
     /// The task of a node with a seed.
     seeding: Option<JoinHandle<()>>,
     jobs: queue::Sender<Job<S>>,
-    proposals: Waiting<Reply<S::Response>>,
+    proposals: Waiting<Reply<S>>,
     quota: Arc<Quota>,
     feed: Closing,
     reads: Waiting<(ReadJob<S>, Time)>,
@@ -345,12 +345,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
 }
 
 impl<S: StateMachine> RaftHost<S> {
-    fn propose(
-        &mut self,
-        command: EncodedCommand,
-        mut reply: Reply<S::Response>,
-        cx: &mut Context<'_, Self>,
-    ) {
+    fn propose(&mut self, command: EncodedCommand, mut reply: Reply<S>, cx: &mut Context<'_, Self>) {
         reply.deadline = cx.now() + self.proposal_timeout;
         #[cfg(feature = "metrics")]
         self.observer.metrics.proposals.increment(1);

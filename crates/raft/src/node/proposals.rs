@@ -5,12 +5,13 @@ use tokio::sync::oneshot;
 
 use super::Node;
 use crate::engine::{Answer, EncodedCommand, Proposal};
-use crate::node::driver::{Reply, Request};
+use crate::node::driver::{Pending, Reply, Request};
 use crate::types::error::ProposeError;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::{Command, StateMachine};
 
-type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
+/// An encoded command, and the value that its bytes decode to, which saves this node decoding them again.
+pub(crate) type Prepared<S> = (EncodedCommand, Option<<S as StateMachine>::Command>);
 
 impl<S: StateMachine> Node<S> {
     /// Replicates a command, and returns its response once it is committed and applied on this node.
@@ -51,13 +52,15 @@ impl<S: StateMachine> Node<S> {
         commands: impl IntoIterator<Item: Into<S::Command>>,
     ) -> Vec<Result<S::Response, ProposeError>> {
         // The caller's code runs first, so that a panic in it leaves nothing counted.
-        let commands =
-            commands.into_iter().map(|command| Ok(self.wrap(self.encode(command.into(), None)?, None)));
+        let commands = commands.into_iter().map(|command| {
+            let (encoded, decoded) = self.encode(command.into(), None)?;
+            Ok((self.wrap(encoded, None), decoded))
+        });
         let commands: Vec<Result<_, ProposeError>> = commands.collect();
         let (mut batch, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         let mut pending = Vec::from_iter(commands.into_iter().map(|command| {
-            let command = command?;
-            let (reply, answer) = self.admit(&command)?;
+            let (command, decoded) = command?;
+            let (reply, answer) = self.admit(&command, decoded)?;
             bytes += command.len();
             batch.push((command, reply));
             Ok(answer)
@@ -85,10 +88,10 @@ impl<S: StateMachine> Node<S> {
     /// `once` is the command's session and its number in that.
     pub(crate) fn propose_encoded(
         &self,
-        command: EncodedCommand,
+        (command, decoded): Prepared<S>,
         once: Option<(SessionId, u64)>,
     ) -> impl Future<Output = Result<S::Response, ProposeError>> + use<S> {
-        let pending = self.enqueue(self.wrap(command, once));
+        let pending = self.enqueue(self.wrap(command, once), decoded);
         async { received(pending?.await)?.ok_or(ProposeError::ResponseLost) }
     }
 
@@ -105,26 +108,36 @@ impl<S: StateMachine> Node<S> {
         &self,
         command: S::Command,
         source: Option<&[u8]>,
-    ) -> Result<EncodedCommand, ProposeError> {
-        let mut encoded = EncodedCommand::with_status::<S>(&command, source, || self.status())?;
+    ) -> Result<Prepared<S>, ProposeError> {
+        let (mut encoded, decoded) = EncodedCommand::with_status::<S>(&command, source, || self.status())?;
         if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
             encoded.growth =
                 command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
         }
-        Ok(encoded)
+        // Without a check, the bytes equal `source`. A type that is not `Typed` may keep the buffer that it was decoded from.
+        let is_reusable = S::Command::IS_BINCODE.is_some() && encoded.is_final();
+        Ok((encoded, is_reusable.then(|| decoded.unwrap_or(command))))
     }
 
     pub(super) async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
-        received(self.enqueue(command.into())?.await)
+        received(self.enqueue(command.into(), None)?.await)
     }
 
-    pub(super) fn enqueue(&self, command: EncodedCommand) -> Result<Pending<S>, ProposeError> {
-        let (reply, answer) = self.admit(&command)?;
+    pub(super) fn enqueue(
+        &self,
+        command: EncodedCommand,
+        decoded: Option<S::Command>,
+    ) -> Result<Pending<S>, ProposeError> {
+        let (reply, answer) = self.admit(&command, decoded)?;
         self.send(1, command.len(), Request::Propose(command, reply))?;
         Ok(answer)
     }
 
-    fn admit(&self, command: &EncodedCommand) -> Result<(Reply<S::Response>, Pending<S>), ProposeError> {
+    fn admit(
+        &self,
+        command: &EncodedCommand,
+        decoded: Option<S::Command>,
+    ) -> Result<(Reply<S>, Pending<S>), ProposeError> {
         let (len, max) = (command.len(), self.0.command_bytes_max);
         if len > max {
             return Err(ProposeError::TooLarge { len, max });
@@ -132,7 +145,7 @@ impl<S: StateMachine> Node<S> {
         let refusal = |limit| {
             if self.is_stopping() { ProposeError::NotRunning } else { ProposeError::Overloaded(limit) }
         };
-        self.0.quota.admit(len).map_err(refusal)
+        self.0.quota.admit(len, decoded).map_err(refusal)
     }
 
     /// Sends `count` admitted proposals of `bytes` in all to the engine's task.

@@ -105,7 +105,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Closes a session without waiting. If that fails, the session expires.
     pub(crate) fn forget_session(&self, session: SessionId) {
-        let _ = self.enqueue(Proposal::CloseSession(session).into());
+        let _ = self.enqueue(Proposal::CloseSession(session).into(), None);
     }
 }
 
@@ -186,7 +186,7 @@ impl<S: StateMachine> Session<S> {
     /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
     /// command.
     pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let command = self.node.encode(command.into(), None)?;
+        let (command, _) = self.node.encode(command.into(), None)?;
         self.sequence += 1;
         self.send(command, None).await
     }

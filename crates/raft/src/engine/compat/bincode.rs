@@ -6,7 +6,7 @@ use quorate_core::Time;
 use crate::engine::applying::Applying;
 use crate::engine::snapshots::compaction::Compaction;
 use crate::engine::state::State;
-use crate::engine::{Committed, Proposal, stamped};
+use crate::engine::{Committed, stamped};
 use crate::types::entry::{EntryPayload, Index};
 
 #[derive(Clone, Debug, Default)]
@@ -24,10 +24,9 @@ impl Conversion {
     pub(crate) fn note(&mut self, state: &State, entries: &[Committed]) {
         let Some(is_bincode) = state.attachment.is_bincode else { return };
         let holds_bincode = |entry: &&Committed| match &entry.payload {
-            EntryPayload::Command(bytes) if stamped::is_stamped(bytes) => matches!(
-                Proposal::decode(bytes.clone()),
-                Ok((_, Proposal::Stamped(command) | Proposal::Once { command, .. })) if is_bincode(&command)
-            ),
+            EntryPayload::Command(bytes) if stamped::is_stamped(bytes) => {
+                stamped::command(bytes).is_some_and(is_bincode)
+            }
             EntryPayload::Command(command) => is_bincode(command),
             _ => false,
         };

@@ -110,7 +110,10 @@ impl<S: StateMachine> Worker<S> {
                 Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
                 Some(Job::Apply(batch, mut replies)) => {
                     let outcome;
-                    let apply = |applier: &mut Applier<S>| buffer::collect(|| applier.apply(batch));
+                    let decoded =
+                        Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.decoded.take()));
+                    let apply =
+                        |applier: &mut Applier<S>| buffer::collect(|| applier.apply_decoded(batch, decoded));
                     if on_pool {
                         (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
@@ -367,13 +370,13 @@ fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Re
     Ok(())
 }
 
-fn expire<T>(quota: &Quota, replies: &mut [Option<super::Reply<T>>], now: Time) {
+fn expire<S: StateMachine>(quota: &Quota, replies: &mut [Option<super::Reply<S>>], now: Time) {
     for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
         quota.fail(reply, ProposeError::TimedOut);
     }
 }
 
-fn answer<T>(replies: Vec<Option<super::Reply<T>>>, answers: Vec<Answer<T>>) -> Result<(), StopReason> {
+fn answer<S: StateMachine>(replies: Replies<S>, answers: Vec<Answer<S::Response>>) -> Result<(), StopReason> {
     let (mut replies, mut answered) = (replies.into_iter(), Ok(()));
     for answer in answers {
         let reply = replies.next().flatten();

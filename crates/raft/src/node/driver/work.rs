@@ -16,17 +16,21 @@ use crate::types::identity::Instance;
 use crate::types::membership::Members;
 use crate::types::state_machine::StateMachine;
 
+pub(crate) type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
+
 /// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
-pub(crate) struct Reply<T> {
-    sender: oneshot::Sender<Answer<T>>,
+pub(crate) struct Reply<S: StateMachine> {
+    sender: oneshot::Sender<Answer<S::Response>>,
+    /// The command, if its caller has decoded it from the proposed bytes.
+    pub(super) decoded: Option<S::Command>,
     /// Set when the engine's task takes the proposal.
     pub(super) deadline: Time,
     bytes: usize,
 }
 
-impl<T> Reply<T> {
+impl<S: StateMachine> Reply<S> {
     /// Sends the result, if the caller is still waiting. The proposal must have been [released](Quota::release).
-    pub(super) fn send(self, result: Answer<T>) {
+    pub(super) fn send(self, result: Answer<S::Response>) {
         let _ = self.sender.send(result);
     }
 }
@@ -50,10 +54,11 @@ impl Quota {
     }
 
     /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
-    pub(crate) fn admit<T>(
+    pub(crate) fn admit<S: StateMachine>(
         &self,
         bytes: usize,
-    ) -> Result<(Reply<T>, oneshot::Receiver<Answer<T>>), &'static str> {
+        decoded: Option<S::Command>,
+    ) -> Result<(Reply<S>, Pending<S>), &'static str> {
         let (used, count) =
             (self.bytes.fetch_add(bytes, Ordering::Relaxed), self.count.fetch_add(1, Ordering::Relaxed));
         let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
@@ -62,16 +67,16 @@ impl Quota {
             return Err(if is_too_large { "uncommitted_bytes_max" } else { "proposals_max" });
         }
         let (sender, answer) = oneshot::channel();
-        Ok((Reply { sender, deadline: Time::ZERO, bytes }, answer))
+        Ok((Reply { sender, decoded, deadline: Time::ZERO, bytes }, answer))
     }
 
-    pub(super) fn release<'a, T: 'a>(&self, replies: impl IntoIterator<Item = &'a Reply<T>>) {
+    pub(super) fn release<'a, S: StateMachine>(&self, replies: impl IntoIterator<Item = &'a Reply<S>>) {
         let (count, bytes) =
             replies.into_iter().fold((0, 0), |(count, bytes), reply| (count + 1, bytes + reply.bytes));
         self.subtract(count, bytes);
     }
 
-    pub(super) fn fail<T>(&self, reply: Reply<T>, error: ProposeError) {
+    pub(super) fn fail<S: StateMachine>(&self, reply: Reply<S>, error: ProposeError) {
         self.release([&reply]);
         reply.send(Err(error));
     }
@@ -93,8 +98,8 @@ pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
 
 /// An application request to the engine's task.
 pub(crate) enum Request<S: StateMachine> {
-    Propose(EncodedCommand, Reply<S::Response>),
-    ProposeBatch(Vec<(EncodedCommand, Reply<S::Response>)>),
+    Propose(EncodedCommand, Reply<S>),
+    ProposeBatch(Vec<(EncodedCommand, Reply<S>)>),
     /// A read that the engine releases.
     Read(ReadLevel, ReadJob<S>),
     /// A possibly stale read.
@@ -117,7 +122,7 @@ pub(crate) type BackupJob = Box<dyn FnOnce(Vec<Instance>, Result<SnapshotView, S
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
 /// For each command of a batch, the caller that waits on this node. Empty if there is none.
-pub(crate) type Replies<S> = Vec<Option<Reply<<S as StateMachine>::Response>>>;
+pub(crate) type Replies<S> = Vec<Option<Reply<S>>>;
 
 /// Work for the state machine's task.
 pub(crate) enum Job<S: StateMachine> {

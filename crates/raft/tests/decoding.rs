@@ -1,0 +1,78 @@
+//! A node applies the value that it has decoded to check a proposal, and that must be the value of its log.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_raft::client::{Client, Queryable};
+use quorate_raft::storage::Memory;
+use quorate_raft::{ApplyContext, Config, Node, SerdeStateMachine};
+use quorate_transport::MemoryNetwork;
+use serde::{Deserialize, Deserializer, Serialize};
+
+static DECODED: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Serialize, Deserialize)]
+struct Push {
+    #[serde(deserialize_with = "counted")]
+    number: u64,
+    #[serde(skip)]
+    unsent: u64,
+}
+
+fn counted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    u64::deserialize(deserializer).inspect(|_| _ = DECODED.fetch_add(1, Ordering::Relaxed))
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct List {
+    numbers: Vec<u64>,
+}
+
+impl SerdeStateMachine for List {
+    type Command = Push;
+    type Response = u64;
+
+    fn apply(&mut self, push: Push, _: &ApplyContext) -> u64 {
+        self.numbers.push(push.number + push.unsent);
+        push.number
+    }
+}
+
+impl Queryable for List {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_node_decodes_a_command_once_and_all_apply_the_same() {
+    let (network, mut nodes) = (MemoryNetwork::new(1.into()), Vec::new());
+    for id in 1..=3u64 {
+        let config = Config::new(id).members([(1, "memory:1"), (2, "memory:2"), (3, "memory:3")]);
+        let transport = Arc::new(network.join(id.into()));
+        nodes.push(Node::start(config, Memory::new(id.into()), List::default(), transport).await.unwrap());
+    }
+    for node in &nodes {
+        node.wait(|status| status.format_revision > 0).await.unwrap();
+    }
+    DECODED.store(0, Ordering::Relaxed);
+    let push = |number| Push { number, unsent: 1000 };
+    let propose = async |node: usize, first: u64| {
+        // The client's session puts entries without a command between the others.
+        let client = Client::local(&nodes[node]);
+        let (batch, single) = tokio::join!(
+            nodes[node].propose_batch([push(first), push(first + 1)]),
+            client.propose(push(first + 2))
+        );
+        assert_eq!((batch, single), (vec![Ok(first), Ok(first + 1)], Ok(first + 2)));
+    };
+    tokio::join!(propose(0, 0), propose(1, 3), propose(2, 6));
+    let mut lists = Vec::new();
+    for node in &nodes {
+        lists.push(node.read(|list| list.numbers.clone()).await.unwrap());
+    }
+    assert!(lists.iter().all(|list| *list == lists[0]), "{lists:?}");
+    lists[0].sort_unstable();
+    assert_eq!((&lists[0], DECODED.load(Ordering::Relaxed)), (&Vec::from_iter(0..9), 27));
+}
