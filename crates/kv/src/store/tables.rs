@@ -355,4 +355,4 @@ pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so so
 /// What a change counts for in the buffer, beyond its bytes.
 const ROW_BYTES: usize = 64;
 /// Each write rewrites the pages of its keys, so a larger buffer writes less in all. Two can be in memory.
-pub(super) const BUFFER_BYTES: usize = 16 << 20;
+pub(super) const BUFFER_BYTES: usize = 32 << 20;
