@@ -17,8 +17,8 @@ use quorate_replication::{
     Config, Key, Keyspace, KeyspaceId, Level, Member, Redb, Start, Store, Strategy, View, ZonedRendezvous,
 };
 use quorate_transport::{
-    CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeIdentity, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Transport,
+    CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId, RegisterError,
+    Registration, SendError, Transport,
 };
 use tokio::runtime::Runtime;
 use tokio::time::Instant;

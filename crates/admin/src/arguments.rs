@@ -20,9 +20,12 @@ pub(crate) struct Arguments {
     /// The ID of a cluster without a name, in hexadecimal; by default, 1. With --name, the ID in the certificates, if that is another
     #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "ID")]
     pub(crate) cluster: Option<ClusterId>,
-    /// The Raft group
-    #[arg(long, global = true, default_value_t = 0)]
-    pub(crate) group: u64,
+    /// The Raft group; by default, that of --service, or 0
+    #[arg(long, global = true)]
+    group: Option<u64>,
+    /// A service of `quorate::Cluster`, in place of --group
+    #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME")]
+    service: Option<String>,
     /// How long to look for a server and a leader
     #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
     pub(crate) timeout: Duration,
@@ -34,6 +37,18 @@ pub(crate) struct Arguments {
     pub(crate) tls: TlsArguments,
     #[command(subcommand)]
     pub(crate) action: Action,
+}
+
+impl Arguments {
+    pub(crate) fn group(&self) -> u64 {
+        let service = self.service.as_deref().filter(|name| !name.trim().is_empty());
+        self.group.or(service.map(group_of)).unwrap_or(0)
+    }
+}
+
+/// The group that `quorate::Cluster` gives a service.
+pub(crate) fn group_of(service: &str) -> u64 {
+    NodeId::from_name(service).get()
 }
 
 #[cfg(feature = "tls")]
@@ -146,7 +161,7 @@ pub(crate) enum OfflineCommand {
 pub(crate) struct Source {
     /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup file
     pub(crate) path: PathBuf,
-    /// quorate-kv's store; by default, `store.redb` in the directory or beside `log`
+    /// quorate-kv's store; by default, `SERVICE.redb` or `store.redb`, in the directory or beside `log`
     #[arg(long, value_name = "FILE")]
     pub(crate) store: Option<PathBuf>,
 }

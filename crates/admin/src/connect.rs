@@ -10,7 +10,7 @@ use crate::arguments::Arguments;
 
 pub(crate) fn connect(arguments: &Arguments) -> Result<(Servers, ClientConfig), Failure> {
     let (transport, seed) = transport(arguments)?;
-    let config = ClientConfig::default().with_group(arguments.group).with_timeout(arguments.timeout);
+    let config = ClientConfig::default().with_group(arguments.group()).with_timeout(arguments.timeout);
     Ok((Servers::from_seed(transport, seed)?, config))
 }
 

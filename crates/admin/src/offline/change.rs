@@ -47,7 +47,9 @@ pub(super) fn restore(
         .try_for_each(|(_, replica)| replica.check_owner(node))
         .map_err(|error| Kind::Refused.because(error))?;
     // On a shared log, the store may be another group's.
-    if let Some(store) = store::find(&log).filter(|_| groups().all(|(id, _)| *id == group)) {
+    let name = store::name(&log, group);
+    let is_own = name != "store.redb" || groups().all(|(id, _)| *id == group);
+    if let Some(store) = store::find(&log, &name).filter(|_| is_own) {
         return Err(Kind::Refused
             .because("a restored node needs a new store")
             .at(store.display())

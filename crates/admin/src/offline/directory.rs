@@ -44,25 +44,27 @@ impl Findings {
         }
         let is_alone = findings.groups.len() == 1 && findings.problems.is_empty();
         let group = findings.groups.keys().next().copied().filter(|_| is_alone).unwrap_or(group);
-        let store = source.store.clone().or_else(|| store::find(&findings.log));
+        let name = store::name(&findings.log, group);
+        let store = source.store.clone().or_else(|| store::find(&findings.log, &name));
         let can_rebuild = findings.problems.is_empty()
             && findings
                 .groups
                 .get(&group)
                 .is_some_and(|it| !it.is_quarantined && it.check_database(None).is_ok());
-        let is_missing = store.is_none() && store::has_existed(&findings.log);
+        let is_missing = store.is_none() && store::has_existed(&findings.log, &name);
         match store.as_ref().map(|path| findings.read_store(path, group, verify)) {
             Some(Err(problem)) if can_rebuild && problem.kind == Kind::Damaged => findings.problems.push(problem.remedy(
                 "move the store's file away and restart the node, which rebuilds it from the log; if a majority is lost, \
                  run `recover` before the restart",
             )),
             Some(Err(problem)) => findings.problems.push(problem),
-            None if is_missing && can_rebuild => findings.warnings.push("store.redb is missing; a restart rebuilds it from the log".to_owned()),
+            None if is_missing && can_rebuild => findings.warnings.push(format!("{name} is missing; a restart rebuilds it from the log")),
             _ => {}
         }
         for (id, _) in findings.groups.iter().filter(|(_, replica)| replica.needs_database) {
             if *id == group && is_missing {
-                let lost = Kind::Damaged.because("store.redb is missing, and the log cannot rebuild it");
+                let lost =
+                    Kind::Damaged.because(format_args!("{name} is missing, and the log cannot rebuild it"));
                 findings.problems.extend((!can_rebuild).then_some(lost));
             } else if *id != group || store.is_none() {
                 let text = format!("group {id} keeps its state in a database, and only its log was read");

@@ -7,6 +7,7 @@ use quorate_raft::recovery::offline::Replica;
 use quorate_raft::state_machine::Checkpoint;
 
 use super::problem::{Kind, Problem};
+use crate::arguments::group_of;
 
 pub(super) struct Store {
     pub(super) path: PathBuf,
@@ -35,20 +36,32 @@ impl Store {
     }
 }
 
-pub(super) fn find(log: &Path) -> Option<PathBuf> {
-    locate(log, "store.redb")
+/// The file name of a group's store: that of a service of `quorate::Cluster` if its file or marker exists, or else `store.redb`.
+pub(super) fn name(log: &Path, group: u64) -> String {
+    let files = folders(log).filter_map(|folder| folder.join(".").read_dir().ok()).flatten();
+    let mut names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
+    let service = names.find_map(|name| {
+        let service = name.trim_end_matches(".marker").strip_suffix(".redb")?;
+        (group_of(service) == group).then(|| service.to_owned())
+    });
+    format!("{}.redb", service.as_deref().unwrap_or("store"))
 }
 
 /// Whether a store has left its marker where [`find`] looks. An empty marker proves nothing.
-pub(super) fn has_existed(log: &Path) -> bool {
-    locate(log, "store.redb.marker").is_some_and(|marker| marker.metadata().is_ok_and(|file| file.len() > 0))
+pub(super) fn has_existed(log: &Path, name: &str) -> bool {
+    find(log, &format!("{name}.marker"))
+        .is_some_and(|marker| marker.metadata().is_ok_and(|file| file.len() > 0))
 }
 
-/// Looks in the log's directory, and beside it if that is named `log`. The directory need not exist.
-fn locate(log: &Path, name: &str) -> Option<PathBuf> {
+pub(super) fn find(log: &Path, name: &str) -> Option<PathBuf> {
+    folders(log).map(|folder| folder.join(name)).find(|path| path.symlink_metadata().is_ok())
+}
+
+/// The log's directory, and the one above if it is named `log`. They need not exist.
+fn folders(log: &Path) -> impl Iterator<Item = PathBuf> {
     let named = [Some(log.to_owned()), log.canonicalize().ok()].into_iter().flatten();
-    let beside = named.filter(|log| log.ends_with("log")).map(|log| log.with_file_name(name));
-    [log.join(name)].into_iter().chain(beside).find(|path| path.symlink_metadata().is_ok())
+    let above = named.filter(|log| log.ends_with("log")).map(|log| log.with_file_name(""));
+    [log.to_owned()].into_iter().chain(above)
 }
 
 #[cfg(feature = "kv-redb")]

@@ -1,0 +1,20 @@
+#![doc = include_str!("../docs/cluster.md")]
+
+mod client;
+mod config;
+mod error;
+#[cfg(feature = "cluster-http")]
+mod http;
+mod node;
+mod registry;
+mod services;
+mod settings;
+mod signals;
+
+pub use quorate_driver::handle::{Handle, Replicated};
+
+pub use self::client::Client;
+pub use self::config::Config;
+pub use self::error::Error;
+pub use self::node::Cluster;
+pub use self::registry::{Event, ServiceStatus, Status};

@@ -1,0 +1,114 @@
+use std::fmt;
+use std::sync::Arc;
+
+use quorate_net::Endpoint;
+use quorate_net::tls::Tls;
+use quorate_raft::client::{self as raft, ClientConfig, Servers, Service};
+use quorate_transport::Transport;
+
+use super::config::{check_seed, group_of};
+use super::error::BoxError;
+use super::settings::variable;
+use super::{Config, Error};
+
+/// Reaches a [`Cluster`](super::Cluster)'s services from a process that is no node. It connects on first use.
+///
+/// The services' handles share its connections, follow the nodes to new addresses, and keep working after it is dropped.
+#[derive(Clone)]
+pub struct Client {
+    transport: Arc<dyn Transport>,
+    seed: String,
+}
+
+impl Client {
+    /// Uses the cluster's name and seed, and its `client_secret` or `secret`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`], or [`Error::Start`] outside a Tokio runtime.
+    pub fn new(
+        name: impl Into<String>,
+        seed: impl Into<String>,
+        secret: impl Into<String>,
+    ) -> Result<Self, Error> {
+        let config = Config::new(name, "", seed, secret);
+        let cluster = config.cluster_id()?;
+        check_seed(&config.seed)?;
+        let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;
+        let endpoint =
+            Endpoint::client_tls(cluster, &tls).map_err(|error| Error::start("the endpoint", error))?;
+        Ok(Self::with_transport(Arc::new(endpoint), config.seed))
+    }
+
+    /// Reads `QUORATE_CLUSTER_NAME`, `QUORATE_SEED_ADDRESS`, and `QUORATE_CLIENT_SECRET` or else `QUORATE_SECRET`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new).
+    pub fn from_env() -> Result<Self, Error> {
+        let secret = variable("client_secret")?;
+        let secret = if secret.is_empty() { variable("secret")? } else { secret };
+        Self::new(variable("name")?, variable("seed")?, secret)
+    }
+
+    /// Uses a transport of your own, whose node ID no other process has.
+    pub fn with_transport(transport: Arc<dyn Transport>, seed: impl Into<String>) -> Self {
+        Self { transport, seed: seed.into() }
+    }
+
+    /// The key-value store with this name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`raft`](Self::raft).
+    #[cfg(feature = "kv")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "kv")))]
+    pub fn kv(&self, name: &str) -> Result<quorate_kv::Kv, Error> {
+        self.raft::<quorate_kv::Store>(name).map(Into::into)
+    }
+
+    /// The state machine with this name. If the nodes have none, its calls fail after their timeout.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for an invalid name, or [`Error::Start`] for a seed that the transport cannot dial.
+    pub fn raft<S: Service>(&self, name: &str) -> Result<raft::Client<S>, Error> {
+        let config = ClientConfig::default().with_group(group_of(name)?);
+        let servers = Servers::from_seed(Arc::clone(&self.transport), &self.seed).map_err(failed)?;
+        raft::Client::with_config(servers, config).map_err(failed)
+    }
+
+    /// The cluster's sharded service.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for a seed that the transport cannot dial.
+    #[cfg(feature = "sharded")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "sharded")))]
+    pub fn sharded<S: quorate_sharded::Shard>(&self) -> Result<quorate_sharded::Client<S>, Error> {
+        Ok(quorate_sharded::Client::connect(Arc::clone(&self.transport), &self.seed)?)
+    }
+
+    /// The cluster's service registry.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Start`] for a seed that the transport cannot dial.
+    #[cfg(feature = "discovery")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "discovery")))]
+    pub fn discovery(&self) -> Result<quorate_discovery::Discovery, Error> {
+        let client =
+            quorate_discovery::registry::Client::from_seeds(Arc::clone(&self.transport), [&self.seed]);
+        client.map(quorate_discovery::Discovery::new).map_err(failed)
+    }
+}
+
+fn failed(error: impl Into<BoxError>) -> Error {
+    Error::start("the client", error)
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("seed", &self.seed).finish_non_exhaustive()
+    }
+}

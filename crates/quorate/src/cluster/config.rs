@@ -1,0 +1,217 @@
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
+use quorate_net::tls::{Access, Secret};
+use quorate_raft::Seed;
+use quorate_raft::seed::Autopilot;
+
+use super::settings::required;
+
+/// A node's settings. All nodes can have the same, except for `zone` and `advertise`.
+///
+/// The [manual](super#settings) lists each field's environment variable. `Debug` prints no secret.
+///
+/// ```
+/// use quorate::cluster::Config;
+/// use quorate::core::Checkable;
+///
+/// # let secret = "1f".repeat(32);
+/// let mut config = Config::new("orders-prod", "/var/lib/orders", "orders.example.org:7000", secret);
+/// config.zone = Some("eu-1a".to_owned());
+/// config.check()?;
+/// # Ok::<(), quorate::core::InvalidConfig>(())
+/// ```
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// The cluster's name, which no other deployment has: 1 to 253 ASCII letters, digits and `-_./:`. Required.
+    pub name: String,
+    /// The directory for all of this node's data. It is created if it is missing. Required.
+    pub directory: PathBuf,
+    /// A name that resolves to **all** nodes, including those that are down, or their addresses separated by commas. Required.
+    pub seed: String,
+    /// The nodes' secret, of at least 32 random characters. During a rotation, it is a list separated by commas. Required,
+    /// except with a transport of your own.
+    pub secret: String,
+    /// The secret of clients, in the same form. They can read and write, but neither administer nor pose as a node. Default none.
+    pub client_secret: Option<String>,
+    /// The address to listen on. Default `0.0.0.0:7000`.
+    pub listen: String,
+    /// The address at which peers reach this node. An IP address without a port gets that of `listen`. By default it is `listen`,
+    /// or the seed's address for this node if that is `0.0.0.0` or `[::]`.
+    pub advertise: Option<String>,
+    /// How many nodes a new cluster waits for, and how many vote: 1 to 15. Default 3.
+    pub size: usize,
+    /// This node's failure domain, of 1 to 255 bytes. Votes and replicas are spread over zones. Default none.
+    pub zone: Option<String>,
+    /// Whether empty nodes may form a new service. Turn it off once all services exist, and a cluster that has lost all its disks
+    /// waits for a restore instead of starting empty. On by default.
+    pub may_bootstrap: bool,
+    /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
+    pub http: Option<String>,
+    /// How long [`run`](super::Cluster::run) waits after SIGTERM until it is safe to stop: at most a day. Keep it 10 s below the
+    /// time after which the supervisor kills the process. Default 20 s.
+    pub stop_timeout: Duration,
+    /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
+    pub cache_bytes: usize,
+    /// Changes the settings of each Raft group, such as the timeouts for a slow network. It cannot be loaded.
+    pub tune: fn(&mut quorate_raft::Config),
+}
+
+impl Config {
+    /// The required settings, and the defaults.
+    pub fn new(
+        name: impl Into<String>,
+        directory: impl Into<PathBuf>,
+        seed: impl Into<String>,
+        secret: impl Into<String>,
+    ) -> Self {
+        Self {
+            name: name.into(),
+            directory: directory.into(),
+            seed: seed.into(),
+            secret: secret.into(),
+            client_secret: None,
+            listen: "0.0.0.0:7000".to_owned(),
+            advertise: None,
+            size: 3,
+            zone: None,
+            may_bootstrap: true,
+            http: None,
+            stop_timeout: Duration::from_secs(20),
+            cache_bytes: 256 << 20,
+            tune: |_| {},
+        }
+    }
+
+    pub(super) fn cluster_id(&self) -> Result<ClusterId, InvalidConfig> {
+        required("name", &self.name)?;
+        ClusterId::from_name(&self.name)
+            .map_err(|error| InvalidConfig::new("name", &self.name, error.allowed()))
+    }
+
+    pub(super) fn secrets(&self) -> Result<Secret, InvalidConfig> {
+        let invalid = |field, error| {
+            InvalidConfig::new(field, format_args!("not shown"), format_args!("a valid secret ({error})"))
+        };
+        required("secret", &self.secret)?;
+        let secret = Secret::new(&self.secret).map_err(|error| invalid("secret", error))?;
+        match &self.client_secret {
+            Some(text) => {
+                secret.with_clients(Access::Write, text).map_err(|error| invalid("client_secret", error))
+            }
+            None => Ok(secret),
+        }
+    }
+
+    pub(super) fn advertised(&self) -> Result<Option<String>, InvalidConfig> {
+        let Some(address) = &self.advertise else { return Ok(None) };
+        let address = match address.trim_matches(['[', ']']).parse::<IpAddr>() {
+            Ok(ip) => SocketAddr::new(ip, port("listen", &self.listen)?).to_string(),
+            Err(_) => address.clone(),
+        };
+        let is_unspecified = address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
+        let is_reachable = port("advertise", &address)? > 0 && !is_unspecified;
+        InvalidConfig::require(is_reachable, "advertise", &address, "an address that peers can reach")?;
+        Ok(Some(address))
+    }
+
+    /// The config of a Raft group, with all safe forms on.
+    pub(super) fn raft(&self, node: NodeId, group: u64) -> quorate_raft::Config {
+        let mut seed = Seed::new(&self.seed, self.size).with_autopilot(Autopilot::default());
+        (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap);
+        let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
+        config.quarantine = true;
+        (self.tune)(&mut config);
+        config
+    }
+
+    /// The rules that hold for any transport.
+    pub(super) fn check_common(&self) -> Result<(), InvalidConfig> {
+        self.cluster_id()?;
+        required("directory", &self.directory.to_string_lossy())?;
+        required("seed", &self.seed)?;
+        InvalidConfig::require((1..=15).contains(&self.size), "size", self.size, "1 to 15")?;
+        if let Some(zone) = &self.zone {
+            InvalidConfig::require((1..=255).contains(&zone.len()), "zone", zone, "1 to 255 bytes")?;
+        }
+        if let Some(http) = &self.http {
+            InvalidConfig::require(
+                cfg!(feature = "cluster-http"),
+                "http",
+                http,
+                "none without the feature `cluster-http`",
+            )?;
+            port("http", http)?;
+        }
+        let is_bounded = self.stop_timeout <= Duration::from_secs(24 * 3600);
+        InvalidConfig::require(is_bounded, "stop_timeout", self.stop_timeout, "at most a day")?;
+        InvalidConfig::require(
+            self.cache_bytes >= 1 << 20,
+            "cache_bytes",
+            self.cache_bytes,
+            "at least 1048576",
+        )?;
+        Checkable::check(&self.raft(NodeId::new(1), 0))
+    }
+}
+
+/// Applies the rules of [`Cluster::start`](super::Cluster::start).
+impl Checkable for Config {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.check_common()?;
+        check_seed(&self.seed)?;
+        port("listen", &self.listen)?;
+        self.advertised()?;
+        self.secrets().map(drop)
+    }
+}
+
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config")
+            .field("name", &self.name)
+            .field("directory", &self.directory)
+            .field("seed", &self.seed)
+            .field("listen", &self.listen)
+            .field("advertise", &self.advertise)
+            .field("size", &self.size)
+            .field("zone", &self.zone)
+            .field("may_bootstrap", &self.may_bootstrap)
+            .field("http", &self.http)
+            .field("stop_timeout", &self.stop_timeout)
+            .field("cache_bytes", &self.cache_bytes)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Checks a seed for TCP.
+pub(super) fn check_seed(seed: &str) -> Result<(), InvalidConfig> {
+    required("seed", seed)?;
+    Seed::new(seed, 1).addresses.iter().try_for_each(|address| port("seed", address).map(drop))
+}
+
+fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
+    let is_host = |host: &str| !host.is_empty() && (host.starts_with('[') || !host.contains(':'));
+    let parts =
+        address.trim().trim_start_matches("tcp://").rsplit_once(':').filter(|(host, _)| is_host(host));
+    parts
+        .and_then(|(_, port)| port.parse().ok())
+        .ok_or_else(|| InvalidConfig::new(field, address, "host:port, or [address]:port for IPv6"))
+}
+
+/// A service's Raft group. `quorate-admin --service` derives the same. It has 48 bits, so it is below a sharded service's groups.
+pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    let is_valid = (1..=64).contains(&service.len()) && service.bytes().all(is_allowed);
+    InvalidConfig::require(
+        is_valid,
+        "service",
+        service,
+        "1 to 64 lower-case ASCII letters, digits, - and _",
+    )?;
+    Ok(NodeId::from_name(service).get())
+}

@@ -1,0 +1,145 @@
+//! The routes for probes, operators and Prometheus.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Response, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use quorate_driver::handle::{Task, UnsafeToStop};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{interval, sleep, timeout};
+
+use super::Error;
+use super::config::group_of;
+use super::registry::Registry;
+
+pub(super) struct Routes {
+    registry: Arc<Registry>,
+    /// A check makes the peers sync their disks, so one runs at a time.
+    checking: Mutex<()>,
+}
+
+/// `None` if the program has installed a recorder of its own.
+static RECORDER: LazyLock<Option<PrometheusHandle>> =
+    LazyLock::new(|| PrometheusBuilder::new().install_recorder().ok());
+
+impl Routes {
+    pub(super) async fn bind(address: &str, registry: Arc<Registry>) -> Result<(Task, SocketAddr), Error> {
+        let failed = |error| Error::start(format!("the routes on `http` ({address})"), error);
+        let listener = TcpListener::bind(address.trim()).await.map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        // The services look the recorder up when they start.
+        LazyLock::force(&RECORDER);
+        let routes = Arc::new(Self { registry, checking: Mutex::default() });
+        let task = Task::spawn(|shutdown| async move {
+            tokio::select! {
+                biased;
+                () = shutdown.requested() => Ok::<(), Infallible>(()),
+                never = routes.accept(listener) => match never {},
+            }
+        });
+        Ok((task, address))
+    }
+
+    async fn accept(self: Arc<Self>, listener: TcpListener) -> Infallible {
+        let (mut tasks, mut open) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
+        let mut upkeep = interval(UPKEEP_INTERVAL);
+        loop {
+            tokio::select! {
+                biased;
+                Some(_) = tasks.join_next() => open.retain(|task| !task.is_finished()),
+                _ = upkeep.tick() => RECORDER.iter().for_each(PrometheusHandle::run_upkeep),
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, _)) => {
+                        // Idle connections must not keep a probe out, so the oldest makes room.
+                        if open.len() >= CONNECTIONS_MAX {
+                            open.pop_front().iter().for_each(AbortHandle::abort);
+                        }
+                        open.push_back(tasks.spawn(Arc::clone(&self).serve(stream)));
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept an HTTP connection");
+                        sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+    }
+
+    async fn serve(self: Arc<Self>, stream: TcpStream) {
+        let service = service_fn(|request| {
+            let routes = Arc::clone(&self);
+            async move {
+                let (status, body) = routes.answer(request.method(), request.uri().path()).await;
+                Response::builder()
+                    .status(status)
+                    .header(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")
+                    .body(body)
+            }
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .half_close(true)
+            .max_buf_size(REQUEST_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), service);
+        // A failure concerns only this caller.
+        let _ = timeout(CONNECTION_TIME_MAX, connection).await;
+    }
+
+    async fn answer(&self, method: &Method, path: &str) -> (StatusCode, String) {
+        match path {
+            _ if method != Method::GET && method != Method::HEAD => {
+                (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".to_owned())
+            }
+            "/live" => verdict(
+                self.registry.health().or_else(|why| if why.is_stopped() { Err(why) } else { Ok(()) }),
+            ),
+            "/ready" => verdict(self.registry.health()),
+            "/safe-to-stop" => verdict(self.safe_to_stop().await),
+            "/metrics" => (StatusCode::OK, self.metrics()),
+            _ => (
+                StatusCode::NOT_FOUND,
+                "the routes are /live, /ready, /safe-to-stop and /metrics\n".to_owned(),
+            ),
+        }
+    }
+
+    async fn safe_to_stop(&self) -> Result<(), UnsafeToStop> {
+        let _turn = self.checking.lock().await;
+        self.registry.reserve_stop(Duration::ZERO).await
+    }
+
+    fn metrics(&self) -> String {
+        let mut text = "# HELP quorate_cluster_healthy Whether this node may serve the service.\n# TYPE quorate_cluster_healthy gauge\n".to_owned();
+        for service in self.registry.status().services {
+            let (name, is_healthy) = (service.name, u8::from(service.health.is_ok()));
+            let group = group_of(&name).expect("the name was checked");
+            text +=
+                &format!("quorate_cluster_healthy{{service=\"{name}\",group=\"{group}\"}} {is_healthy}\n");
+        }
+        text + &RECORDER.as_ref().map(PrometheusHandle::render).unwrap_or_default()
+    }
+}
+
+fn verdict(result: Result<(), impl Display>) -> (StatusCode, String) {
+    match result {
+        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
+const CONNECTIONS_MAX: usize = 32;
+const CONNECTION_TIME_MAX: Duration = Duration::from_secs(30);
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The recorder keeps each sample of a histogram until then.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);

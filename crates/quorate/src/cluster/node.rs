@@ -1,0 +1,294 @@
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
+use quorate_driver::handle::{
+    Events, Handle, Observer, Publisher, Replicated, ShutdownSignal, Stop, Task, Unhealthy, UnsafeToStop,
+    Watch,
+};
+use quorate_net::Endpoint;
+use quorate_net::tls::Tls;
+use quorate_raft::Log;
+use quorate_transport::Transport;
+use tokio::time::timeout;
+
+use super::error::BoxError;
+use super::registry::Registry;
+use super::{Config, Error, Event, Status};
+
+/// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
+///
+/// It is healthy while all its services are, and may stop if all of them may. If one of them stops, it stops the others.
+/// Dropping it stops them too, so keep it as long as their handles are in use.
+#[must_use = "the node and its services stop when this is dropped"]
+pub struct Cluster {
+    pub(super) config: Config,
+    pub(super) registry: Arc<Registry>,
+    /// The task owns them, so that a stop releases them.
+    resources: Weak<Resources>,
+    node: NodeId,
+    address: Option<String>,
+    http_address: Option<std::net::SocketAddr>,
+    observer: Observer<Status, Event>,
+    task: Task,
+}
+
+/// What the services share.
+pub(super) struct Resources {
+    pub(super) log: Log,
+    pub(super) transport: Arc<dyn Transport>,
+}
+
+impl Cluster {
+    /// Opens the directory, and listens for peers and clients with TLS. Start the services next.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future stops what it started.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`], or [`Error::Start`] if the directory or an address is in use or cannot be opened.
+    pub async fn start(config: Config) -> Result<Self, Error> {
+        config.check()?;
+        let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;
+        let (log, node) = open_log(&config).await?;
+        let mut builder = Endpoint::builder(config.cluster_id()?, node);
+        if let Some(address) = config.advertised()? {
+            builder = builder.advertise(address);
+        }
+        let endpoint = builder.bind_tls(&config.listen, &tls).await;
+        let endpoint = Arc::new(endpoint.map_err(|error| Error::start("the endpoint on `listen`", error))?);
+        Self::assemble(config, Resources { log, transport: endpoint.clone() }, Some(endpoint)).await
+    }
+
+    /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
+    ///
+    /// The transport must support addresses and `dial`. It authenticates its peers itself, so the config must have no secrets.
+    /// `listen` and `advertise` are not used. Shut the transport down after the node.
+    ///
+    /// ```
+    /// use std::{convert::Infallible, sync::Arc};
+    /// use quorate::cluster::{Cluster, Config};
+    /// use quorate::transport::{MemoryNetwork, Transport};
+    ///
+    /// async fn start(mut config: Config, network: MemoryNetwork) -> Result<Cluster, quorate::cluster::Error> {
+    ///     config.secret.clear();
+    ///     Cluster::start_with(config, |_cluster, node| async move {
+    ///         Ok::<Arc<dyn Transport>, Infallible>(Arc::new(network.join(node)))
+    ///     })
+    ///     .await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As for `start`, and if `connect` fails or its transport has other IDs.
+    pub async fn start_with<F, E>(
+        config: Config,
+        connect: impl FnOnce(ClusterId, NodeId) -> F,
+    ) -> Result<Self, Error>
+    where
+        F: Future<Output = Result<Arc<dyn Transport>, E>>,
+        E: Into<BoxError>,
+    {
+        config.check_common()?;
+        for (field, is_unset) in
+            [("secret", config.secret.is_empty()), ("client_secret", config.client_secret.is_none())]
+        {
+            InvalidConfig::require(
+                is_unset,
+                field,
+                format_args!("set"),
+                "none, because your transport would not use it",
+            )?;
+        }
+        let (cluster, (log, node)) = (config.cluster_id()?, open_log(&config).await?);
+        let transport = connect(cluster, node).await.map_err(|error| Error::start("the transport", error))?;
+        let local = transport.local();
+        if (local.cluster, local.node) != (cluster, node) {
+            let text = format!(
+                "it is node {} of cluster {}, and must be node {node} of cluster {cluster}",
+                local.node, local.cluster
+            );
+            return Err(Error::start("the transport", text));
+        }
+        Self::assemble(config, Resources { log, transport }, None).await
+    }
+
+    async fn assemble(
+        config: Config,
+        resources: Resources,
+        endpoint: Option<Arc<Endpoint>>,
+    ) -> Result<Self, Error> {
+        let (registry, resources) = (Arc::new(Registry::default()), Arc::new(resources));
+        let (node, address) = (resources.transport.local().node, resources.transport.advertised_address());
+        #[cfg(feature = "cluster-http")]
+        let (routes, http_address) = match &config.http {
+            Some(address) => Some(super::http::Routes::bind(address, Arc::clone(&registry)).await?).unzip(),
+            None => (None, None),
+        };
+        #[cfg(not(feature = "cluster-http"))]
+        let http_address = None;
+        let publisher = Publisher::new(Status::default());
+        let (observer, weak, services) =
+            (publisher.observer(), Arc::downgrade(&resources), Arc::clone(&registry));
+        let task = Task::spawn(|shutdown| async move {
+            let failed = supervise(&services, &publisher, &shutdown).await;
+            // The services hand their leaderships over, so the endpoint outlasts them.
+            let mut stops = services.close().await;
+            if let Some(endpoint) = endpoint {
+                endpoint.shutdown().await;
+            }
+            drop(resources);
+            #[cfg(feature = "cluster-http")]
+            if let Some(routes) = routes {
+                routes.shutdown().await;
+            }
+            let failure = failed.and_then(|name| stops.remove_entry(&name));
+            let failure =
+                failure.or_else(|| stops.into_iter().find(|(_, stop)| !matches!(stop, Stop::Shutdown)));
+            failure.map_or(Ok(()), |(service, source)| Err(Error::Service { service, source }))
+        });
+        tracing::info!(cluster = config.name, %node, address, directory = %config.directory.display(), "started the node");
+        Ok(Self { config, registry, resources: weak, node, address, http_address, observer, task })
+    }
+
+    /// Waits until all services that were started are healthy, which may take until the other nodes have started. It is cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Stopped`] if the node stops first.
+    pub async fn ready(&self) -> Result<(), Error> {
+        while self.health().is_err() {
+            if let Ok(stop) = timeout(POLL_INTERVAL, self.stopped()).await {
+                return Err(Error::Stopped(stop));
+            }
+        }
+        Ok(())
+    }
+
+    /// This node's ID, which lasts as long as its directory.
+    pub fn node_id(&self) -> NodeId {
+        self.node
+    }
+
+    /// The address at which peers reach this node, unless it comes from the seed.
+    pub fn address(&self) -> Option<&str> {
+        self.address.as_deref()
+    }
+
+    /// The address on which the HTTP routes listen.
+    pub fn http_address(&self) -> Option<std::net::SocketAddr> {
+        self.http_address
+    }
+
+    /// The transport, for protocols of your own. It is `None` once the node has stopped.
+    pub fn transport(&self) -> Option<Arc<dyn Transport>> {
+        Some(Arc::clone(&self.resources.upgrade()?.transport))
+    }
+
+    pub(super) fn resources(&self) -> Result<Arc<Resources>, Error> {
+        self.resources.upgrade().ok_or(Error::Stopped(Stop::Shutdown))
+    }
+}
+
+/// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
+async fn supervise(
+    registry: &Registry,
+    publisher: &Publisher<Status, Event>,
+    shutdown: &ShutdownSignal,
+) -> Option<String> {
+    let mut last = Status::default();
+    while timeout(POLL_INTERVAL, shutdown.requested()).await.is_err() {
+        let status = registry.status();
+        for service in &status.services {
+            if !last
+                .services
+                .iter()
+                .any(|it| it.name == service.name && it.health.is_ok() == service.health.is_ok())
+            {
+                match &service.health {
+                    Ok(()) => tracing::info!(service = service.name, "the service is healthy"),
+                    Err(reason) => {
+                        tracing::info!(service = service.name, %reason, "the service is not healthy")
+                    }
+                }
+                publisher.emit(Event::HealthChanged(service.clone()));
+            }
+        }
+        publisher.set_status(status.clone());
+        if let Some(stopped) =
+            status.services.iter().find(|it| it.health.as_ref().is_err_and(Unhealthy::is_stopped))
+        {
+            return Some(stopped.name.clone());
+        }
+        last = status;
+    }
+    None
+}
+
+async fn open_log(config: &Config) -> Result<(Log, NodeId), Error> {
+    let path = config.directory.join("log");
+    let part = format!("the log in {}", path.display());
+    let open = move || Log::open_healing(path).and_then(|log| log.node_id().map(|node| (log, node)));
+    blocking(open).await?.map_err(|error| Error::start(part, error))
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => Error::Stopped(Stop::from_panic(&*panic)),
+        Err(_) => Error::Stopped(Stop::Runtime),
+    })
+}
+
+/// `status` and the streams follow the services within 100 ms. `health` asks them at once.
+impl Handle for Cluster {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        self.observer.status()
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        self.observer.watch()
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.observer.events()
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.task.health().and_then(|()| self.registry.health())
+    }
+
+    async fn shutdown(&self) -> Stop {
+        self.task.shutdown().await
+    }
+
+    async fn stopped(&self) -> Stop {
+        self.task.stopped().await
+    }
+}
+
+/// If a service refuses a reservation just after all have said yes, those before it keep theirs for its time.
+impl Replicated for Cluster {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.registry.reserve_stop(time).await
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster")
+            .field("name", &self.config.name)
+            .field("node", &self.node)
+            .finish_non_exhaustive()
+    }
+}
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

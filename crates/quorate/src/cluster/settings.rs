@@ -1,0 +1,187 @@
+//! Loads a [`Config`]. Each source gives its values as text, so that all are read by the same rules.
+
+use std::collections::BTreeMap;
+use std::env::{self, VarError};
+use std::path::Path;
+
+use quorate_core::InvalidConfig;
+use serde::{Deserialize, Deserializer};
+use toml::Value;
+
+use super::error::BoxError;
+use super::{Config, Error};
+
+/// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
+const VARIABLES: [(&str, &str); 13] = [
+    ("name", "QUORATE_CLUSTER_NAME"),
+    ("seed", "QUORATE_SEED_ADDRESS"),
+    ("secret", "QUORATE_SECRET"),
+    ("directory", "QUORATE_DIRECTORY"),
+    ("client_secret", "QUORATE_CLIENT_SECRET"),
+    ("listen", "QUORATE_LISTEN"),
+    ("advertise", "QUORATE_ADVERTISE"),
+    ("size", "QUORATE_SIZE"),
+    ("zone", "QUORATE_ZONE"),
+    ("may_bootstrap", "QUORATE_MAY_BOOTSTRAP"),
+    ("http", "QUORATE_HTTP"),
+    ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
+    ("cache_bytes", "QUORATE_CACHE_BYTES"),
+];
+
+impl Config {
+    /// Reads the [environment variables](super#settings). Loading does not check the ranges; a start does.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] names a field whose value has the wrong form.
+    pub fn from_env() -> Result<Self, Error> {
+        Self::empty().with_env()
+    }
+
+    /// Replaces the fields whose environment variable is set and not empty, for example to keep the secret out of a file.
+    ///
+    /// # Errors
+    ///
+    /// As for [`from_env`](Self::from_env).
+    pub fn with_env(mut self) -> Result<Self, Error> {
+        for (field, _) in VARIABLES {
+            self.set(field, &variable(field)?)?;
+        }
+        Ok(self)
+    }
+
+    /// Reads a TOML file in UTF-8 or UTF-16. A relative `directory` starts at the file's folder.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::File`], or [`Error::Config`] for an unknown field or a value of the wrong form.
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, Error> {
+        let path = path.as_ref();
+        let table = read(path).map_err(|source| Error::File { path: path.to_owned(), source })?;
+        let mut config = Self::from_table(table)?;
+        if let Some(folder) = path.parent().filter(|_| !config.directory.as_os_str().is_empty()) {
+            config.directory = folder.join(&config.directory);
+        }
+        Ok(config)
+    }
+
+    fn empty() -> Self {
+        Self::new("", "", "", "")
+    }
+
+    fn from_table(table: Table) -> Result<Self, InvalidConfig> {
+        let mut config = Self::empty();
+        for (field, value) in table {
+            // The value of an unknown field may be a secret.
+            let invalid =
+                |allowed| InvalidConfig::new(field.clone(), format_args!("a {}", value.type_str()), allowed);
+            let Some((known, _)) = VARIABLES.iter().find(|(known, _)| *known == field) else {
+                let fields = VARIABLES.map(|(field, _)| field).join(", ");
+                return Err(InvalidConfig::new(field, format_args!("an unknown field"), fields));
+            };
+            let is_list = matches!(*known, "seed" | "secret" | "client_secret");
+            let text = match &value {
+                Value::Array(items) if is_list => {
+                    items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|it| it.join(","))
+                }
+                Value::String(text) => Some(text.clone()),
+                Value::Integer(number) => Some(number.to_string()),
+                Value::Boolean(flag) => Some(flag.to_string()),
+                _ => None,
+            };
+            config.set(known, &text.ok_or_else(|| invalid("text, a whole number, true or false"))?)?;
+        }
+        Ok(config)
+    }
+
+    fn set(&mut self, field: &'static str, text: &str) -> Result<(), InvalidConfig> {
+        let text = trim(text);
+        let invalid = |allowed| InvalidConfig::new(field, text, allowed);
+        match field {
+            _ if text.is_empty() => {}
+            "name" => self.name = text.to_owned(),
+            "seed" => self.seed = text.to_owned(),
+            "secret" => self.secret = text.to_owned(),
+            "directory" => self.directory = text.into(),
+            "client_secret" => self.client_secret = Some(text.to_owned()),
+            "listen" => self.listen = text.to_owned(),
+            "advertise" => self.advertise = Some(text.to_owned()),
+            "size" => self.size = text.parse().map_err(|_| invalid("1 to 15"))?,
+            "zone" => self.zone = Some(text.to_owned()),
+            "may_bootstrap" => self.may_bootstrap = flag(text).ok_or_else(|| invalid("true or false"))?,
+            "http" => self.http = Some(text.to_owned()),
+            "stop_timeout" => {
+                self.stop_timeout =
+                    humantime::parse_duration(text).map_err(|_| invalid("a time with a unit, such as 20s"))?
+            }
+            "cache_bytes" => {
+                self.cache_bytes = text.parse().map_err(|_| invalid("a number of bytes, without a unit"))?
+            }
+            _ => unreachable!("`{field}` is in `VARIABLES`"),
+        }
+        Ok(())
+    }
+}
+
+/// Has the fields of [`Config::from_file`], and needs a self-describing format.
+impl<'de> Deserialize<'de> for Config {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let fields = BTreeMap::<String, Option<Value>>::deserialize(deserializer)?;
+        let table = fields.into_iter().map(|(field, value)| (field, value.unwrap_or_else(|| "".into())));
+        Self::from_table(table.collect()).map_err(serde::de::Error::custom)
+    }
+}
+
+type Table = BTreeMap<String, Value>;
+
+fn read(path: &Path) -> Result<Table, BoxError> {
+    let bytes = std::fs::read(path)?;
+    let utf_16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&Vec::from_iter(rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])))).ok()
+    };
+    let text = match &bytes[..] {
+        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or("it is neither UTF-8 nor UTF-16 text")?.replace("\r\n", "\n").replace('\r', "\n");
+    // The error's own text quotes the line, which may have a secret.
+    toml::from_str(&text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        let line = before.matches('\n').count() + 1;
+        let rest = before.rsplit('\n').next().unwrap_or_default().trim_start();
+        let field = VARIABLES.iter().find(|(field, _)| rest.starts_with(field));
+        let field = field.map(|(field, _)| format!(", in `{field}`")).unwrap_or_default();
+        format!("line {line}{field}: {}", error.message()).into()
+    })
+}
+
+/// The value of a field's environment variable, which is empty if that is not set.
+pub(super) fn variable(field: &'static str) -> Result<String, InvalidConfig> {
+    match env::var(variable_name(field)) {
+        Err(VarError::NotUnicode(_)) => Err(InvalidConfig::new(field, format_args!("not UTF-8"), "text")),
+        value => Ok(trim(&value.unwrap_or_default()).to_owned()),
+    }
+}
+
+pub(super) fn required(field: &'static str, value: &str) -> Result<(), InvalidConfig> {
+    let allowed = format!("a value in the config or in {}", variable_name(field));
+    InvalidConfig::require(!trim(value).is_empty(), field, format_args!("not set"), allowed)
+}
+
+fn variable_name(field: &str) -> &'static str {
+    VARIABLES.iter().find(|(known, _)| *known == field).expect("each field has a variable").1
+}
+
+/// Environment files and manifests leave quotes, line ends and byte order marks in their values.
+fn trim(text: &str) -> &str {
+    text.trim_matches(|letter: char| letter.is_whitespace() || "\"'\u{feff}".contains(letter))
+}
+
+fn flag(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Some(true),
+        "false" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}

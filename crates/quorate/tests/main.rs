@@ -1,0 +1,8 @@
+//! The tests of `Cluster`, linked as one binary. A new test file needs a `mod` line here.
+
+mod config;
+mod fixture;
+mod routes;
+mod services;
+#[cfg(unix)]
+mod signals;

@@ -1,0 +1,49 @@
+//! The HTTP routes.
+
+use quorate::cluster::{Cluster, Handle};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::fixture::{alone, soon};
+
+async fn ask(cluster: &Cluster, request: &str) -> (u16, String) {
+    let mut stream =
+        TcpStream::connect(cluster.http_address().expect("it is set")).await.expect("it listens");
+    stream.write_all(format!("{request} HTTP/1.1\r\nHost: test\r\n\r\n").as_bytes()).await.expect("it reads");
+    let mut answer = String::new();
+    soon(stream.read_to_string(&mut answer)).await.expect("it answers");
+    (answer[9..12].parse().expect("a status"), answer)
+}
+
+#[tokio::test]
+async fn the_routes_follow_the_services_beside_idle_connections() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = alone(directory.path());
+    config.http = Some("127.0.0.1:0".to_owned());
+    let cluster = Cluster::start(config).await.unwrap();
+    let (address, mut idle) = (cluster.http_address().unwrap(), Vec::new());
+    for _ in 0..50 {
+        idle.push(TcpStream::connect(address).await.unwrap());
+    }
+    assert_eq!((ask(&cluster, "GET /live").await.0, ask(&cluster, "GET /ready").await.0), (200, 503));
+    cluster.kv("kv").await.unwrap();
+    soon(cluster.ready()).await.unwrap();
+    for (request, status) in
+        [("GET /ready?probe", 200), ("HEAD /live", 200), ("POST /ready", 405), ("GET /", 404)]
+    {
+        assert_eq!(ask(&cluster, request).await.0, status, "{request}");
+    }
+    let (status, refusal) = ask(&cluster, "GET /safe-to-stop").await;
+    assert!(status == 503 && refusal.contains("not safe to stop: kv: "), "{refusal}");
+
+    let metrics = ask(&cluster, "GET /metrics").await.1;
+    let rules =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/kv/alerts.yaml"))
+            .unwrap();
+    let words = rules.split(|letter: char| !letter.is_ascii_lowercase() && letter != '_');
+    for name in words.filter(|word| word.starts_with("quorate_")) {
+        assert!(metrics.contains(&format!("\n{name}{{")), "the alerts use {name}, which is not in {metrics}");
+    }
+    cluster.shutdown().await;
+    assert_eq!(soon(idle.pop().unwrap().read(&mut [0])).await.unwrap_or(0), 0);
+}

@@ -1,0 +1,111 @@
+apiVersion: v1
+kind: Service
+metadata:
+  name: kv
+spec:
+  clusterIP: None
+  # The seed must list all pods, and none is ready before the cluster has formed.
+  publishNotReadyAddresses: true
+  selector: { app: kv }
+  ports:
+    - { name: quorate, port: 7000 }
+    - { name: http, port: 8080 }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: kv
+spec:
+  serviceName: kv
+  replicas: 3
+  # The default would wait for the first pod to be ready.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app: kv }
+  template:
+    metadata:
+      labels: { app: kv }
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 130
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      # Without minDomains, all pods could share the only host or zone that exists.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: { app: kv }
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          minDomains: 3
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels: { app: kv }
+      containers:
+        - name: kv
+          image: kv-node:1.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          env:
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - { name: QUORATE_CLUSTER_NAME, value: kv.$(NAMESPACE) }
+            - { name: QUORATE_SEED_ADDRESS, value: "kv:7000" }
+            - { name: QUORATE_DIRECTORY, value: /data/node }
+            - { name: QUORATE_HTTP, value: "0.0.0.0:8080" }
+            - { name: QUORATE_STOP_TIMEOUT, value: 2m }
+            - name: QUORATE_ADVERTISE
+              valueFrom: { fieldRef: { fieldPath: status.podIP } }
+            - name: QUORATE_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            - name: QUORATE_SECRET
+              valueFrom: { secretKeyRef: { name: kv, key: secret } }
+            - name: QUORATE_CLIENT_SECRET
+              valueFrom: { secretKeyRef: { name: kv, key: client-secret } }
+          ports:
+            - { name: quorate, containerPort: 7000 }
+            - { name: http, containerPort: 8080 }
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+          # The routes open after the log has been read.
+          startupProbe:
+            httpGet: { path: /live, port: http }
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: { path: /live, port: http }
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /ready, port: http }
+            periodSeconds: 2
+          volumeMounts:
+            - { name: data, mountPath: /data }
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: kv
+spec:
+  maxUnavailable: 1
+  # A pod that is not ready must not block the drain of its host.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: { app: kv }
