@@ -12,8 +12,8 @@ use quorate_net::{Endpoint, EndpointConfig, Tcp};
 use quorate_quorum::{Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
 use quorate_raft::{Config, Handle, Memory, Node};
 use quorate_transport::{
-    AddressError, CallError, Handler, MemoryTransport, Message, NodeId, NodeIdentity, ProtocolId,
-    RegisterError, Registration, SendError, Transport,
+    CallError, Handler, MemoryTransport, Message, NodeId, NodeIdentity, ProtocolId, RegisterError,
+    Registration, SendError, Transport,
 };
 use tokio::time::sleep;
 

@@ -1,7 +1,5 @@
 //! Event stores and operations.
 
-/// [command ids]: crate::manual::stores#command-ids
-///
 #[doc = include_str!("../docs/operations.md")]
 pub mod operations {}
 

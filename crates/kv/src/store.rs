@@ -78,7 +78,7 @@ impl Store {
     /// `cache_bytes` is the memory to spend on caching. redb gets a quarter of it, because per-thread allocator arenas
     /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
     ///
-    /// A file of release 0.1.2 is verified and [converted](crate::manual::operations#upgrade-from-012), after which that
+    /// A file of release 0.1.2 is verified and converted, after which that
     /// release refuses it. In a cluster, prefer [`open_healing`](Self::open_healing).
     ///
     /// # Errors

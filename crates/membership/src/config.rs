@@ -21,7 +21,7 @@ use crate::Error;
 ///     .with_metadata("zone=eu-1")
 ///     .with_probe_interval(Duration::from_secs(5)); // For a WAN.
 /// config.indirect_probes = 4;
-/// config.validate()?;
+/// quorate_membership::handle::Checkable::check(&config)?;
 /// # Ok::<(), quorate_membership::Error>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -8,7 +8,6 @@ pub mod design {}
 #[doc = include_str!("../docs/jetstream.md")]
 pub mod jetstream {}
 
-/// [format 2]: crate::manual::design#format-2
 /// [compaction]: crate::manual::design#compaction
 ///
 #[doc = include_str!("../docs/operations.md")]

@@ -35,7 +35,8 @@ use crate::{Answer, Resolve, Target, address};
 /// two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.
 ///
 /// ```no_run
-/// use quorate_net::{DnsResolver, Names, NodeId, Tcp};
+/// use quorate_net::resolve::{DnsResolver, Names};
+/// use quorate_net::{NodeId, Tcp};
 /// # fn build(builder: quorate_net::Builder) -> Result<(), Box<dyn std::error::Error>> {
 /// let connector = Names::new(Tcp, DnsResolver::system()?);
 /// let builder = builder.peer(NodeId::new(2), "_quorate._tcp.node-2.example.org");

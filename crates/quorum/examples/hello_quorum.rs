@@ -1,9 +1,7 @@
 //! Leaderless replication with quorums of two out of three: `cargo run --example hello_quorum`
 
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::{
-    ClusterId, Config, Keyspace, KeyspaceId, Member, MemoryStorage, NodeId, Start, Store, View,
-};
+use quorate_quorum::{ClusterId, Config, Keyspace, KeyspaceId, MemoryStorage, NodeId, Seed, Store};
 use quorate_transport::MemoryNetwork;
 use std::sync::Arc;
 
@@ -11,16 +9,14 @@ use std::sync::Arc;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let (nodes, carts) = ([1, 2, 3].map(NodeId::new), KeyspaceId::new(1));
-    let mut stores = Vec::new();
-    for node in nodes {
-        let config = Config::new(node, View::new(3, nodes.map(Member::new)));
-        // Use `Start::Found` on a new cluster's first start only.
-        let config = Config { start: Start::Found, ..config.keyspace(carts, Keyspace::CAUSAL) };
-        stores.push(Store::start(Arc::new(network.join(node)), MemoryStorage::drawn()?, config).await?);
-    }
-    for store in &stores {
-        store.filled().await?;
-    }
+    let start = async |id: u64| -> Result<Store, Box<dyn std::error::Error>> {
+        let config = Config::for_node(id).keyspace(carts, Keyspace::CAUSAL);
+        let builder = Store::builder(Arc::new(network.join(id.into())), MemoryStorage::drawn()?, config);
+        let store = builder.seed(Seed::new("memory:1, memory:2, memory:3", 3)).start().await?;
+        store.ready().await?;
+        Ok(store)
+    };
+    let stores: [Store; 3] = tokio::try_join!(start(1), start(2), start(3))?.into();
 
     network.isolate(nodes[2]); // Nodes 1 and 2 form a quorum. Neither writer has seen the other's item.
     stores[0].causal(carts)?.put("alice", "a book", &Context::default()).await?;

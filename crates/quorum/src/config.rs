@@ -318,6 +318,8 @@ impl Default for AntiEntropy {
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Start {
     /// Bootstrap a new cluster. Use it only on the first start of the initial members.
+    ///
+    /// Superseded by `Builder::seed`, which can stay in the config.
     #[doc(alias = "bootstrap")]
     Found,
     /// Join as a new node or after losing the storage. The node catches up by state transfer before it serves reads or

@@ -30,7 +30,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
     let transport =
         Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
-    let log = Log::open(format!("counter-{id}"))?;
+    let log = Log::open_healing(format!("counter-{id}"))?;
     let node = Node::start(Config::new(id).members(MEMBERS), log, Counter { total: 0 }, transport).await?;
     loop {
         match node.propose(1).await {

@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
     let transport =
         Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
-    let log = Log::open(format!("election-{id}"))?;
+    let log = Log::open_healing(format!("election-{id}"))?;
     let coordinator = Coordinator::start(Config::new(id).members(MEMBERS), log, transport).await?;
     loop {
         let lease = coordinator.campaign("scheduler", address, Duration::from_secs(5)).await?;

@@ -27,7 +27,7 @@ impl SerdeStateMachine for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (log, tls) = (Log::open("data")?, Tls::with_secret(&Secret::new(var("SECRET")?)?)?);
+    let (log, tls) = (Log::open_healing("data")?, Tls::with_secret(&Secret::new(var("SECRET")?)?)?);
     let (id, listen) = (log.node_id()?, var("LISTEN").unwrap_or("0.0.0.0:7000".to_owned()));
     let cluster = var("CLUSTER").map_or(Ok(ClusterId::new(1)), ClusterId::from_name)?;
     let endpoint = Endpoint::builder(cluster, id).bind_tls(&listen, &tls).await?;

@@ -125,7 +125,7 @@ use crate::types::state_machine::{Command, StateMachine};
 /// use quorate_raft::storage::{Memory, Storage};
 /// use quorate_raft::Config;
 ///
-/// let (config, mut storage) = (Config::new(1).bootstrap([1]), Memory::new(1));
+/// let (config, mut storage) = (Config::new(1).bootstrap([1]), Memory::new(1)); // Superseded, but it needs no wait for peers.
 /// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;
 /// while let Some(now) = engine.deadline().filter(|at| *at < Time::from_millis(5_000)) {
 ///     engine.handle(now, Input::Deadline.into());

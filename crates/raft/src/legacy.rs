@@ -21,6 +21,8 @@ pub struct Raft(Engine);
 impl Raft {
     /// Creates a node from its recovered state.
     ///
+    /// Superseded by [`Engine::new`].
+    ///
     /// `boot` must be new at each start. `seed` randomizes the timeouts and must differ between nodes.
     ///
     /// # Errors

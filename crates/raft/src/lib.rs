@@ -1,4 +1,3 @@
-//! [upgrade from an earlier release]: manual::operations#upgrade-from-an-earlier-release
 //! [changing the state machine]: manual::changing_the_state_machine
 //! [replace a disk]: manual::operations#replace-a-disk
 //! [reads]: manual::reads

@@ -1,6 +1,5 @@
 //! Guides to reads, sessions, locks, large state and operations, and the design.
 
-/// [upgrade from an earlier release]: crate::manual::operations#upgrade-from-an-earlier-release
 /// [replace a disk]: crate::manual::operations#replace-a-disk
 /// [repair]: crate::manual::repair
 /// [recover]: crate::manual::operations#recover-from-the-loss-of-a-majority

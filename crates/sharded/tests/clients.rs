@@ -8,8 +8,8 @@ use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server, Shard};
 use quorate_transport::{
-    Access, AddressError, Bincode, Body, CallError, Codec, Handler, Incoming, MemoryNetwork, MemoryTransport,
-    Message, NodeIdentity, ProtocolId, RegisterError, Registration, Rpc, SelfDescribing, SendError, Status,
+    Access, Bincode, Body, CallError, Codec, Handler, Incoming, MemoryNetwork, MemoryTransport, Message,
+    NodeIdentity, ProtocolId, RegisterError, Registration, Rpc, SelfDescribing, SendError, Status,
     StatusCode, Transport,
 };
 use quorate_wal::SimulatedDisk;

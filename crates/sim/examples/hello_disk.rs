@@ -13,7 +13,8 @@ use quorate_sim::faults::{DiskPromise, Disks};
 use quorate_sim::node::Start;
 use quorate_sim::world::Allowance;
 use quorate_sim::{Action, Event, Faults, Node, Promise, Rng, Seeds, Time, Violation, World};
-use quorate_wal::{Chances, Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
+use quorate_wal::simulated::{Chances, CrashFates};
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 struct Server {
     disk: SimulatedDisk,

@@ -197,7 +197,8 @@ pub trait Transport: Send + Sync + 'static {
     /// use std::sync::atomic::{AtomicU64, Ordering};
     /// use bytes::Bytes;
     /// use quorate_transport::{CallError, Handler, Message, NodeId, NodeIdentity, ProtocolId};
-    /// use quorate_transport::{RegisterError, Registration, SendError, Transport};
+    /// use quorate_transport::error::RegisterError;
+    /// use quorate_transport::{Registration, SendError, Transport};
     ///
     /// struct CountsCalls(Arc<dyn Transport>, AtomicU64);
     ///

@@ -6,7 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, Parser};
 use quorate_core::Outcome;
-use quorate_raft::{AdminError, Backup, Change, Node};
+use quorate_raft::Node;
+use quorate_raft::error::AdminError;
+use quorate_raft::members::Change;
+use quorate_raft::recovery::Backup;
 use redis::{AsyncConnectionConfig, Client};
 
 use super::{Failure, member};

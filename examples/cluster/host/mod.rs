@@ -6,7 +6,8 @@ mod serve;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use quorate_raft::{Backup, Log, force_recover};
+use quorate_raft::Log;
+use quorate_raft::recovery::{Backup, force_recover};
 
 type Failure = Box<dyn std::error::Error>;
 

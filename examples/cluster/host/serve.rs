@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_core::ClusterId;
-use quorate_net::{Endpoint, Names, SystemResolver, Tcp};
+use quorate_net::resolve::{Names, SystemResolver};
+use quorate_net::{Endpoint, Tcp};
 use quorate_raft::Config;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -93,7 +94,7 @@ async fn endpoint(options: &Options) -> Result<Endpoint, Failure> {
         (None, None, None) => Ok(builder.start(Names::new(Tcp, SystemResolver), acceptor)?),
         #[cfg(feature = "tls")]
         (Some(certificate), Some(key), Some(ca)) => {
-            use quorate_net::{ClusterNames, Tls, TlsConfig, TlsMaterial};
+            use quorate_net::tls::{ClusterNames, Tls, TlsConfig, TlsMaterial};
             let material = TlsMaterial::from_files(certificate, key, ca)?;
             let tls = Tls::new(ClusterNames(cluster), material, TlsConfig::default())?;
             Ok(builder.start(Names::new(tls.connector(Tcp), SystemResolver), tls.acceptor(acceptor))?)

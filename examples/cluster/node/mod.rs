@@ -10,7 +10,8 @@ use std::thread;
 
 use quorate_core::{ClusterId, NodeId};
 use quorate_net::Endpoint;
-use quorate_transport::{Faulty, Transport};
+use quorate_transport::Transport;
+use quorate_transport::faulty::Faulty;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
@@ -179,10 +180,10 @@ pub enum NodeError {
     Endpoint(#[from] quorate_net::StartError),
     /// The log can't be opened.
     #[error(transparent)]
-    Log(#[from] quorate_raft::StorageError),
+    Log(#[from] quorate_raft::storage::StorageError),
     /// The raft node did not start.
     #[error("the node did not start: {0}")]
-    Raft(#[from] quorate_raft::StartError),
+    Raft(#[from] quorate_raft::error::StartError),
     /// The replica of the quorum store did not start.
     #[error("the node did not start: {0}")]
     Quorum(#[from] quorate_quorum::error::StartError),

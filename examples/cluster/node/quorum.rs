@@ -39,7 +39,7 @@ pub(super) async fn start(
 ) -> Result<Leaderless, NodeError> {
     let members = (1..=options.nodes).map(|node| Replica::new(NodeId::new(node)));
     let mut config = configure(NodeId::new(options.id), View::new(options.replicas, members));
-    config.start = if options.found { Start::Found } else { Start::Join };
+    config.start = if options.found { Start::Found } else { Start::Join }; // Superseded, but `--found` is released.
     // A small cluster can afford frequent anti-entropy, so a restarted node catches up quickly.
     config.anti_entropy = Some(AntiEntropy { every: Duration::from_secs(1), ..AntiEntropy::default() });
     // Suspected nodes are not waited for. A request that needs one is refused immediately, and nothing is sent.

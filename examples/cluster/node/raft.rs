@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{Config, Handle, Log, Node, ProposeError, ReadError, RoleKind};
+use quorate_raft::status::RoleKind;
+use quorate_raft::{Config, Handle, Log, Node, ProposeError, ReadError};
 use quorate_transport::Transport;
 
 use super::{Member, NodeError, tell};
@@ -34,7 +35,7 @@ pub(super) async fn start(
     let refuse_after = Duration::from_millis(options.refuse_after);
     (config.proposal_timeout, config.read_timeout) = (refuse_after, refuse_after);
     if options.found {
-        config = config.bootstrap(1..=options.nodes);
+        config = config.bootstrap(1..=options.nodes); // Superseded, but it is what `--found` promises.
     }
     Replicated::start(config, directory, transport).await
 }

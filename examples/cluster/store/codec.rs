@@ -24,7 +24,7 @@
 use std::cmp::Ordering;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_raft::{Command, CommandError};
+use quorate_raft::state_machine::{Command, CommandError};
 
 use super::{Batch, Condition, Deadline, Expiry, Op, Previous, Query, Unit};
 

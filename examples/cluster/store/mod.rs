@@ -14,7 +14,8 @@ use std::io;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use quorate_raft::{ApplyContext, RestoreError, SnapshotWriter, StateMachine};
+use quorate_raft::state_machine::{RestoreError, SnapshotWriter};
+use quorate_raft::{ApplyContext, StateMachine};
 
 pub use answer::{Answer, Found, Obstacle, Refused};
 pub use codec::{BATCH_HEADER_BYTES, COMMAND_BYTES_MAX};

@@ -10,7 +10,7 @@
 use std::io::{self, BufReader, Read, Write};
 
 use bytes::Buf;
-use quorate_raft::RestoreError;
+use quorate_raft::state_machine::RestoreError;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::keyspace::{NEVER, Shard};

@@ -80,7 +80,8 @@ impl Registry {
 /// Starts a registry for this process alone, in memory.
 pub(crate) async fn local_registry() -> Result<registry::Server, BoxError> {
     let transport = Arc::new(Endpoint::builder(CLUSTER, 1.into()).start_client(Tcp)?);
-    Ok(registry::Server::start(registry::Config::new(1).bootstrap([1]), Memory::new(1), transport).await?)
+    let config = registry::Config::new(1).bootstrap([1]); // Superseded, but this node has no address.
+    Ok(registry::Server::start(config, Memory::new(1), transport).await?)
 }
 
 /// Registers the instance at `address`, which is also its ID, until Ctrl-C.

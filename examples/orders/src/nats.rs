@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use quorate_cqrs::{EventStore, store};
 use quorate_messaging::nats::{Connection, async_nats};
-use quorate_messaging::{Broker, JetStream, JetStreamConfig};
+use quorate_messaging::settings::JetStreamConfig;
+use quorate_messaging::{Broker, JetStream};
 
 use crate::{PATIENCE, Result};
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorate_cqrs::EventStore;
 use quorate_cqrs::sqlite::Database;
-use quorate_messaging::{Broker, Embedded, GroupConfig, Queue, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Broker, Embedded, Queue};
 
 use crate::Result;
 use crate::payments::Charge;

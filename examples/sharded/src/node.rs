@@ -9,7 +9,8 @@ use clap::{Args, value_parser};
 use quorate_net::Endpoint;
 use quorate_sharded::raft::seed::Autopilot;
 use quorate_sharded::{Config, Handle, Log, Seed, Server};
-use quorate_transport::{AddressError, Transport};
+use quorate_transport::Transport;
+use quorate_transport::error::AddressError;
 use tokio::time::timeout;
 use tracing::Level;
 

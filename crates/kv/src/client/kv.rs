@@ -87,7 +87,7 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not committed the
+    /// [`ClientError::VersionRequired`] in an upgraded cluster that has not committed the
     /// store's version 1, and [`ClientError::TooLarge`] if the members' `command_bytes_max` is below 17 KiB.
     #[doc(alias("pipelining", "coalesce", "group commit"))]
     pub async fn with_batching(&self) -> Result<Self, Error> {
@@ -301,7 +301,7 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// [`ClientError::VersionRequired`] in an [upgraded](crate::manual::operations#upgrade-from-012) cluster that has not
+    /// [`ClientError::VersionRequired`] in an upgraded cluster that has not
     /// committed the store's version 1. [`set_limits`](Self::set_limits) works there.
     pub async fn set_bytes_max(&self, bytes: u64) -> Result<Limits, Error> {
         self.change_limits(Some(bytes), None).await

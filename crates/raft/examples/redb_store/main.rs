@@ -21,7 +21,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (_, address) = MEMBERS.iter().find(|member| member.0 == id).ok_or("the ID must be 1, 2 or 3")?;
     let transport =
         Arc::new(Endpoint::builder(ClusterId::from_name("example")?, id.into()).bind(address).await?);
-    let log = Log::open(format!("store-{id}/log"))?;
+    let log = Log::open_healing(format!("store-{id}/log"))?;
     let store = OnDisk::new(Store::open(format!("store-{id}/state.redb"), 64 << 20)?);
     let mut config = Config::new(id).members(MEMBERS);
     config.quarantine = true; // A damaged database is rebuilt from a peer.

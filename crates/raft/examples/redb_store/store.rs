@@ -9,8 +9,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use quorate_raft::ApplyContext;
 use quorate_raft::state_machine::{Checkpoint, DiskStateMachine, ResponseCodec, SnapshotWriter, Typed};
-use quorate_raft::{ApplyContext, StorageError};
+use quorate_raft::storage::StorageError;
 use redb::backends::FileBackend;
 use redb::{
     AccessGuard, Database, Durability, Error, ReadTransaction, ReadableDatabase, ReadableTable,

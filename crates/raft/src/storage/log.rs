@@ -90,7 +90,8 @@ impl Limits {
 }
 
 impl Log {
-    /// Opens or creates the log in a directory, and returns the storage of group 0.
+    /// Opens or creates the log in a directory, and returns the storage of group 0. For a node that has peers, prefer
+    /// [`open_healing`](Log::open_healing).
     ///
     /// # Errors
     ///

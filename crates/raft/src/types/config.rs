@@ -159,7 +159,7 @@ pub struct Config {
     /// The most pending reads on this node; more are refused. Default 16,384.
     pub reads_max: usize,
     /// The most bytes of pending commands; more are refused. A leader counts a command until it is both
-    /// committed and on its own disk. Default 64 MiB.
+    /// committed and on its own disk. A pending `Typed` command is also kept as a value, which is not counted. Default 64 MiB.
     pub uncommitted_bytes_max: usize,
 
     /// The most bytes of entries in one append, unless a single entry is larger. Default 256 KiB.
@@ -356,7 +356,7 @@ impl Config {
     /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
     /// an empty storage, and may stay in the config for restarts and after a lost disk.
     ///
-    /// Unlike [`Config::members`], it lets a majority form the cluster. So if most listed nodes are empty and
+    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the cluster. So if most listed nodes are empty and
     /// reach no node with data, they form a second, empty cluster. Set
     /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
     ///
@@ -393,7 +393,9 @@ impl Config {
         self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
-    /// Like [`check`](Config::check), with an error that leaves out the rejected value.
+    /// Checks the settings.
+    ///
+    /// Superseded by [`check`](Config::check), whose error has the rejected value.
     ///
     /// # Errors
     ///

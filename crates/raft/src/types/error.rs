@@ -14,7 +14,8 @@ use crate::types::storage_error::StorageError;
 /// A failed proposal. Check [`outcome`](Self::outcome) before retrying.
 ///
 /// ```
-/// use quorate_raft::{Outcome, ProposeError};
+/// use quorate_raft::error::Outcome;
+/// use quorate_raft::ProposeError;
 ///
 /// assert_eq!(ProposeError::NoLeader.outcome(), Outcome::NotDone); // safe to retry
 /// assert_eq!(ProposeError::TimedOut.outcome(), Outcome::Unknown); // a retry may apply it twice

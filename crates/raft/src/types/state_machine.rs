@@ -43,7 +43,8 @@ pub use crate::types::typed::Typed;
 ///
 /// ```
 /// use quorate_raft::state_machine::RestoreError;
-/// use quorate_raft::{Bytes, StateMachine};
+/// use quorate_raft::state_machine::Bytes;
+/// use quorate_raft::StateMachine;
 ///
 /// struct Register {
 ///     value: Bytes,

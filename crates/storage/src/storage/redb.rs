@@ -113,7 +113,7 @@ impl Redb {
     /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it is
     /// [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
     ///
-    /// Its pages are verified only by this call, so later damage can hide a record. Prefer [`open_with`](Self::open_with).
+    /// Superseded by [`open_with`](Self::open_with). Here the pages are verified only by this call, so later damage can hide a record.
     ///
     /// # Errors
     ///

@@ -11,8 +11,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate_core::{Outcome, Rng};
-use quorate_sim::Recorder;
 use quorate_sim::check::{Call, History, Value};
+use quorate_sim::clients::Recorder;
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::sync::watch;

@@ -60,8 +60,7 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 /// let network = MemoryNetwork::new(ClusterId::new(1));
 /// let groups = TransportGroups::new(Arc::new(network.join(NodeId::new(1))))?;
 /// let start = async |group: u64| {
-///     let mut config = Config::new(1).bootstrap([1]);
-///     config.group = group;
+///     let config = Config::new(1).group(group).members([(1, "memory:1")]);
 ///     let (storage, links) = (Memory::new(u128::from(group)), Arc::new(groups.links(group)));
 ///     Node::start_with(config, storage, Register::default(), links, Draws::random()?).await
 /// };
