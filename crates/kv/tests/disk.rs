@@ -28,7 +28,7 @@ async fn a_backup_restores_to_memory_and_to_disk() {
     let directory = tempfile::tempdir().unwrap();
     let (member, file) = (start(directory.path(), true).await.unwrap(), directory.path().join("backup"));
     // More than the write buffer, so that the view has rows of both.
-    for key in 0..36u8 {
+    for key in 0..72u8 {
         member.put([key], vec![key; 500_000]).await.unwrap();
     }
     member.put_with_lease("leased", "", member.grant(5 * SECOND).await.unwrap()).await.unwrap();
@@ -39,7 +39,7 @@ async fn a_backup_restores_to_memory_and_to_disk() {
         Backup::restore_file(&file, Log::open(new.path().join("log")).unwrap(), 1).unwrap();
         let restored = start(new.path(), is_on_disk).await.unwrap();
         assert_eq!(restored.scan(Keys::all()).all().await.unwrap(), expected);
-        let expiry = restored.watch_from("leased", 39).next().await.unwrap();
+        let expiry = restored.watch_from("leased", 75).next().await.unwrap();
         assert_eq!(expiry[0].entry, None);
     }
 }

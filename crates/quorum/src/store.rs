@@ -268,7 +268,7 @@ impl Store {
 }
 
 /// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
-/// members, and its storage responds within 5 s. It stays healthy without a quorum, because operations at a weaker level still succeed.
+/// members, and its storage responds within 5 s. Without a quorum it stays healthy, unless its operations have only failed for 5 s.
 impl quorate_driver::Handle for Store {
     type Status = Status;
     type Event = Event;

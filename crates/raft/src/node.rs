@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use quorate_core::{Fingerprint, NodeId, Time};
+use quorate_core::{Fingerprint, NodeId, Schema, Time};
 use quorate_driver::handle::Observer;
 use quorate_driver::{Driver, simulation};
 use quorate_transport::Transport;
@@ -103,6 +103,7 @@ struct Shared<S: StateMachine> {
     proposal_timeout: Duration,
     change_timeout: Duration,
     uses_time: bool,
+    schema: Schema,
     #[cfg(feature = "typed")]
     term_at_start: Option<crate::types::entry::Term>,
     sessions: Sessions,
@@ -201,7 +202,8 @@ impl<S: StateMachine> Node<S> {
         #[cfg(feature = "typed")]
         let term_at_start = last_own_term(&recovered);
         let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
-        let (uses_time, has_codec) = (machine.uses_time(), machine.response_codec().is_some());
+        let (uses_time, schema, has_codec) =
+            (machine.uses_time(), machine.schema(), machine.response_codec().is_some());
         let mut applier = stop::guarded(|| Applier::new(machine)).map_err(StopReason::into_start_error)?;
         (*applier.interceptor, applier.session_bytes_max) = (interceptor, config.session_bytes_max);
         let endpoint = links.transport_links().map(|links| (Arc::downgrade(links.transport()), config.group));
@@ -222,6 +224,7 @@ impl<S: StateMachine> Node<S> {
             proposal_timeout: config.proposal_timeout,
             change_timeout: config.change_timeout,
             uses_time,
+            schema,
             #[cfg(feature = "typed")]
             term_at_start,
             sessions: Sessions {

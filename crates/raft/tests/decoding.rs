@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_raft::client::{Client, Queryable};
+use quorate_raft::state_machine::Schema;
 use quorate_raft::storage::Memory;
-use quorate_raft::{ApplyContext, Config, Node, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Config, Node, ProposeError, SerdeStateMachine};
 use quorate_transport::MemoryNetwork;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -51,7 +52,9 @@ async fn each_node_decodes_a_command_once_and_all_apply_the_same() {
     for id in 1..=3u64 {
         let config = Config::new(id).members([(1, "memory:1"), (2, "memory:2"), (3, "memory:3")]);
         let transport = Arc::new(network.join(id.into()));
-        nodes.push(Node::start(config, Memory::new(id.into()), List::default(), transport).await.unwrap());
+        nodes.push(
+            Node::start(config, Memory::new(u128::from(id)), List::default(), transport).await.unwrap(),
+        );
     }
     for node in &nodes {
         node.wait(|status| status.format_revision > 0).await.unwrap();
@@ -75,4 +78,42 @@ async fn each_node_decodes_a_command_once_and_all_apply_the_same() {
     assert!(lists.iter().all(|list| *list == lists[0]), "{lists:?}");
     lists[0].sort_unstable();
     assert_eq!((&lists[0], DECODED.load(Ordering::Relaxed)), (&Vec::from_iter(0..9), 27));
+}
+
+/// An `Add` decodes as a `Put`.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Ambiguous {
+    Put { key: u64 },
+    Add { key: u64, amount: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Sink<const IS_STRICT: bool> {}
+
+impl<const IS_STRICT: bool> SerdeStateMachine for Sink<IS_STRICT> {
+    type Command = Ambiguous;
+    type Response = ();
+    const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+
+    fn apply(&mut self, _: Ambiguous, _: &ApplyContext) {}
+}
+
+async fn alone<const IS_STRICT: bool>() -> Node<Sink<IS_STRICT>> {
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let node =
+        Node::start(Config::new(1).members([(1, "memory:1")]), Memory::new(1), Sink {}, transport).await;
+    let node = node.expect("it starts");
+    node.wait(|status| status.format_revision > 0).await.expect("it runs");
+    node
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_loses_a_field_in_its_own_encoding_is_refused_or_reported() {
+    let (strict, lenient) = (alone::<true>().await, alone::<false>().await);
+    let error = strict.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
+    assert!(matches!(error, ProposeError::Encode(_)) && error.to_string().contains("amount"), "{error}");
+    strict.propose(Ambiguous::Put { key: 1 }).await.unwrap();
+    lenient.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap();
+    assert_eq!(lenient.dropped_fields(), ["amount"]);
 }

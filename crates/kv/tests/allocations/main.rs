@@ -12,7 +12,7 @@ async fn calls_allocate_within_their_budgets() {
         (Work::PutOnDisk, false, 56.0, 19_900.0),
         (Work::PutInMemory, false, 53.0, 19_500.0),
         (Work::Get, false, 25.0, 10_600.0),
-        (Work::TypedWrite, false, 29.0, 13_700.0),
+        (Work::TypedWrite, false, 28.0, 13_700.0),
         (Work::PutOnDisk, true, 35.0, 11_500.0),
         (Work::Get, true, 8.5, 5_500.0),
     ];

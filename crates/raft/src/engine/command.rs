@@ -1,6 +1,8 @@
 //! A command that is encoded for a cluster whose format and application version may be unknown.
 
 use bytes::Bytes;
+use quorate_core::Schema;
+use quorate_core::schema::Dropped;
 
 use super::{Proposal, Status};
 use crate::types::error::ProposeError;
@@ -32,23 +34,26 @@ impl EncodedCommand {
     ///
     /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
     pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
-        Self::with_status::<S>(command, None, || *status).map(|(encoded, _)| encoded)
+        Self::with_status::<S>(command, None, Schema::lenient(), || *status).map(|(encoded, _)| encoded)
     }
 
     /// Reads the status only if the command depends on it, because a node's handles share it behind a lock. Also returns what the
-    /// check of the encoding has decoded, if there was one.
+    /// check of the encoding has decoded, unless that has lost data.
     pub(crate) fn with_status<S: StateMachine>(
         command: &S::Command,
         source: Option<&[u8]>,
+        schema: Schema,
         status: impl Fn() -> Status,
     ) -> Result<(Self, Option<S::Command>), ProposeError> {
         let ((bytes, decoded), fallback) = match command.encode_self_describing() {
-            None => (checked::<S>(command.encode(), source)?, None),
+            None => (checked::<S>(command.encode(), source, schema)?, None),
             Some(encoded) => {
                 let fallback = || {
-                    checked::<S>(command.encode(), source).map(|(bytes, _)| bytes).map_err(needs_format_2_1)
+                    checked::<S>(command.encode(), source, schema)
+                        .map(|(bytes, _)| bytes)
+                        .map_err(needs_format_2_1)
                 };
-                (checked::<S>(encoded, source)?, (status().format_revision == 0).then(fallback))
+                (checked::<S>(encoded, source, schema)?, (status().format_revision == 0).then(fallback))
             }
         };
         let application = S::required_version(command);
@@ -67,10 +72,10 @@ impl EncodedCommand {
         Self { bytes: proposal(self.bytes).encode(), ..self }
     }
 
-    /// Whether the log will hold these bytes, and not another encoding.
+    /// Its bytes, unless the log may get another encoding.
     #[cfg(feature = "driver")]
-    pub(crate) fn is_final(&self) -> bool {
-        self.conditions.is_none()
+    pub(crate) fn final_bytes(&self) -> Option<&[u8]> {
+        self.conditions.is_none().then_some(&self.bytes)
     }
 
     /// The size that counts against `command_bytes_max`.
@@ -107,23 +112,33 @@ impl Conditions {
     }
 }
 
-/// A committed command that does not decode would stop every node, also after a restart. `source` is known to decode.
+/// A committed command that does not decode, or that loses a field under a strict schema, would stop every node, also after a
+/// restart. `source` is known to decode.
 fn checked<S: StateMachine>(
     encoded: Result<Bytes, CommandError>,
     source: Option<&[u8]>,
+    schema: Schema,
 ) -> Result<(Bytes, Option<S::Command>), CommandError> {
     let bytes = encoded?;
     if source == Some(&bytes) {
         return Ok((bytes, None));
     }
     // The first clone allocates, and `Typed` needs none.
-    let is_typed = S::Command::IS_BINCODE.is_some();
-    match if is_typed { S::Command::decode_slice(&bytes) } else { S::Command::decode(bytes.clone()) } {
-        Ok(decoded) => Ok((bytes, Some(decoded))),
-        Err(CommandError(cause)) => {
-            Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
+    let (is_typed, mut dropped) = (S::Command::IS_BINCODE.is_some(), Dropped::new(schema));
+    let cause = match if is_typed {
+        S::Command::decode_noting(&bytes, &mut dropped)
+    } else {
+        S::Command::decode(bytes.clone())
+    } {
+        Ok(_) if schema.is_strict() && !dropped.is_empty() => {
+            format!("it loses the fields {:?}", dropped.fields)
         }
-    }
+        Ok(decoded) => {
+            return Ok((bytes, (dropped.is_empty() && !dropped.has_removed_data).then_some(decoded)));
+        }
+        Err(CommandError(cause)) => cause,
+    };
+    Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
 }
 
 fn needs_format_2_1(CommandError(cause): CommandError) -> ProposeError {

@@ -64,6 +64,7 @@ impl StopChecks {
     }
 
     /// For each node that an answer may have counted on: how long ago that check has certainly ended.
+    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(super) fn counted(&self, state: &State) -> BTreeMap<NodeId, Duration> {
         let longest = state.config.election_timeout_max.saturating_mul(2);
         self.last_counted.iter().map(|(node, at)| (*node, state.now.since(*at + longest))).collect()

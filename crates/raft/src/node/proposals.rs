@@ -109,14 +109,16 @@ impl<S: StateMachine> Node<S> {
         command: S::Command,
         source: Option<&[u8]>,
     ) -> Result<Prepared<S>, ProposeError> {
-        let (mut encoded, decoded) = EncodedCommand::with_status::<S>(&command, source, || self.status())?;
+        let (mut encoded, decoded) =
+            EncodedCommand::with_status::<S>(&command, source, self.0.schema, || self.status())?;
         if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
             encoded.growth =
                 command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
         }
-        // Without a check, the bytes equal `source`. A type that is not `Typed` may keep the buffer that it was decoded from.
-        let is_reusable = S::Command::IS_BINCODE.is_some() && encoded.is_final();
-        Ok((encoded, is_reusable.then(|| decoded.unwrap_or(command))))
+        // A type that is not `Typed` may keep the buffer that it was decoded from.
+        let bytes = encoded.final_bytes().filter(|_| S::Command::IS_BINCODE.is_some());
+        let decoded = bytes.and_then(|bytes| decoded.or((source == Some(bytes)).then_some(command)));
+        Ok((encoded, decoded))
     }
 
     pub(super) async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
