@@ -1,7 +1,5 @@
 //! Operations, design and NATS JetStream.
 
-/// [jetstream]: crate::manual::jetstream
-///
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
