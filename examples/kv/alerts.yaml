@@ -1,7 +1,19 @@
-# Scrape each cluster as a job of its own. The counters are compared with an hour ago, since `increase` misses what a start finds.
+# The counters are compared with an hour ago, since `increase` misses what a start finds.
 groups:
   - name: quorate
     rules:
+      - alert: QuorateNodeDown
+        expr: up{job=~"quorate.*"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The process does not answer. Its output says why it has stopped."
+      - alert: QuorateClusterDown
+        expr: max by (job) (up{job=~"quorate.*"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No process answers."
       - alert: QuorateNodeUnhealthy
         expr: quorate_cluster_healthy == 0
         for: 5m
@@ -9,13 +21,13 @@ groups:
         annotations:
           summary: "The node may not serve {{ $labels.service }}. Its /ready route says why."
       - alert: QuorateNoLeader
-        expr: max by (job, group) (quorate_raft_has_leader) == 0
+        expr: max by (job, group) (quorate_raft_has_leader) == 0 and on (job, group) quorate_cluster_healthy
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "No node knows a leader. Start a majority."
       - alert: QuorateNoFaultTolerance
-        expr: max by (job, group) (quorate_raft_fault_tolerance) == 0
+        expr: max by (job, group) (quorate_raft_fault_tolerance) == 0 and on (job, group) quorate_cluster_healthy
         for: 10m
         labels: { severity: warning }
         annotations:

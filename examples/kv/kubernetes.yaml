@@ -64,6 +64,8 @@ spec:
             - { name: QUORATE_SEED_ADDRESS, value: "kv:7000" }
             - { name: QUORATE_DIRECTORY, value: /data/node }
             - { name: QUORATE_HTTP, value: "0.0.0.0:8080" }
+            # For quorate-admin.
+            - { name: QUORATE_SERVICE, value: kv }
             - { name: QUORATE_STOP_TIMEOUT, value: 2m }
             - name: QUORATE_ADVERTISE
               valueFrom: { fieldRef: { fieldPath: status.podIP } }

@@ -137,7 +137,7 @@ async fn restore(original: &Deployment<'_>, mut copy: Deployment<'_>, root: &Pat
         original.admin(service, &["backup", &file.to_string_lossy()]).await?;
         copy.admin(
             service,
-            &["restore", &file.to_string_lossy(), &log.to_string_lossy(), "--node", "1", "--yes"],
+            &["restore", &file.to_string_lossy(), &log.to_string_lossy(), "--node", "7", "--yes"],
         )
         .await?;
     }

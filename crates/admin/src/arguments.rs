@@ -24,7 +24,7 @@ pub(crate) struct Arguments {
     #[arg(long, global = true)]
     group: Option<u64>,
     /// A service of `quorate::Cluster`, in place of --group
-    #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME")]
+    #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME", value_parser = service)]
     service: Option<String>,
     /// How long to look for a server and a leader
     #[arg(long, global = true, default_value = "10s", value_parser = humantime::parse_duration)]
@@ -41,9 +41,16 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     pub(crate) fn group(&self) -> u64 {
-        let service = self.service.as_deref().filter(|name| !name.trim().is_empty());
+        let service = self.service.as_deref().filter(|name| !name.is_empty());
         self.group.or(service.map(group_of)).unwrap_or(0)
     }
+}
+
+/// Reads a name as `quorate::Cluster` reads its variables.
+fn service(text: &str) -> Result<String, &'static str> {
+    let name = text.trim_matches(|letter: char| letter.is_whitespace() || "\"'\u{feff}".contains(letter));
+    let is_valid = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    is_valid.then(|| name.to_owned()).ok_or("a service's name has only ASCII letters, digits, - and _")
 }
 
 /// The group that `quorate::Cluster` gives a service.

@@ -5,6 +5,8 @@ mod config;
 mod error;
 #[cfg(feature = "cluster-http")]
 mod http;
+#[cfg(feature = "redb")]
+mod leaderless;
 mod node;
 mod registry;
 mod services;

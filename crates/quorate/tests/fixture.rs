@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use quorate::sharded::{Context, Shard};
 use quorate::transport::{MemoryNetwork, Transport};
 use serde::{Deserialize, Serialize};
 
+const SEED: &str = "memory:seed";
 pub(crate) const SECRET: &str = "000102030405060708090a0b0c0d0e0f";
 pub(crate) const CLIENT_SECRET: &str = "101112131415161718191a1b1c1d1e1f";
 
@@ -74,33 +75,34 @@ impl Shard for Counters {
 /// Three nodes on directories and an in-memory network.
 pub(crate) struct Deployment {
     pub(crate) network: MemoryNetwork,
-    pub(crate) directory: tempfile::TempDir,
-    seed: String,
+    directory: tempfile::TempDir,
 }
 
 impl Deployment {
     pub(crate) fn new() -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
-        let address = |node: usize| {
-            let log = quorate::raft::Log::open(directory.path().join(format!("{node}/log"))).expect("a log");
-            format!("memory:{}", log.node_id().expect("an ID"))
-        };
-        let (seed, name) = ([0, 1, 2].map(address).join(","), ClusterId::from_name("test").expect("a name"));
-        Self { network: MemoryNetwork::new(name), directory, seed }
+        let network = MemoryNetwork::new(ClusterId::from_name("test").expect("a name"));
+        network.set_seed(SEED, ["memory:host-0", "memory:host-1", "memory:host-2"]);
+        Self { network, directory: tempfile::tempdir().expect("a directory") }
+    }
+
+    pub(crate) fn path(&self, name: impl ToString) -> PathBuf {
+        self.directory.path().join(name.to_string())
     }
 
     pub(crate) fn config(&self, node: usize) -> Config {
-        Config::new("test", self.directory.path().join(node.to_string()), &self.seed, "")
+        Config::new("test", self.path(node), SEED, "")
     }
 
     pub(crate) async fn start(&self, config: Config) -> Cluster {
-        let join =
-            |_, node| async move { Ok::<Arc<dyn Transport>, Infallible>(Arc::new(self.network.join(node))) };
+        let host = format!("host-{}", config.directory.file_name().expect("a number").to_string_lossy());
+        let join = |_, node| async move {
+            Ok::<Arc<dyn Transport>, Infallible>(Arc::new(self.network.join_at(node, &host)))
+        };
         Cluster::start_with(config, join).await.expect("the node starts")
     }
 
     pub(crate) fn client(&self, id: u64) -> Client {
-        Client::with_transport(Arc::new(self.network.join(id.into())), &self.seed)
+        Client::with_transport(Arc::new(self.network.join(id.into())), SEED)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod config;
 mod fixture;
+mod procedures;
 mod routes;
 mod services;
 #[cfg(unix)]

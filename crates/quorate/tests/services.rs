@@ -69,7 +69,7 @@ async fn only_one_of_three_nodes_stops_when_all_try() {
 async fn health_names_each_service_that_waits() {
     let deployment = Deployment::new();
     let cluster = deployment.start(deployment.config(0)).await;
-    assert!(cluster.health().is_err_and(|why| !why.is_stopped()));
+    assert!(cluster.health().is_err_and(|why| !why.is_stopped()) && cluster.safe_to_stop().await.is_err());
     let mut events = cluster.events();
     cluster.raft("a", Counter::<true>::default()).await.unwrap();
     cluster.raft("b", Counter::<true>::default()).await.unwrap();
@@ -94,7 +94,8 @@ async fn a_failed_service_stops_the_node_and_frees_its_directory() {
     counter.propose(u64::MAX).await.unwrap_err();
     let reason = soon(a.stopped()).await.to_string();
     assert!(reason.contains("`b`") && reason.contains("the total fits"), "{reason}");
-    assert!(matches!(a.kv("kv").await, Err(Error::Stopped(_))));
+    assert_eq!(a.kv("kv").await.unwrap_err().to_string(), reason);
+    assert!(a.status().services.iter().all(|it| it.health.is_err()));
     assert!(deployment.start(deployment.config(0)).await.node_id() == a.node_id());
 }
 
@@ -150,7 +151,7 @@ async fn a_services_group_and_file_never_change() {
         soon(cluster.ready()).await.map(|()| cluster).unwrap()
     };
     tokio::join!(start(0), start(1), start(2)).0.shutdown().await;
-    let directory = deployment.directory.path().join("0");
+    let directory = deployment.path(0);
     assert_eq!(quorate::raft::Log::open(directory.join("log")).unwrap().groups(), [41_448_534_490_885]);
     assert!(directory.join("db-0.redb").exists());
 }

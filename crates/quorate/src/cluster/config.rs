@@ -10,7 +10,7 @@ use quorate_raft::seed::Autopilot;
 
 use super::settings::required;
 
-/// A node's settings. All nodes can have the same, except for `zone` and `advertise`.
+/// A node's settings. All nodes can have the same, except for `zone`, `advertise` and `node`.
 ///
 /// The [manual](super#settings) lists each field's environment variable. `Debug` prints no secret.
 ///
@@ -50,6 +50,11 @@ pub struct Config {
     /// Whether empty nodes may form a new service. Turn it off once all services exist, and a cluster that has lost all its disks
     /// waits for a restore instead of starting empty. On by default.
     pub may_bootstrap: bool,
+    /// Whether this cluster is being restored, so that a service without restored data waits instead of starting empty. Set it on all
+    /// nodes. Off by default.
+    pub await_restore: bool,
+    /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
+    pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
     pub http: Option<String>,
     /// How long [`run`](super::Cluster::run) waits after SIGTERM until it is safe to stop: at most a day. Keep it 10 s below the
@@ -80,6 +85,8 @@ impl Config {
             size: 3,
             zone: None,
             may_bootstrap: true,
+            await_restore: false,
+            node: None,
             http: None,
             stop_timeout: Duration::from_secs(20),
             cache_bytes: 256 << 20,
@@ -116,13 +123,21 @@ impl Config {
         let is_unspecified = address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
         let is_reachable = port("advertise", &address)? > 0 && !is_unspecified;
         InvalidConfig::require(is_reachable, "advertise", &address, "an address that peers can reach")?;
+        let is_ipv4 = |address: &str| address.parse::<SocketAddr>().ok().map(|it| it.is_ipv4());
+        let is_heard = !(is_ipv4(&self.listen) == Some(true) && is_ipv4(&address) == Some(false));
+        InvalidConfig::require(
+            is_heard,
+            "advertise",
+            &address,
+            "an IPv4 address, unless `listen` is one of IPv6 such as [::]:7000",
+        )?;
         Ok(Some(address))
     }
 
     /// The config of a Raft group, with all safe forms on.
     pub(super) fn raft(&self, node: NodeId, group: u64) -> quorate_raft::Config {
         let mut seed = Seed::new(&self.seed, self.size).with_autopilot(Autopilot::default());
-        (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap);
+        (seed.zone, seed.may_bootstrap) = (self.zone.clone(), self.may_bootstrap && !self.await_restore);
         let mut config = quorate_raft::Config::new(node).group(group).seed(seed);
         config.quarantine = true;
         (self.tune)(&mut config);
@@ -181,6 +196,8 @@ impl fmt::Debug for Config {
             .field("size", &self.size)
             .field("zone", &self.zone)
             .field("may_bootstrap", &self.may_bootstrap)
+            .field("await_restore", &self.await_restore)
+            .field("node", &self.node)
             .field("http", &self.http)
             .field("stop_timeout", &self.stop_timeout)
             .field("cache_bytes", &self.cache_bytes)
@@ -191,11 +208,16 @@ impl fmt::Debug for Config {
 /// Checks a seed for TCP.
 pub(super) fn check_seed(seed: &str) -> Result<(), InvalidConfig> {
     required("seed", seed)?;
-    Seed::new(seed, 1).addresses.iter().try_for_each(|address| port("seed", address).map(drop))
+    Seed::new(seed, 1).addresses.iter().try_for_each(|address| {
+        InvalidConfig::require(port("seed", address)? > 0, "seed", address, "a port above 0")
+    })
 }
 
 fn port(field: &'static str, address: &str) -> Result<u16, InvalidConfig> {
-    let is_host = |host: &str| !host.is_empty() && (host.starts_with('[') || !host.contains(':'));
+    let is_host = |host: &str| {
+        let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        !host.is_empty() && (is_name || (host.starts_with('[') && host.ends_with(']')))
+    };
     let parts =
         address.trim().trim_start_matches("tcp://").rsplit_once(':').filter(|(host, _)| is_host(host));
     parts

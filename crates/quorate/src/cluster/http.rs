@@ -19,7 +19,6 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
 
 use super::Error;
-use super::config::group_of;
 use super::registry::Registry;
 
 pub(super) struct Routes {
@@ -122,7 +121,7 @@ impl Routes {
         let mut text = "# HELP quorate_cluster_healthy Whether this node may serve the service.\n# TYPE quorate_cluster_healthy gauge\n".to_owned();
         for service in self.registry.status().services {
             let (name, is_healthy) = (service.name, u8::from(service.health.is_ok()));
-            let group = group_of(&name).expect("the name was checked");
+            let group = self.registry.group(&name).map(|group| group.to_string()).unwrap_or_default();
             text +=
                 &format!("quorate_cluster_healthy{{service=\"{name}\",group=\"{group}\"}} {is_healthy}\n");
         }

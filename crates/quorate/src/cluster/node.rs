@@ -15,11 +15,12 @@ use tokio::time::timeout;
 
 use super::error::BoxError;
 use super::registry::Registry;
-use super::{Config, Error, Event, Status};
+use super::{Config, Error, Event, ServiceStatus, Status};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are, and may stop if all of them may. If one of them stops, it stops the others.
+/// It is healthy while all its services are, and may stop if all of them may. A service that is being added to a running cluster counts
+/// once it has formed. If one of them stops, it stops the others.
 /// Dropping it stops them too, so keep it as long as their handles are in use.
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
@@ -38,6 +39,8 @@ pub struct Cluster {
 pub(super) struct Resources {
     pub(super) log: Log,
     pub(super) transport: Arc<dyn Transport>,
+    /// The groups that the log had when it was opened.
+    pub(super) first_groups: Vec<u64>,
 }
 
 impl Cluster {
@@ -60,7 +63,12 @@ impl Cluster {
         }
         let endpoint = builder.bind_tls(&config.listen, &tls).await;
         let endpoint = Arc::new(endpoint.map_err(|error| Error::start("the endpoint on `listen`", error))?);
-        Self::assemble(config, Resources { log, transport: endpoint.clone() }, Some(endpoint)).await
+        Self::assemble(
+            config,
+            Resources { first_groups: log.groups(), log, transport: endpoint.clone() },
+            Some(endpoint),
+        )
+        .await
     }
 
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
@@ -114,7 +122,7 @@ impl Cluster {
             );
             return Err(Error::start("the transport", text));
         }
-        Self::assemble(config, Resources { log, transport }, None).await
+        Self::assemble(config, Resources { first_groups: log.groups(), log, transport }, None).await
     }
 
     async fn assemble(
@@ -138,6 +146,11 @@ impl Cluster {
             let failed = supervise(&services, &publisher, &shutdown).await;
             // The services hand their leaderships over, so the endpoint outlasts them.
             let mut stops = services.close().await;
+            let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
+                name: name.clone(),
+                health: Err(Unhealthy::stopped(stop)),
+            };
+            publisher.set_status(Status { services: stops.iter().map(stopped).collect() });
             if let Some(endpoint) = endpoint {
                 endpoint.shutdown().await;
             }
@@ -155,7 +168,7 @@ impl Cluster {
         Ok(Self { config, registry, resources: weak, node, address, http_address, observer, task })
     }
 
-    /// Waits until all services that were started are healthy, which may take until the other nodes have started. It is cancel safe.
+    /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
     ///
     /// # Errors
     ///
@@ -169,7 +182,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// This node's ID, which lasts as long as its directory.
+    /// This node's ID, which lasts as long as its directory unless the config sets it.
     pub fn node_id(&self) -> NodeId {
         self.node
     }
@@ -189,8 +202,11 @@ impl Cluster {
         Some(Arc::clone(&self.resources.upgrade()?.transport))
     }
 
-    pub(super) fn resources(&self) -> Result<Arc<Resources>, Error> {
-        self.resources.upgrade().ok_or(Error::Stopped(Stop::Shutdown))
+    pub(super) async fn resources(&self) -> Result<Arc<Resources>, Error> {
+        match self.resources.upgrade() {
+            Some(resources) => Ok(resources),
+            None => Err(Error::Stopped(self.stopped().await)),
+        }
     }
 }
 
@@ -230,9 +246,11 @@ async fn supervise(
 }
 
 async fn open_log(config: &Config) -> Result<(Log, NodeId), Error> {
-    let path = config.directory.join("log");
+    let (path, node) = (config.directory.join("log"), config.node);
     let part = format!("the log in {}", path.display());
-    let open = move || Log::open_healing(path).and_then(|log| log.node_id().map(|node| (log, node)));
+    let open = move || {
+        Log::open_healing(path).and_then(|log| node.map_or_else(|| log.node_id(), Ok).map(|node| (log, node)))
+    };
     blocking(open).await?.map_err(|error| Error::start(part, error))
 }
 

@@ -11,6 +11,7 @@ use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
 
 use super::Error;
 use super::config::group_of;
+use super::error::BoxError;
 
 /// The state of a node's services.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -38,15 +39,17 @@ pub enum Event {
     HealthChanged(ServiceStatus),
 }
 
-/// [`Replicated`] as an object.
+/// A running service.
 trait Service: Send + Sync {
     fn health(&self) -> Result<(), Unhealthy>;
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, Stop>;
+    /// Whether it has yet to form or join on this node.
+    fn is_empty(&self) -> bool;
 }
 
-/// A handle, and what must run as long as it does.
-impl<H: Replicated, T: Send + Sync> Service for (H, T) {
+/// A handle, and the test for `is_empty`.
+impl<H: Replicated, F: Fn(&H) -> bool + Send + Sync> Service for (H, F) {
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.health()
     }
@@ -58,6 +61,10 @@ impl<H: Replicated, T: Send + Sync> Service for (H, T) {
     fn shutdown(&self) -> BoxFuture<'_, Stop> {
         self.0.shutdown().boxed()
     }
+
+    fn is_empty(&self) -> bool {
+        self.1(&self.0)
+    }
 }
 
 #[derive(Default)]
@@ -65,45 +72,88 @@ pub(super) struct Registry(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// `None` while the service starts.
-    services: BTreeMap<String, Option<Arc<dyn Service>>>,
+    entries: BTreeMap<String, Entry>,
     is_closed: bool,
+}
+
+#[derive(Clone)]
+struct Entry {
+    /// `None` while it starts.
+    service: Option<Arc<dyn Service>>,
+    /// Its Raft group, or that of its metadata.
+    #[cfg_attr(not(feature = "cluster-http"), allow(dead_code))]
+    group: Option<u64>,
+    /// Whether the directory had anything of it.
+    is_stored: bool,
+    /// Whether it started with data.
+    had_data: bool,
+    /// Whether it has had no data so far. A service that heals is empty again, but is not new.
+    is_new: bool,
+}
+
+impl Entry {
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health())
+    }
+
+    async fn reserve_stop(&self, name: &str, time: Duration) -> Result<(), UnsafeToStop> {
+        let refusal = |reason: &str| UnsafeToStop::new(format!("{name}: {reason}"));
+        let service = self.service.as_ref().ok_or_else(|| refusal("it is starting"))?;
+        service.reserve_stop(time).await.map_err(|why| refusal(why.reason()))
+    }
 }
 
 /// The name of a service that is starting. Dropping it frees the name.
 pub(super) struct Slot<'a> {
     registry: &'a Registry,
-    pub(super) name: &'a str,
-    pub(super) group: u64,
+    name: &'a str,
 }
 
 impl Registry {
-    pub(super) fn claim<'a>(&'a self, name: &'a str) -> Result<Slot<'a>, Error> {
-        let (group, mut state) = (group_of(name)?, self.lock());
-        let is_free = state.services.keys().all(|other| group_of(other) != Ok(group));
+    pub(super) fn claim<'a>(
+        &'a self,
+        name: &'a str,
+        group: Option<u64>,
+        is_stored: bool,
+    ) -> Result<Slot<'a>, Error> {
+        let (hash, mut state) = (group_of(name)?, self.lock());
+        let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state.services.insert(name.to_owned(), None);
-        Ok(Slot { registry: self, name, group })
+        state.entries.insert(
+            name.to_owned(),
+            Entry { service: None, group, is_stored, had_data: false, is_new: !is_stored },
+        );
+        Ok(Slot { registry: self, name })
+    }
+
+    /// Whether a service has found something of its own in the directory.
+    pub(super) fn has_stored_service(&self) -> bool {
+        self.lock().entries.values().any(|entry| entry.is_stored)
     }
 
     pub(super) fn status(&self) -> Status {
-        let status = |(name, service): (&String, &Option<Arc<dyn Service>>)| {
-            let health = service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health());
-            ServiceStatus { name: name.clone(), health }
-        };
-        Status { services: self.lock().services.iter().map(status).collect() }
+        let status =
+            |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
+        // This also keeps `is_new` current.
+        self.counted();
+        Status { services: self.lock().entries.iter().map(status).collect() }
+    }
+
+    #[cfg(feature = "cluster-http")]
+    pub(super) fn group(&self, name: &str) -> Option<u64> {
+        self.lock().entries.get(name)?.group
     }
 
     pub(super) fn health(&self) -> Result<(), Unhealthy> {
         if self.lock().is_closed {
             return Err(Unhealthy::stopped("the node is stopping"));
         }
-        let Status { services } = self.status();
-        if services.is_empty() {
-            return Err(Unhealthy::new("no service has been started"));
+        let entries = self.counted();
+        if entries.is_empty() {
+            return Err(Unhealthy::new(NO_SERVICE));
         }
         let problems =
-            Vec::from_iter(services.iter().filter_map(|it| Some((&it.name, it.health.as_ref().err()?))));
+            Vec::from_iter(entries.iter().filter_map(|(name, entry)| Some((name, entry.health().err()?))));
         let text = Vec::from_iter(problems.iter().map(|(name, why)| format!("{name}: {why}"))).join("; ");
         match problems.iter().map(|(_, why)| why.is_stopped()).max() {
             None => Ok(()),
@@ -114,19 +164,17 @@ impl Registry {
 
     /// All nodes reserve in the order of the names, so two of them cannot each hold what the other waits for.
     pub(super) async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
-        let services = self.running();
-        let ask = async |(name, service): &(String, Arc<dyn Service>), time| {
-            service
-                .reserve_stop(time)
-                .await
-                .map_err(|why| UnsafeToStop::new(format!("{name}: {}", why.reason())))
-        };
-        // A refusal should leave no reservation in an earlier service.
-        if time.is_zero() || services.len() > 1 {
-            try_join_all(services.iter().map(|service| ask(service, Duration::ZERO))).await?;
+        let entries = self.counted();
+        if entries.is_empty() && !self.lock().is_closed {
+            return Err(UnsafeToStop::new(NO_SERVICE));
         }
-        for service in services.iter().filter(|_| !time.is_zero()) {
-            ask(service, time).await?;
+        // A refusal should leave no reservation in an earlier service.
+        if time.is_zero() || entries.len() > 1 {
+            try_join_all(entries.iter().map(|(name, entry)| entry.reserve_stop(name, Duration::ZERO)))
+                .await?;
+        }
+        for (name, entry) in entries.iter().filter(|_| !time.is_zero()) {
+            entry.reserve_stop(name, time).await?;
         }
         Ok(())
     }
@@ -134,14 +182,23 @@ impl Registry {
     /// Shuts all services down, admits no further one, and returns their reasons.
     pub(super) async fn close(&self) -> BTreeMap<String, Stop> {
         self.lock().is_closed = true;
-        let services = self.running();
-        let stops = join_all(services.iter().map(|(_, service)| service.shutdown())).await;
-        self.lock().services.clear();
-        services.into_iter().map(|(name, _)| name).zip(stops).collect()
+        let entries = self.lock().entries.clone();
+        let stop = async |(name, entry): (String, Entry)| Some((name, entry.service?.shutdown().await));
+        let stops = join_all(entries.into_iter().map(stop)).await;
+        self.lock().entries.clear();
+        stops.into_iter().flatten().collect()
     }
 
-    fn running(&self) -> Vec<(String, Arc<dyn Service>)> {
-        self.lock().services.iter().filter_map(|(name, it)| Some((name.clone(), it.clone()?))).collect()
+    /// The services that count in the node's health and stop checks. One that is being added to a running cluster does not, because
+    /// it forms only once the last node has been restarted with it.
+    fn counted(&self) -> Vec<(String, Entry)> {
+        let entries = &mut self.lock().entries;
+        entries
+            .values_mut()
+            .for_each(|entry| entry.is_new &= entry.service.as_ref().is_none_or(|it| it.is_empty()));
+        let is_established = entries.values().any(|entry| entry.had_data);
+        let counted = entries.iter().filter(|(_, entry)| !(entry.is_new && is_established));
+        counted.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -151,29 +208,33 @@ impl Registry {
 
 impl Slot<'_> {
     /// Records the started service, or stops it again if the node has stopped meanwhile.
-    pub(super) async fn fill(
+    pub(super) async fn fill<H: Replicated + 'static>(
         self,
-        handle: impl Replicated + 'static,
-        kept: impl Send + Sync + 'static,
+        handle: H,
+        is_empty: impl Fn(&H) -> bool + Send + Sync + 'static,
     ) -> Result<(), Error> {
-        let service: Arc<dyn Service> = Arc::new((handle, kept));
+        let service: Arc<dyn Service> = Arc::new((handle, is_empty));
         {
-            let mut state = self.registry.lock();
-            if !state.is_closed {
-                state.services.insert(self.name.to_owned(), Some(service));
+            let State { entries, is_closed } = &mut *self.registry.lock();
+            if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {
+                entry.is_new = service.is_empty();
+                entry.had_data = entry.is_stored && !entry.is_new;
+                entry.service = Some(service);
                 return Ok(());
             }
         }
         Err(Error::Stopped(service.shutdown().await))
     }
 
-    pub(super) fn failed(&self, error: impl std::error::Error + Send + Sync + 'static) -> Error {
+    pub(super) fn failed(&self, error: impl Into<BoxError>) -> Error {
         Error::start(format!("the service `{}`", self.name), error)
     }
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.registry.lock().services.retain(|name, service| service.is_some() || name != self.name);
+        self.registry.lock().entries.retain(|name, entry| entry.service.is_some() || name != self.name);
     }
 }
+
+const NO_SERVICE: &str = "no service has been started";

@@ -1,59 +1,67 @@
 //! Starts each kind of service in its safe form.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_core::{InvalidConfig, Schema};
-use quorate_raft::Node;
 use quorate_raft::client::{Server, ServerConfig, Service};
-#[cfg(feature = "redb")]
-use quorate_replication::quorum;
+use quorate_raft::storage::Storage;
+use quorate_raft::{Node, StateMachine};
 
+use super::config::group_of;
+use super::error::BoxError;
+use super::node::{Resources, blocking};
+use super::registry::Slot;
 use super::{Cluster, Error};
 
-/// Each method starts this node's part of a service. All nodes must start the same services under the same names.
+/// Each method starts this node's part of a service. All nodes must start the same services under the same names. Start a service that
+/// is new to a cluster after those that exist.
 ///
 /// A name has 1 to 64 lower-case ASCII letters, digits, `-` and `_`. It identifies the service's data, so it cannot change. Dropping
-/// a future stops what it started.
+/// a future stops what it started, which releases its files soon after.
 impl Cluster {
     /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their timeout.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`].
+    /// [`Error::Config`] for a name that is invalid or in use. [`Error::Start`] if its files cannot be used, or if the directory has
+    /// data, but none of this or an earlier service.
     #[cfg(feature = "kv-redb")]
     #[cfg_attr(docsrs, doc(cfg(feature = "kv-redb")))]
     pub async fn kv(&self, name: &str) -> Result<quorate_kv::Member, Error> {
         use quorate_kv::{Member, Store};
 
-        let (slot, shared) = (self.registry.claim(name)?, self.resources()?);
+        let (slot, shared, config) = self.admit_group(name).await?;
         let (path, cache_bytes) =
             (self.config.directory.join(format!("{name}.redb")), self.config.cache_bytes);
-        let store = super::node::blocking(move || Store::open_healing(path, cache_bytes)).await?;
+        let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
         let store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
-        let (config, log) = (self.config.raft(self.node_id(), slot.group), shared.log.group(slot.group));
-        let server = ServerConfig::default().with_admin();
+        let (log, server) = (shared.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.fill(member.clone(), ()).await.map(|()| member)
+        slot.fill(member.clone(), |member| is_empty(member.node())).await.map(|()| member)
     }
 
     /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use, or [`Error::Start`].
+    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used, or if
+    /// the directory has data, but none of this or an earlier service.
     pub async fn raft<S: Service>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
-        let (slot, shared) = (self.registry.claim(name)?, self.resources()?);
-        let (config, log) = (self.config.raft(self.node_id(), slot.group), shared.log.group(slot.group));
+        let (slot, shared, config) = self.admit_group(name).await?;
+        let log = shared.log.group(config.group);
         let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.fill(node.clone(), server).await.map(|()| node)
+        slot.fill(node.clone(), keeping(server, is_empty)).await.map(|()| node)
     }
 
     /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
+    /// That number cannot change.
     ///
     /// # Errors
     ///
@@ -67,7 +75,7 @@ impl Cluster {
         self.sharded_with(name, |_| {}).await
     }
 
-    /// Like [`sharded`](Self::sharded), after `change` has changed its settings, such as `colocation` or `await_restore`.
+    /// Like [`sharded`](Self::sharded), after `change` has changed its settings, such as `colocation` or `replicas`.
     ///
     /// # Errors
     ///
@@ -80,71 +88,136 @@ impl Cluster {
         change: impl FnOnce(&mut quorate_sharded::Config),
     ) -> Result<quorate_sharded::Client<S>, Error> {
         require_strict(S::SCHEMA)?;
-        let (slot, shared) = (self.registry.claim(name)?, self.resources()?);
         let mut config = quorate_sharded::Config::new(self.node_id(), quorate_raft::Seed::default());
         config.raft = self.config.raft(self.node_id(), 0);
+        if let Some(seed) = &mut config.raft.seed {
+            // The service has an autopilot of its own, and is restored while it runs.
+            seed.autopilot.take_if(|autopilot| *autopilot == Default::default());
+            seed.may_bootstrap = self.config.may_bootstrap || self.config.await_restore;
+        }
+        config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
+        config.down_after = config.down_after.max(config.call_timeout);
         (config.replicas, config.remote_admin) = (self.config.size.min(3), true);
+        config.await_restore = self.config.await_restore;
         change(&mut config);
+        let (shared, metadata) = (self.resources().await?, config.first_group);
+        let stored = Vec::from_iter(shared.log.groups().into_iter().filter(|group| *group >= metadata));
+        let slot = self.admit(&shared, name, Some(metadata), !stored.is_empty()).await?;
         let server =
             quorate_sharded::Server::<S>::start(config, shared.log.group(0), Arc::clone(&shared.transport))
                 .await;
         let server = server.map_err(|error| slot.failed(error))?;
-        let client = server.client();
-        slot.fill(server, ()).await.map(|()| client)
-    }
-
-    /// Starts the node's leaderless store, with these keyspaces. Each key has three replicas, or `size` if that is less.
-    ///
-    /// On an empty directory it waits until it has found the other nodes, for at most ten minutes.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`]. A node has at most one such store.
-    #[cfg(feature = "redb")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
-    pub async fn quorum(
-        &self,
-        name: &str,
-        keyspaces: impl IntoIterator<Item = (quorum::KeyspaceId, quorum::Keyspace)>,
-    ) -> Result<quorum::Store, Error> {
-        let mut member = quorum::Member::new(self.node_id());
-        if let Some(zone) = &self.config.zone {
-            member.zone = quorum::view::Zone::new(quorate_core::NodeId::from_name(zone).get() as u32);
-        }
-        let mut config = quorum::Config::for_node(member);
-        config.view.replicas = self.config.size.min(3) as u8;
-        config.keyspaces.extend(keyspaces);
-        let mut seed = quorum::Seed::new(&self.config.seed, self.config.size);
-        seed.may_bootstrap = self.config.may_bootstrap;
-        let (slot, transport) = (self.registry.claim(name)?, Arc::clone(&self.resources()?.transport));
-        let path = self.config.directory.join(format!("{name}.quorum.redb"));
-        let storage = super::node::blocking(move || quorum::storage::Redb::open(path)).await?;
-        let storage = storage.map_err(|error| slot.failed(error))?;
-        let store = tokio::select! {
-            biased;
-            stop = super::Handle::stopped(self) => return Err(Error::Stopped(stop)),
-            store = quorum::Store::builder(transport, storage, config).seed(seed).start() => store,
-        };
-        let store = store.map_err(|error| slot.failed(error))?;
-        slot.fill(store.clone(), ()).await.map(|()| store)
+        let (client, has_ranges) = (server.client(), stored.len() > 1);
+        slot.fill(server, move |server| !has_ranges && super::Handle::status(server).ranges.is_empty())
+            .await
+            .map(|()| client)
     }
 
     /// Starts the node's replica of a service registry.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`]. A node has at most one registry.
+    /// As for [`raft`](Self::raft). A node has at most one registry.
     #[cfg(feature = "discovery")]
     #[cfg_attr(docsrs, doc(cfg(feature = "discovery")))]
     pub async fn discovery(&self, name: &str) -> Result<quorate_discovery::Discovery, Error> {
-        let (slot, shared) = (self.registry.claim(name)?, self.resources()?);
-        let (config, log) = (self.config.raft(self.node_id(), slot.group), shared.log.group(slot.group));
-        let server =
-            quorate_discovery::registry::Server::start(config, log, Arc::clone(&shared.transport)).await;
+        use quorate_discovery::{Discovery, registry};
+
+        let (slot, shared, config) = self.admit_group(name).await?;
+        let log = shared.log.group(config.group);
+        let server = registry::Server::start(config, log, Arc::clone(&shared.transport)).await;
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
-        let discovery = quorate_discovery::Discovery::new(server.client());
-        slot.fill(server, admin).await.map(|()| discovery)
+        let discovery = Discovery::new(server.client());
+        slot.fill(server, keeping(admin, |server: &registry::Server| is_empty(server.raft())))
+            .await
+            .map(|()| discovery)
+    }
+
+    /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
+    /// there is none, so the call can stay in the program. Make it before the services start.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the call is interrupted, repeat it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails.
+    pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
+        let (group, shared) = (group_of(name)?, self.resources().await?);
+        let _slot = self.registry.claim(name, None, false)?;
+        let files = ["redb", "redb.marker", "quorum.redb"]
+            .map(|ending| self.config.directory.join(format!("{name}.{ending}")));
+        let delete = move || -> Result<(), BoxError> {
+            for result in files.iter().map(std::fs::remove_file) {
+                result
+                    .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
+            }
+            if shared.log.groups().contains(&group) {
+                shared.log.remove_group(group)?;
+            }
+            Ok(())
+        };
+        blocking(delete)
+            .await?
+            .map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
+    }
+
+    async fn admit_group<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
+        let (group, shared) = (group_of(name)?, self.resources().await?);
+        let slot = self.admit(&shared, name, Some(group), shared.log.groups().contains(&group)).await?;
+        Ok((slot, shared, self.config.raft(self.node_id(), group)))
+    }
+
+    /// Takes a name. A service without data must not take the place of one whose data is under another name.
+    pub(super) async fn admit<'a>(
+        &'a self,
+        shared: &Resources,
+        name: &'a str,
+        group: Option<u64>,
+        is_stored: bool,
+    ) -> Result<Slot<'a>, Error> {
+        let slot = self.registry.claim(name, group, is_stored)?;
+        let others =
+            Vec::from_iter(shared.log.groups().into_iter().filter(|it| shared.first_groups.contains(it)));
+        if !others.is_empty() && !self.registry.has_stored_service() {
+            return Err(slot.failed(format!(
+                "it has no data here, but the log has that of the groups {others:?}; check the name and the --service of a restore, \
+                 and start a new service after those that exist"
+            )));
+        }
+        // A corrupt log takes no new group until the earlier services have healed it.
+        for _ in 0..HEALING_SECONDS_MAX {
+            let Some(mut log) =
+                group.filter(|_| !is_stored && !others.is_empty()).map(|group| shared.log.group(group))
+            else {
+                break;
+            };
+            if !blocking(move || log.recover().is_err_and(|error| error.is_corruption())).await? {
+                break;
+            }
+            if let Ok(stop) = tokio::time::timeout(Duration::from_secs(1), super::Handle::stopped(self)).await
+            {
+                return Err(Error::Stopped(stop));
+            }
+        }
+        Ok(slot)
+    }
+}
+
+fn is_empty(node: &Node<impl StateMachine>) -> bool {
+    node.status().last.index == 0
+}
+
+/// Makes a server last as long as the test, which the registry holds until the service has stopped.
+fn keeping<H>(server: Server, test: impl Fn(&H) -> bool) -> impl Fn(&H) -> bool {
+    move |handle| {
+        let _kept = &server;
+        test(handle)
     }
 }
 
@@ -152,3 +225,5 @@ fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
     let allowed = "`Schema::strict()`, so that an upgrade cannot drop stored fields";
     InvalidConfig::require(schema.is_strict(), "SCHEMA", format_args!("lenient"), allowed)
 }
+
+const HEALING_SECONDS_MAX: u32 = 600;

@@ -12,7 +12,7 @@ use super::error::BoxError;
 use super::{Config, Error};
 
 /// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 13] = [
+const VARIABLES: [(&str, &str); 15] = [
     ("name", "QUORATE_CLUSTER_NAME"),
     ("seed", "QUORATE_SEED_ADDRESS"),
     ("secret", "QUORATE_SECRET"),
@@ -23,6 +23,8 @@ const VARIABLES: [(&str, &str); 13] = [
     ("size", "QUORATE_SIZE"),
     ("zone", "QUORATE_ZONE"),
     ("may_bootstrap", "QUORATE_MAY_BOOTSTRAP"),
+    ("await_restore", "QUORATE_AWAIT_RESTORE"),
+    ("node", "QUORATE_NODE"),
     ("http", "QUORATE_HTTP"),
     ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
     ("cache_bytes", "QUORATE_CACHE_BYTES"),
@@ -72,11 +74,12 @@ impl Config {
     fn from_table(table: Table) -> Result<Self, InvalidConfig> {
         let mut config = Self::empty();
         for (field, value) in table {
-            // The value of an unknown field may be a secret.
             let invalid =
                 |allowed| InvalidConfig::new(field.clone(), format_args!("a {}", value.type_str()), allowed);
             let Some((known, _)) = VARIABLES.iter().find(|(known, _)| *known == field) else {
                 let fields = VARIABLES.map(|(field, _)| field).join(", ");
+                // Its value may be a secret, and so may a long name.
+                let field = if field.len() < 32 { field } else { "a long name".to_owned() };
                 return Err(InvalidConfig::new(field, format_args!("an unknown field"), fields));
             };
             let is_list = matches!(*known, "seed" | "secret" | "client_secret");
@@ -109,6 +112,12 @@ impl Config {
             "size" => self.size = text.parse().map_err(|_| invalid("1 to 15"))?,
             "zone" => self.zone = Some(text.to_owned()),
             "may_bootstrap" => self.may_bootstrap = flag(text).ok_or_else(|| invalid("true or false"))?,
+            "await_restore" => self.await_restore = flag(text).ok_or_else(|| invalid("true or false"))?,
+            "node" => {
+                self.node = Some(
+                    text.parse().map_err(|_| invalid("a node ID, as `quorate-admin members` prints it"))?,
+                )
+            }
             "http" => self.http = Some(text.to_owned()),
             "stop_timeout" => {
                 self.stop_timeout =
@@ -151,8 +160,14 @@ fn read(path: &Path) -> Result<Table, BoxError> {
         let line = before.matches('\n').count() + 1;
         let rest = before.rsplit('\n').next().unwrap_or_default().trim_start();
         let field = VARIABLES.iter().find(|(field, _)| rest.starts_with(field));
-        let field = field.map(|(field, _)| format!(", in `{field}`")).unwrap_or_default();
-        format!("line {line}{field}: {}", error.message()).into()
+        match field {
+            Some((field, _)) if field.ends_with("secret") => {
+                format!("line {line}: `{field}` must be given once, as text in quotes")
+            }
+            Some((field, _)) => format!("line {line}, in `{field}`: {}", error.message()),
+            None => format!("line {line}: {}", error.message()),
+        }
+        .into()
     })
 }
 

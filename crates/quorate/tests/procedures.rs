@@ -1,0 +1,218 @@
+//! The operator's tasks in the manual.
+
+use std::fs;
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::cluster::{Cluster, Config, Error, Handle, Replicated};
+use quorate::raft::Log;
+use quorate::raft::recovery::Backup;
+use quorate::replication::quorum::storage::{Redb, backup};
+use quorate::replication::quorum::{Keyspace, KeyspaceId, Store};
+use tokio::time::sleep;
+
+use crate::fixture::{Counter, Counters, Deployment, soon};
+
+const USERS: KeyspaceId = KeyspaceId::new(1);
+const CANARY: &str = "a value that occurs nowhere else";
+const MINUTE: Duration = Duration::from_secs(60);
+
+struct Node {
+    cluster: Cluster,
+    users: Option<Store>,
+}
+
+impl Deployment {
+    async fn try_node(&self, config: Config, services: &str) -> Result<Node, Error> {
+        let (cluster, mut users) = (self.start(config).await, None);
+        for name in services.split(' ') {
+            match name {
+                "kv" => drop(Box::pin(cluster.kv(name)).await?),
+                "shards" => drop(Box::pin(cluster.sharded::<Counters>(name)).await?),
+                "users" => {
+                    users = Some(Box::pin(cluster.quorum(name, [(USERS, Keyspace::LAST_WRITER)])).await?)
+                }
+                _ => drop(Box::pin(cluster.raft(name, Counter::<true>::default())).await?),
+            }
+        }
+        Ok(Node { cluster, users })
+    }
+
+    async fn node(&self, config: Config, services: &str) -> Node {
+        let node = Box::pin(self.try_node(config, services)).await.expect("it starts");
+        soon(node.cluster.ready()).await.expect("it becomes ready");
+        node
+    }
+
+    async fn three(&self, services: &str) -> [Node; 3] {
+        let node = |node| self.node(self.config(node), services);
+        tokio::join!(node(0), node(1), node(2)).into()
+    }
+
+    async fn stop(&self, node: &Node) {
+        node.cluster.shutdown().await;
+        self.network.crash(node.cluster.node_id());
+    }
+
+    async fn lose(&self, nodes: [Node; 3]) {
+        for (number, node) in nodes.iter().enumerate() {
+            self.stop(node).await;
+            fs::remove_dir_all(self.path(number)).expect("it exists");
+        }
+    }
+}
+
+/// Changes each copy of the canary near the start of a file.
+fn damage(path: &Path) -> usize {
+    if let Ok(files) = path.read_dir() {
+        return files.map(|file| damage(&file.expect("a file").path())).sum();
+    }
+    let (mut file, mut bytes) =
+        (fs::File::options().read(true).write(true).open(path).expect("a file"), Vec::new());
+    (&file).take(4 << 20).read_to_end(&mut bytes).expect("it reads");
+    let copies =
+        (0..bytes.len()).filter(|at| bytes[*at] == b'a' && bytes[*at..].starts_with(CANARY.as_bytes()));
+    copies
+        .map(|at| file.seek(SeekFrom::Start(at as u64)).and_then(|_| file.write(b"b")).expect("it writes"))
+        .sum()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
+    let deployment = Deployment::new();
+    let mut nodes = deployment.three("a").await;
+    let (added, rolled_back) = ("a shards b", "a");
+    for (number, services) in [(0, added), (0, rolled_back), (0, added), (1, added), (2, added)] {
+        nodes[number].cluster.until_safe_to_stop(MINUTE).await.unwrap();
+        deployment.stop(&nodes[number]).await;
+        nodes[number] = deployment.node(deployment.config(number), services).await;
+    }
+    assert_eq!(deployment.client(1).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 1);
+    assert_eq!(deployment.client(2).sharded::<Counters>().unwrap().propose("key", 1).await.unwrap(), 1);
+
+    for (number, node) in nodes.iter().enumerate() {
+        assert!(matches!(node.cluster.delete_service("b").await, Err(Error::Config(_))));
+        deployment.stop(node).await;
+        let cluster = deployment.start(deployment.config(number)).await;
+        cluster.delete_service("b").await.and(cluster.delete_service("b").await).unwrap();
+        deployment.stop(&Node { cluster, users: None }).await;
+    }
+    let _nodes = deployment.three("a b").await;
+    assert_eq!(deployment.client(3).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stops_before_its_cluster_has_formed_starts_again() {
+    let deployment = Deployment::new();
+    for pause in [Duration::ZERO, MINUTE] {
+        let node = deployment.try_node(deployment.config(0), "a shards kv").await.unwrap();
+        sleep(pause).await;
+        assert!(node.cluster.health().is_err());
+        deployment.stop(&node).await;
+    }
+    deployment.three("a shards kv").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_lost_ones_id_takes_its_place_in_all_services() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("kv shards users").await;
+    deployment.stop(&nodes[2]).await;
+    fs::remove_dir_all(deployment.path(2)).unwrap();
+    let mut config = deployment.config(2);
+    config.node = Some(nodes[2].cluster.node_id());
+    let _new = deployment.node(config, "kv shards users").await;
+    nodes[0].cluster.until_safe_to_stop(MINUTE).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_log_and_leaderless_store_heal_while_a_service_is_added() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("kv users").await;
+    nodes[0].users.as_ref().unwrap().last_writer(USERS).unwrap().put("key", CANARY).await.unwrap();
+    let kv = deployment.client(1).kv("kv").unwrap();
+    for value in [CANARY, "later", "last"] {
+        kv.put("key", value).await.unwrap();
+    }
+    sleep(Duration::from_secs(3)).await;
+    deployment.stop(&nodes[2]).await;
+    assert!(damage(&deployment.path("2/log")) > 0 && damage(&deployment.path("2/users.quorum.redb")) > 0);
+    let healed = deployment.node(deployment.config(2), "kv new users").await;
+    nodes[0].cluster.shutdown_when_safe(MINUTE).await.unwrap();
+    assert_eq!(
+        healed.users.unwrap().last_writer(USERS).unwrap().get("key").await.unwrap(),
+        Some(CANARY.into())
+    );
+    assert_eq!(kv.get("key").await.unwrap().unwrap().value, "last");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_under_another_name_is_refused() {
+    let deployment = Deployment::new();
+    let start = async |node| {
+        let cluster = deployment.start(deployment.config(node)).await;
+        let counter = cluster.raft("a", Counter::<true>::default()).await.unwrap();
+        soon(cluster.ready()).await.unwrap();
+        counter.backup_to(deployment.path(format!("backup-{node}"))).await.unwrap();
+        Node { cluster, users: None }
+    };
+    deployment.lose(tokio::join!(start(0), start(1), start(2)).into()).await;
+    Backup::restore_file(deployment.path("backup-0"), Log::open(deployment.path("0/log")).unwrap(), 7)
+        .unwrap();
+    let error = deployment.try_node(deployment.config(0), "a").await.err().unwrap().to_string();
+    assert!(error.contains("the groups [0]"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_empty() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("shards users").await;
+    let (ids, shards) = (
+        nodes.each_ref().map(|node| node.cluster.node_id()),
+        deployment.client(1).sharded::<Counters>().unwrap(),
+    );
+    shards.propose("key", 5).await.unwrap();
+    shards.backup_to(deployment.path("shards")).await.unwrap();
+    nodes[0].users.as_ref().unwrap().last_writer(USERS).unwrap().put("key", CANARY).await.unwrap();
+    for (number, node) in nodes.iter().enumerate() {
+        node.users.as_ref().unwrap().backup(deployment.path(format!("users-{number}"))).await.unwrap();
+    }
+    deployment.lose(nodes).await;
+
+    let start = async |number: usize| {
+        let mut config = deployment.config(number);
+        fs::create_dir(&config.directory).unwrap();
+        let file = config.directory.join("users.quorum.redb");
+        backup::restore(deployment.path(format!("users-{number}")), &mut Redb::open(file).unwrap()).unwrap();
+        (config.node, config.await_restore) = (Some(ids[number]), true);
+        Box::pin(deployment.try_node(config, "shards users")).await.unwrap()
+    };
+    let nodes = tokio::join!(start(0), start(1), start(2));
+    let shards = deployment.client(2).sharded::<Counters>().unwrap();
+    shards.propose("key", 1).await.unwrap_err();
+    assert!(nodes.0.cluster.health().is_err());
+    shards.restore_from(deployment.path("shards")).await.unwrap();
+    soon(nodes.0.cluster.ready()).await.unwrap();
+    assert_eq!(shards.propose("key", 1).await.unwrap(), 6);
+    assert_eq!(
+        nodes.0.users.unwrap().last_writer(USERS).unwrap().get("key").await.unwrap(),
+        Some(CANARY.into())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaderless_store_does_not_grow_with_one_replica() {
+    let deployment = Deployment::new();
+    deployment.network.set_seed("memory:seed", ["memory:host-0"]);
+    let mut config = deployment.config(0);
+    config.size = 1;
+    // The sharded service's timeouts follow these.
+    config.tune = |raft| {
+        (raft.election_timeout_min, raft.election_timeout_max) =
+            (Duration::from_secs(1), Duration::from_secs(2))
+    };
+    deployment.stop(&deployment.node(config, "shards users").await).await;
+    let error = deployment.try_node(deployment.config(0), "users").await.err().unwrap();
+    assert!(matches!(&error, Error::Config(error) if error.field() == "size"), "{error}");
+}
