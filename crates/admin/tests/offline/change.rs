@@ -244,3 +244,16 @@ async fn a_poison_command_is_shown_and_skipped() {
     data.expect(&format!("skip log {index} --yes"), DONE);
     start().await.propose(Bytes::new()).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_service_names_its_group_and_its_store() {
+    let data = Data::empty();
+    data.write_kv("old").await;
+    let restore = "restore old.backup new/log --node 7 --yes --service \"db-0\"";
+    fs::create_dir(data.path("new")).unwrap();
+    fs::copy(data.path("old/store.redb"), data.path("new/db-0.redb")).unwrap();
+    data.expect(restore, REFUSED);
+    fs::remove_file(data.path("new/db-0.redb")).unwrap();
+    assert_eq!(data.expect(restore, DONE)["group"], 41_448_534_490_885u64);
+    assert_eq!(data.run("inspect new --service $NAME").0, 2);
+}
