@@ -2,6 +2,7 @@
 
 mod client;
 mod config;
+mod directory;
 mod error;
 #[cfg(feature = "cluster-http")]
 mod http;

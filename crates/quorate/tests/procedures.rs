@@ -86,7 +86,9 @@ async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
     for (number, services) in [(0, added), (0, rolled_back), (0, added), (1, added), (2, added)] {
         nodes[number].cluster.until_safe_to_stop(MINUTE).await.unwrap();
         deployment.stop(&nodes[number]).await;
-        nodes[number] = deployment.node(deployment.config(number), services).await;
+        let mut config = deployment.config(number);
+        config.adding = vec!["shards".to_owned(), "b".to_owned()];
+        nodes[number] = deployment.node(config, services).await;
     }
     assert_eq!(deployment.client(1).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 1);
     assert_eq!(deployment.client(2).sharded::<Counters>().unwrap().propose("key", 1).await.unwrap(), 1);
@@ -138,7 +140,9 @@ async fn a_damaged_log_and_leaderless_store_heal_while_a_service_is_added() {
     sleep(Duration::from_secs(3)).await;
     deployment.stop(&nodes[2]).await;
     assert!(damage(&deployment.path("2/log")) > 0 && damage(&deployment.path("2/users.quorum.redb")) > 0);
-    let healed = deployment.node(deployment.config(2), "kv new users").await;
+    let mut config = deployment.config(2);
+    config.adding.push("new".to_owned());
+    let healed = deployment.node(config, "kv new users").await;
     nodes[0].cluster.shutdown_when_safe(MINUTE).await.unwrap();
     assert_eq!(
         healed.users.unwrap().last_writer(USERS).unwrap().get("key").await.unwrap(),
@@ -148,7 +152,7 @@ async fn a_damaged_log_and_leaderless_store_heal_while_a_service_is_added() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_under_another_name_is_refused() {
+async fn a_restore_under_another_name_does_not_start_empty() {
     let deployment = Deployment::new();
     let start = async |node| {
         let cluster = deployment.start(deployment.config(node)).await;
@@ -160,8 +164,11 @@ async fn a_restore_under_another_name_is_refused() {
     deployment.lose(tokio::join!(start(0), start(1), start(2)).into()).await;
     Backup::restore_file(deployment.path("backup-0"), Log::open(deployment.path("0/log")).unwrap(), 7)
         .unwrap();
-    let error = deployment.try_node(deployment.config(0), "a").await.err().unwrap().to_string();
-    assert!(error.contains("the groups [0]"), "{error}");
+    let start = async |node| deployment.try_node(deployment.config(node), "a").await.unwrap();
+    let nodes: [Node; 3] = tokio::join!(start(0), start(1), start(2)).into();
+    sleep(MINUTE).await;
+    assert!(nodes.iter().all(|node| node.cluster.health().is_err()));
+    assert!(nodes[0].cluster.health().unwrap_err().to_string().contains("--service"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,10 +189,12 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
 
     let start = async |number: usize| {
         let mut config = deployment.config(number);
-        fs::create_dir(&config.directory).unwrap();
+        (config.node, config.await_restore, config.may_bootstrap) = (Some(ids[number]), true, false);
+        let empty = deployment.start(config.clone()).await;
+        assert!(matches!(empty.quorum("users", []).await, Err(Error::Config(_))));
+        deployment.stop(&Node { cluster: empty, users: None }).await;
         let file = config.directory.join("users.quorum.redb");
         backup::restore(deployment.path(format!("users-{number}")), &mut Redb::open(file).unwrap()).unwrap();
-        (config.node, config.await_restore) = (Some(ids[number]), true);
         Box::pin(deployment.try_node(config, "shards users")).await.unwrap()
     };
     let nodes = tokio::join!(start(0), start(1), start(2));
@@ -202,7 +211,7 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaderless_store_does_not_grow_with_one_replica() {
+async fn a_leaderless_store_with_one_replica_neither_grows_nor_is_set_aside() {
     let deployment = Deployment::new();
     deployment.network.set_seed("memory:seed", ["memory:host-0"]);
     let mut config = deployment.config(0);
@@ -212,7 +221,68 @@ async fn a_leaderless_store_does_not_grow_with_one_replica() {
         (raft.election_timeout_min, raft.election_timeout_max) =
             (Duration::from_secs(1), Duration::from_secs(2))
     };
-    deployment.stop(&deployment.node(config, "shards users").await).await;
+    let node = deployment.node(config, "shards users").await;
+    node.users.as_ref().unwrap().last_writer(USERS).unwrap().put("key", CANARY).await.unwrap();
+    deployment.stop(&node).await;
     let error = deployment.try_node(deployment.config(0), "users").await.err().unwrap();
     assert!(matches!(&error, Error::Config(error) if error.field() == "size"), "{error}");
+    deployment.network.crash(node.cluster.node_id());
+    sleep(MINUTE).await;
+    assert!(damage(&deployment.path("0/users.quorum.redb")) > 0);
+    assert!(matches!(deployment.try_node(deployment.config(0), "users").await, Err(Error::Start { .. })));
+    assert!(!deployment.path("0/users.quorum.damaged").exists());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_cannot_heal_is_not_ready_beside_a_sound_service() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("kv old users").await;
+    let kv = deployment.client(1).kv("kv").unwrap();
+    for value in [CANARY, "later", "last"] {
+        kv.put("key", value).await.unwrap();
+    }
+    sleep(Duration::from_secs(3)).await;
+    deployment.stop(&nodes[2]).await;
+    assert!(damage(&deployment.path("2/log")) > 0);
+    let damaged = deployment.try_node(deployment.config(2), "kv users").await.unwrap();
+    sleep(MINUTE).await;
+    assert!(damaged.cluster.health().is_err());
+    damaged.cluster.delete_service("old").await.unwrap();
+    soon(damaged.cluster.ready()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_keeps_its_id_without_any_group_and_rejoins_a_deleted_service() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("a users").await;
+    deployment.stop(&nodes[2]).await;
+    fs::remove_dir_all(deployment.path("2/log")).unwrap();
+    let restarted = deployment.node(deployment.config(2), "a users").await;
+    assert_eq!(restarted.cluster.node_id(), nodes[2].cluster.node_id());
+    deployment.stop(&restarted).await;
+
+    fs::remove_dir_all(deployment.path("2/log")).unwrap();
+    for text in ["", "quorate node 2\n7\n", "quorate node 1\n7x\n"] {
+        fs::write(deployment.path("2/node-id"), text).unwrap();
+        let unused = |_, _| async { Err("the ID was read") };
+        let error = Cluster::start_with(deployment.config(2), unused).await.unwrap_err();
+        assert!(error.to_string().contains("node-id"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renamed_leaderless_store_does_not_start_empty() {
+    let deployment = Deployment::new();
+    for node in deployment.three("users").await {
+        deployment.stop(&node).await;
+    }
+    for _ in 0..2 {
+        let start = async |node| {
+            let cluster = deployment.start(deployment.config(node)).await;
+            assert!(tokio::time::timeout(MINUTE, cluster.quorum("people", [])).await.is_err());
+            deployment.stop(&Node { cluster, users: None }).await;
+        };
+        tokio::join!(start(0), start(1), start(2));
+        sleep(MINUTE).await;
+    }
 }

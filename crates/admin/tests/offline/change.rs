@@ -254,6 +254,7 @@ async fn a_service_names_its_group_and_its_store() {
     fs::copy(data.path("old/store.redb"), data.path("new/db-0.redb")).unwrap();
     data.expect(restore, REFUSED);
     fs::remove_file(data.path("new/db-0.redb")).unwrap();
-    assert_eq!(data.expect(restore, DONE)["group"], 41_448_534_490_885u64);
+    data.expect(restore, DONE);
+    assert_eq!(Log::open(data.path("new/log")).unwrap().groups(), [41_448_534_490_885]);
     assert_eq!(data.run("inspect new --service $NAME").0, 2);
 }

@@ -51,8 +51,11 @@ pub struct Config {
     /// waits for a restore instead of starting empty. On by default.
     pub may_bootstrap: bool,
     /// Whether this cluster is being restored, so that a service without restored data waits instead of starting empty. Set it on all
-    /// nodes. Off by default.
+    /// nodes, until the restore is complete. Off by default.
     pub await_restore: bool,
+    /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so it does not count in the
+    /// node's health and stop checks until it has data. Default none.
+    pub adding: Vec<String>,
     /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
     pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
@@ -86,6 +89,7 @@ impl Config {
             zone: None,
             may_bootstrap: true,
             await_restore: false,
+            adding: Vec::new(),
             node: None,
             http: None,
             stop_timeout: Duration::from_secs(20),
@@ -162,6 +166,9 @@ impl Config {
             )?;
             port("http", http)?;
         }
+        for name in &self.adding {
+            group_of(name).map_err(|error| InvalidConfig::new("adding", name, error.allowed()))?;
+        }
         let is_bounded = self.stop_timeout <= Duration::from_secs(24 * 3600);
         InvalidConfig::require(is_bounded, "stop_timeout", self.stop_timeout, "at most a day")?;
         InvalidConfig::require(
@@ -197,6 +204,7 @@ impl fmt::Debug for Config {
             .field("zone", &self.zone)
             .field("may_bootstrap", &self.may_bootstrap)
             .field("await_restore", &self.await_restore)
+            .field("adding", &self.adding)
             .field("node", &self.node)
             .field("http", &self.http)
             .field("stop_timeout", &self.stop_timeout)

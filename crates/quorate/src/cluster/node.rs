@@ -9,18 +9,18 @@ use quorate_driver::handle::{
 };
 use quorate_net::Endpoint;
 use quorate_net::tls::Tls;
-use quorate_raft::Log;
 use quorate_transport::Transport;
 use tokio::time::timeout;
 
+use super::directory::Directory;
 use super::error::BoxError;
 use super::registry::Registry;
 use super::{Config, Error, Event, ServiceStatus, Status};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are, and may stop if all of them may. A service that is being added to a running cluster counts
-/// once it has formed. If one of them stops, it stops the others.
+/// It is healthy while all its services are, and may stop if all of them may. One that [`Config::adding`] names counts
+/// once it has data. If one of them stops, it stops the others.
 /// Dropping it stops them too, so keep it as long as their handles are in use.
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
@@ -37,10 +37,8 @@ pub struct Cluster {
 
 /// What the services share.
 pub(super) struct Resources {
-    pub(super) log: Log,
+    pub(super) directory: Directory,
     pub(super) transport: Arc<dyn Transport>,
-    /// The groups that the log had when it was opened.
-    pub(super) first_groups: Vec<u64>,
 }
 
 impl Cluster {
@@ -56,19 +54,14 @@ impl Cluster {
     pub async fn start(config: Config) -> Result<Self, Error> {
         config.check()?;
         let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;
-        let (log, node) = open_log(&config).await?;
-        let mut builder = Endpoint::builder(config.cluster_id()?, node);
+        let directory = open(&config).await?;
+        let mut builder = Endpoint::builder(config.cluster_id()?, directory.node);
         if let Some(address) = config.advertised()? {
             builder = builder.advertise(address);
         }
         let endpoint = builder.bind_tls(&config.listen, &tls).await;
         let endpoint = Arc::new(endpoint.map_err(|error| Error::start("the endpoint on `listen`", error))?);
-        Self::assemble(
-            config,
-            Resources { first_groups: log.groups(), log, transport: endpoint.clone() },
-            Some(endpoint),
-        )
-        .await
+        Self::assemble(config, Resources { directory, transport: endpoint.clone() }, Some(endpoint)).await
     }
 
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
@@ -112,7 +105,8 @@ impl Cluster {
                 "none, because your transport would not use it",
             )?;
         }
-        let (cluster, (log, node)) = (config.cluster_id()?, open_log(&config).await?);
+        let directory = open(&config).await?;
+        let (cluster, node) = (config.cluster_id()?, directory.node);
         let transport = connect(cluster, node).await.map_err(|error| Error::start("the transport", error))?;
         let local = transport.local();
         if (local.cluster, local.node) != (cluster, node) {
@@ -122,7 +116,7 @@ impl Cluster {
             );
             return Err(Error::start("the transport", text));
         }
-        Self::assemble(config, Resources { first_groups: log.groups(), log, transport }, None).await
+        Self::assemble(config, Resources { directory, transport }, None).await
     }
 
     async fn assemble(
@@ -182,7 +176,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// This node's ID, which lasts as long as its directory unless the config sets it.
+    /// This node's ID, which lasts as long as its directory.
     pub fn node_id(&self) -> NodeId {
         self.node
     }
@@ -245,13 +239,10 @@ async fn supervise(
     None
 }
 
-async fn open_log(config: &Config) -> Result<(Log, NodeId), Error> {
-    let (path, node) = (config.directory.join("log"), config.node);
-    let part = format!("the log in {}", path.display());
-    let open = move || {
-        Log::open_healing(path).and_then(|log| node.map_or_else(|| log.node_id(), Ok).map(|node| (log, node)))
-    };
-    blocking(open).await?.map_err(|error| Error::start(part, error))
+async fn open(config: &Config) -> Result<Directory, Error> {
+    let (path, node) = (config.directory.clone(), config.node);
+    let part = format!("the node in {}", path.display());
+    blocking(move || Directory::open(path, node)).await?.map_err(|error| Error::start(part, error))
 }
 
 pub(super) async fn blocking<T: Send + 'static>(

@@ -83,17 +83,34 @@ struct Entry {
     /// Its Raft group, or that of its metadata.
     #[cfg_attr(not(feature = "cluster-http"), allow(dead_code))]
     group: Option<u64>,
-    /// Whether the directory had anything of it.
-    is_stored: bool,
-    /// Whether it started with data.
-    had_data: bool,
-    /// Whether it has had no data so far. A service that heals is empty again, but is not new.
-    is_new: bool,
+    data: Data,
+    /// Whether it is being added, and has had no data so far.
+    is_exempt: bool,
+}
+
+/// What the directory had of a service when the node started.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Data {
+    Own,
+    /// Nothing, and nothing else that could be its data.
+    None,
+    /// Nothing, but data that no service has claimed, which may be its own under another name.
+    Unclaimed,
 }
 
 impl Entry {
     fn health(&self) -> Result<(), Unhealthy> {
-        self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health())
+        let health = self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health());
+        match health {
+            Err(why)
+                if self.data == Data::Unclaimed
+                    && !why.is_stopped()
+                    && self.service.as_ref().is_none_or(|it| it.is_empty()) =>
+            {
+                Err(Unhealthy::new(format!("{why} ({UNCLAIMED})")))
+            }
+            health => health,
+        }
     }
 
     async fn reserve_stop(&self, name: &str, time: Duration) -> Result<(), UnsafeToStop> {
@@ -114,27 +131,25 @@ impl Registry {
         &'a self,
         name: &'a str,
         group: Option<u64>,
-        is_stored: bool,
+        data: Data,
+        is_exempt: bool,
     ) -> Result<Slot<'a>, Error> {
         let (hash, mut state) = (group_of(name)?, self.lock());
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state.entries.insert(
-            name.to_owned(),
-            Entry { service: None, group, is_stored, had_data: false, is_new: !is_stored },
-        );
+        state.entries.insert(name.to_owned(), Entry { service: None, group, data, is_exempt });
         Ok(Slot { registry: self, name })
     }
 
     /// Whether a service has found something of its own in the directory.
     pub(super) fn has_stored_service(&self) -> bool {
-        self.lock().entries.values().any(|entry| entry.is_stored)
+        self.lock().entries.values().any(|entry| entry.data == Data::Own)
     }
 
     pub(super) fn status(&self) -> Status {
         let status =
             |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
-        // This also keeps `is_new` current.
+        // This also keeps `is_exempt` current.
         self.counted();
         Status { services: self.lock().entries.iter().map(status).collect() }
     }
@@ -195,9 +210,8 @@ impl Registry {
         let entries = &mut self.lock().entries;
         entries
             .values_mut()
-            .for_each(|entry| entry.is_new &= entry.service.as_ref().is_none_or(|it| it.is_empty()));
-        let is_established = entries.values().any(|entry| entry.had_data);
-        let counted = entries.iter().filter(|(_, entry)| !(entry.is_new && is_established));
+            .for_each(|entry| entry.is_exempt &= entry.service.as_ref().is_none_or(|it| it.is_empty()));
+        let counted = entries.iter().filter(|(_, entry)| !entry.is_exempt);
         counted.map(|(name, entry)| (name.clone(), entry.clone())).collect()
     }
 
@@ -217,8 +231,6 @@ impl Slot<'_> {
         {
             let State { entries, is_closed } = &mut *self.registry.lock();
             if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {
-                entry.is_new = service.is_empty();
-                entry.had_data = entry.is_stored && !entry.is_new;
                 entry.service = Some(service);
                 return Ok(());
             }
@@ -237,4 +249,6 @@ impl Drop for Slot<'_> {
     }
 }
 
-const NO_SERVICE: &str = "no service has been started";
+const NO_SERVICE: &str = "no service has been started, except for those in `adding`";
+pub(super) const UNCLAIMED: &str = "it forms no new service, because the directory has only data of other names; check its name and the \
+                                    --service of a restore, or list it in `adding`";

@@ -1,6 +1,5 @@
 //! Starts each kind of service in its safe form.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +9,12 @@ use quorate_raft::storage::Storage;
 use quorate_raft::{Node, StateMachine};
 
 use super::config::group_of;
-use super::error::BoxError;
+use super::directory::Directory;
 use super::node::{Resources, blocking};
-use super::registry::Slot;
+use super::registry::{Data, Slot, UNCLAIMED};
 use super::{Cluster, Error};
 
-/// Each method starts this node's part of a service. All nodes must start the same services under the same names. Start a service that
-/// is new to a cluster after those that exist.
+/// Each method starts this node's part of a service. All nodes must start the same services under the same names.
 ///
 /// A name has 1 to 64 lower-case ASCII letters, digits, `-` and `_`. It identifies the service's data, so it cannot change. Dropping
 /// a future stops what it started, which releases its files soon after.
@@ -25,8 +23,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a name that is invalid or in use. [`Error::Start`] if its files cannot be used, or if the directory has
-    /// data, but none of this or an earlier service.
+    /// [`Error::Config`] for a name that is invalid or in use. [`Error::Start`] if its files cannot be used.
     #[cfg(feature = "kv-redb")]
     #[cfg_attr(docsrs, doc(cfg(feature = "kv-redb")))]
     pub async fn kv(&self, name: &str) -> Result<quorate_kv::Member, Error> {
@@ -34,10 +31,10 @@ impl Cluster {
 
         let (slot, shared, config) = self.admit_group(name).await?;
         let (path, cache_bytes) =
-            (self.config.directory.join(format!("{name}.redb")), self.config.cache_bytes);
+            (shared.directory.path.join(format!("{name}.redb")), self.config.cache_bytes);
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
         let store = store.map_err(|error| slot.failed(error))?.with_monotonic_revisions();
-        let (log, server) = (shared.log.group(config.group), ServerConfig::default().with_admin());
+        let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
         slot.fill(member.clone(), |member| is_empty(member.node())).await.map(|()| member)
@@ -47,12 +44,11 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used, or if
-    /// the directory has data, but none of this or an earlier service.
+    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used.
     pub async fn raft<S: Service>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
         let (slot, shared, config) = self.admit_group(name).await?;
-        let log = shared.log.group(config.group);
+        let log = shared.directory.log.group(config.group);
         let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
@@ -91,9 +87,8 @@ impl Cluster {
         let mut config = quorate_sharded::Config::new(self.node_id(), quorate_raft::Seed::default());
         config.raft = self.config.raft(self.node_id(), 0);
         if let Some(seed) = &mut config.raft.seed {
-            // The service has an autopilot of its own, and is restored while it runs.
+            // The service has an autopilot of its own.
             seed.autopilot.take_if(|autopilot| *autopilot == Default::default());
-            seed.may_bootstrap = self.config.may_bootstrap || self.config.await_restore;
         }
         config.call_timeout = config.call_timeout.max(config.raft.election_timeout_max.saturating_mul(5));
         config.down_after = config.down_after.max(config.call_timeout);
@@ -101,11 +96,19 @@ impl Cluster {
         config.await_restore = self.config.await_restore;
         change(&mut config);
         let (shared, metadata) = (self.resources().await?, config.first_group);
-        let stored = Vec::from_iter(shared.log.groups().into_iter().filter(|group| *group >= metadata));
-        let slot = self.admit(&shared, name, Some(metadata), !stored.is_empty()).await?;
-        let server =
-            quorate_sharded::Server::<S>::start(config, shared.log.group(0), Arc::clone(&shared.transport))
-                .await;
+        let stored =
+            Vec::from_iter(shared.directory.log.groups().into_iter().filter(|group| *group >= metadata));
+        let (slot, may_form) = self.admit(&shared, name, Some(metadata), !stored.is_empty()).await?;
+        if let Some(seed) = &mut config.raft.seed {
+            // It is restored while it runs.
+            seed.may_bootstrap = (seed.may_bootstrap && may_form) || config.await_restore;
+        }
+        let server = quorate_sharded::Server::<S>::start(
+            config,
+            shared.directory.log.group(0),
+            Arc::clone(&shared.transport),
+        )
+        .await;
         let server = server.map_err(|error| slot.failed(error))?;
         let (client, has_ranges) = (server.client(), stored.len() > 1);
         slot.fill(server, move |server| !has_ranges && super::Handle::status(server).ranges.is_empty())
@@ -124,7 +127,7 @@ impl Cluster {
         use quorate_discovery::{Discovery, registry};
 
         let (slot, shared, config) = self.admit_group(name).await?;
-        let log = shared.log.group(config.group);
+        let log = shared.directory.log.group(config.group);
         let server = registry::Server::start(config, log, Arc::clone(&shared.transport)).await;
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
@@ -135,7 +138,7 @@ impl Cluster {
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
-    /// there is none, so the call can stay in the program. Make it before the services start.
+    /// there is none, so the call can stay in a program that never starts that service. Make it before the services start. Its files are all those named `NAME.*`.
     ///
     /// # Cancel safety
     ///
@@ -145,23 +148,10 @@ impl Cluster {
     ///
     /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails.
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
-        let (group, shared) = (group_of(name)?, self.resources().await?);
-        let _slot = self.registry.claim(name, None, false)?;
-        let files = ["redb", "redb.marker", "quorum.redb"]
-            .map(|ending| self.config.directory.join(format!("{name}.{ending}")));
-        let delete = move || -> Result<(), BoxError> {
-            for result in files.iter().map(std::fs::remove_file) {
-                result
-                    .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
-            }
-            if shared.log.groups().contains(&group) {
-                shared.log.remove_group(group)?;
-            }
-            Ok(())
-        };
-        blocking(delete)
-            .await?
-            .map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
+        let (shared, service) = (self.resources().await?, name.to_owned());
+        let _slot = self.registry.claim(name, None, Data::None, false)?;
+        let deleted = blocking(move || shared.directory.delete(&service)).await?;
+        deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
 
     async fn admit_group<'a>(
@@ -169,31 +159,40 @@ impl Cluster {
         name: &'a str,
     ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
         let (group, shared) = (group_of(name)?, self.resources().await?);
-        let slot = self.admit(&shared, name, Some(group), shared.log.groups().contains(&group)).await?;
-        Ok((slot, shared, self.config.raft(self.node_id(), group)))
+        let (slot, may_form) =
+            self.admit(&shared, name, Some(group), shared.directory.log.groups().contains(&group)).await?;
+        let mut config = self.config.raft(self.node_id(), group);
+        config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);
+        Ok((slot, shared, config))
     }
 
-    /// Takes a name. A service without data must not take the place of one whose data is under another name.
+    /// Takes a name, and returns whether the service may form. It must not start empty in place of one whose data has another name.
     pub(super) async fn admit<'a>(
         &'a self,
         shared: &Resources,
         name: &'a str,
         group: Option<u64>,
         is_stored: bool,
-    ) -> Result<Slot<'a>, Error> {
-        let slot = self.registry.claim(name, group, is_stored)?;
-        let others =
-            Vec::from_iter(shared.log.groups().into_iter().filter(|it| shared.first_groups.contains(it)));
-        if !others.is_empty() && !self.registry.has_stored_service() {
-            return Err(slot.failed(format!(
-                "it has no data here, but the log has that of the groups {others:?}; check the name and the --service of a restore, \
-                 and start a new service after those that exist"
-            )));
+    ) -> Result<(Slot<'a>, bool), Error> {
+        let Directory { path, log, first_groups, first_files, .. } = &shared.directory;
+        let has_groups = log.groups().iter().any(|group| first_groups.contains(group));
+        let has_other_data = has_groups
+            || first_files
+                .iter()
+                .any(|file| file.split('.').next() != Some(name) && path.join(file).exists());
+        let is_added = self.config.adding.iter().any(|added| added == name);
+        let data = match is_stored {
+            true => Data::Own,
+            false if has_other_data && !is_added && !self.registry.has_stored_service() => Data::Unclaimed,
+            false => Data::None,
+        };
+        let slot = self.registry.claim(name, group, data, is_added)?;
+        if data == Data::Unclaimed {
+            tracing::warn!(service = name, "{UNCLAIMED}");
         }
         // A corrupt log takes no new group until the earlier services have healed it.
         for _ in 0..HEALING_SECONDS_MAX {
-            let Some(mut log) =
-                group.filter(|_| !is_stored && !others.is_empty()).map(|group| shared.log.group(group))
+            let Some(mut log) = group.filter(|_| !is_stored && has_groups).map(|group| log.group(group))
             else {
                 break;
             };
@@ -205,7 +204,7 @@ impl Cluster {
                 return Err(Error::Stopped(stop));
             }
         }
-        Ok(slot)
+        Ok((slot, data != Data::Unclaimed))
     }
 }
 

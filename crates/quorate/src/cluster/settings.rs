@@ -12,7 +12,7 @@ use super::error::BoxError;
 use super::{Config, Error};
 
 /// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 15] = [
+const VARIABLES: [(&str, &str); 16] = [
     ("name", "QUORATE_CLUSTER_NAME"),
     ("seed", "QUORATE_SEED_ADDRESS"),
     ("secret", "QUORATE_SECRET"),
@@ -24,6 +24,7 @@ const VARIABLES: [(&str, &str); 15] = [
     ("zone", "QUORATE_ZONE"),
     ("may_bootstrap", "QUORATE_MAY_BOOTSTRAP"),
     ("await_restore", "QUORATE_AWAIT_RESTORE"),
+    ("adding", "QUORATE_ADDING"),
     ("node", "QUORATE_NODE"),
     ("http", "QUORATE_HTTP"),
     ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
@@ -82,7 +83,7 @@ impl Config {
                 let field = if field.len() < 32 { field } else { "a long name".to_owned() };
                 return Err(InvalidConfig::new(field, format_args!("an unknown field"), fields));
             };
-            let is_list = matches!(*known, "seed" | "secret" | "client_secret");
+            let is_list = matches!(*known, "seed" | "adding" | "secret" | "client_secret");
             let text = match &value {
                 Value::Array(items) if is_list => {
                     items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|it| it.join(","))
@@ -113,6 +114,14 @@ impl Config {
             "zone" => self.zone = Some(text.to_owned()),
             "may_bootstrap" => self.may_bootstrap = flag(text).ok_or_else(|| invalid("true or false"))?,
             "await_restore" => self.await_restore = flag(text).ok_or_else(|| invalid("true or false"))?,
+            "adding" => {
+                self.adding = text
+                    .split([',', ' '])
+                    .map(trim)
+                    .filter(|name| !name.is_empty())
+                    .map(str::to_owned)
+                    .collect()
+            }
             "node" => {
                 self.node = Some(
                     text.parse().map_err(|_| invalid("a node ID, as `quorate-admin members` prints it"))?,
