@@ -165,10 +165,15 @@ async fn a_restore_under_another_name_does_not_start_empty() {
     Backup::restore_file(deployment.path("backup-0"), Log::open(deployment.path("0/log")).unwrap(), 7)
         .unwrap();
     let start = async |node| deployment.try_node(deployment.config(node), "a").await.unwrap();
-    let nodes: [Node; 3] = tokio::join!(start(0), start(1), start(2)).into();
-    sleep(MINUTE).await;
-    assert!(nodes.iter().all(|node| node.cluster.health().is_err()));
-    assert!(nodes[0].cluster.health().unwrap_err().to_string().contains("--service"));
+    for _ in 0..2 {
+        let nodes: [Node; 3] = tokio::join!(start(0), start(1), start(2)).into();
+        sleep(MINUTE).await;
+        assert!(nodes.iter().all(|node| node.cluster.health().is_err()));
+        assert!(nodes[0].cluster.health().unwrap_err().to_string().contains("--service"));
+        for node in &nodes {
+            deployment.stop(node).await;
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,11 +194,17 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
 
     let start = async |number: usize| {
         let mut config = deployment.config(number);
-        (config.node, config.await_restore, config.may_bootstrap) = (Some(ids[number]), true, false);
+        config.may_bootstrap = false;
+        let waiting = deployment.start(config.clone()).await;
+        assert!(tokio::time::timeout(MINUTE, waiting.quorum("users", [])).await.is_err());
+        deployment.stop(&Node { cluster: waiting, users: None }).await;
+        sleep(MINUTE).await;
+        (config.node, config.await_restore) = (Some(ids[number]), true);
         let empty = deployment.start(config.clone()).await;
         assert!(matches!(empty.quorum("users", []).await, Err(Error::Config(_))));
         deployment.stop(&Node { cluster: empty, users: None }).await;
         let file = config.directory.join("users.quorum.redb");
+        fs::remove_file(&file).unwrap();
         backup::restore(deployment.path(format!("users-{number}")), &mut Redb::open(file).unwrap()).unwrap();
         Box::pin(deployment.try_node(config, "shards users")).await.unwrap()
     };
@@ -229,7 +240,9 @@ async fn a_leaderless_store_with_one_replica_neither_grows_nor_is_set_aside() {
     deployment.network.crash(node.cluster.node_id());
     sleep(MINUTE).await;
     assert!(damage(&deployment.path("0/users.quorum.redb")) > 0);
-    assert!(matches!(deployment.try_node(deployment.config(0), "users").await, Err(Error::Start { .. })));
+    let mut config = deployment.config(0);
+    config.size = 1;
+    assert!(matches!(deployment.try_node(config, "users").await, Err(Error::Start { .. })));
     assert!(!deployment.path("0/users.quorum.damaged").exists());
 }
 
@@ -244,11 +257,15 @@ async fn a_node_that_cannot_heal_is_not_ready_beside_a_sound_service() {
     sleep(Duration::from_secs(3)).await;
     deployment.stop(&nodes[2]).await;
     assert!(damage(&deployment.path("2/log")) > 0);
-    let damaged = deployment.try_node(deployment.config(2), "kv users").await.unwrap();
+    let mut config = deployment.config(2);
+    config.adding.push("kv".to_owned());
+    fs::write(deployment.path("2/old.toml"), "").unwrap();
+    let damaged = deployment.try_node(config, "kv users").await.unwrap();
     sleep(MINUTE).await;
     assert!(damaged.cluster.health().is_err());
     damaged.cluster.delete_service("old").await.unwrap();
     soon(damaged.cluster.ready()).await.unwrap();
+    assert!(deployment.path("2/old.toml").exists());
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,10 +278,12 @@ async fn a_node_keeps_its_id_without_any_group_and_rejoins_a_deleted_service() {
     assert_eq!(restarted.cluster.node_id(), nodes[2].cluster.node_id());
     deployment.stop(&restarted).await;
 
+    let (mut mistyped, unused) = (deployment.config(2), |_, _| async { Err("the ID was accepted") });
+    mistyped.node = Some(7.into());
+    assert!(Cluster::start_with(mistyped, unused).await.unwrap_err().to_string().contains("`node` differs"));
     fs::remove_dir_all(deployment.path("2/log")).unwrap();
     for text in ["", "quorate node 2\n7\n", "quorate node 1\n7x\n"] {
         fs::write(deployment.path("2/node-id"), text).unwrap();
-        let unused = |_, _| async { Err("the ID was read") };
         let error = Cluster::start_with(deployment.config(2), unused).await.unwrap_err();
         assert!(error.to_string().contains("node-id"), "{error}");
     }
@@ -283,6 +302,25 @@ async fn a_renamed_leaderless_store_does_not_start_empty() {
             deployment.stop(&Node { cluster, users: None }).await;
         };
         tokio::join!(start(0), start(1), start(2));
+        sleep(MINUTE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaderless_store_does_not_serve_without_its_only_replica() {
+    let deployment = Deployment::new();
+    let nodes = deployment.three("users").await;
+    let store = nodes[0].users.as_ref().unwrap();
+    store.set_replicas(1).await.unwrap();
+    for key in 0..20u8 {
+        store.last_writer(USERS).unwrap().put(vec![key], CANARY).await.unwrap();
+    }
+    deployment.stop(&nodes[2]).await;
+    assert!(damage(&deployment.path("2/users.quorum.redb")) > 0);
+    for size in [3, 1] {
+        let mut config = deployment.config(2);
+        config.size = size;
+        assert!(deployment.try_node(config, "users").await.is_err());
         sleep(MINUTE).await;
     }
 }

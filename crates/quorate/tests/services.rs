@@ -137,7 +137,7 @@ async fn a_client_cannot_administer_and_a_directory_keeps_its_name() {
     cluster.shutdown().await;
 
     config.name = "other".to_owned();
-    let error = Cluster::start(config).await.unwrap().kv("kv").await.unwrap_err();
+    let error = Cluster::start(config).await.unwrap_err();
     assert!(error.to_string().contains("name"), "{error}");
 }
 

@@ -1,11 +1,12 @@
-//! A node's directory: its log, its ID, and the files of its services, which are named `SERVICE.*`.
+//! A node's directory: its log, its ID, and the files of its services.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use quorate_core::NodeId;
+use quorate_core::{ClusterId, NodeId};
 use quorate_raft::Log;
+use quorate_raft::recovery::offline::Replica;
 
 use super::config::group_of;
 use super::error::BoxError;
@@ -14,46 +15,76 @@ pub(super) struct Directory {
     pub(super) path: PathBuf,
     pub(super) log: Log,
     pub(super) node: NodeId,
-    /// The groups and the services' files that it had when it was opened.
-    pub(super) first_groups: Vec<u64>,
-    pub(super) first_files: Vec<String>,
+    /// The groups that had entries when it was opened. A group that waits for its peers has none.
+    pub(super) filled_groups: Vec<u64>,
 }
 
 impl Directory {
-    pub(super) fn open(path: PathBuf, node: Option<NodeId>) -> Result<Self, BoxError> {
+    pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
         let log = Log::open_healing(path.join("log"))?;
-        let (first_groups, recorded) = (log.groups(), read_id(&path));
-        // The groups record the ID with a checksum. The file is for the time when there is none.
-        let node = match (node, &recorded) {
-            (Some(node), _) => node,
-            (None, Ok(Some(node))) if first_groups.is_empty() => *node,
-            (None, Err(error)) if first_groups.is_empty() => {
-                return Err(format!("{ID_FILE}: {error}; set `node`, or delete the file").into());
+        let mut filled_groups = Vec::new();
+        for group in log.groups() {
+            // A sharded service can have thousands of ranges. A group that cannot be read reports that at its start, or heals.
+            let replica =
+                (group <= SHARDED_METADATA).then(|| Replica::read(log.group(group), false).ok()).flatten();
+            if replica.as_ref().and_then(|replica| replica.name).is_some_and(|name| name != cluster) {
+                return Err("its data belongs to a cluster with another name".into());
             }
-            (None, _) => log.node_id()?,
-        };
-        // A node must start on a full disk, and a mistyped `node` must not replace the ID.
-        let is_due = !matches!(recorded, Ok(Some(_)))
-            || (!first_groups.is_empty() && recorded.ok() != Some(log.node_id().ok()));
-        if is_due {
-            let owner = if first_groups.is_empty() { node } else { log.node_id()? };
-            write_id(&path, owner)
-                .or_else(|error| if first_groups.is_empty() { Err(error) } else { Ok(()) })?;
+            filled_groups.extend(replica.is_none_or(|replica| replica.last.index > 0).then_some(group));
         }
-        let first_files = names(&path)?.into_iter().filter(|name| name.ends_with(".redb")).collect();
-        Ok(Self { path, log, node, first_groups, first_files })
+        Ok(Self { node: identify(&path, &log, node)?, path, log, filled_groups })
+    }
+
+    /// Whether any service has data here.
+    pub(super) fn has_data(&self) -> io::Result<bool> {
+        Ok(self.log.groups().iter().any(|group| self.filled_groups.contains(group))
+            || has_leaderless_data(&self.path)?)
     }
 
     pub(super) fn delete(&self, service: &str) -> Result<(), BoxError> {
-        for name in names(&self.path)?
-            .iter()
-            .filter(|name| name.split_once('.').is_some_and(|(start, _)| start == service))
-        {
-            fs::remove_file(self.path.join(name))?;
-        }
+        let is_own = |name: &String| {
+            [".redb", ".quorum."].iter().any(|kind| name.starts_with(&format!("{service}{kind}")))
+        };
+        let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
+        files.filter(|file| !file.is_dir()).try_for_each(fs::remove_file)?;
         let group = group_of(service)?;
-        Ok(if self.log.groups().contains(&group) { self.log.remove_group(group) } else { Ok(()) }?)
+        if self.log.groups().contains(&group) {
+            self.log.remove_group(group)?;
+        }
+        Ok(())
     }
+}
+
+/// Raft's groups record the node's ID with a checksum. The file is for the leaderless store, whose node may have no group.
+fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId, BoxError> {
+    let has_groups = !log.groups().is_empty();
+    let recorded = match read_id(path) {
+        Ok(recorded) => recorded,
+        Err(_) if has_groups => return Ok(configured.map_or_else(|| log.node_id(), Ok)?),
+        Err(error) => {
+            return Err(
+                format!("{ID_FILE}: {error}; delete the file, and set `node` to the ID that it had").into()
+            );
+        }
+    };
+    if let Some(recorded) = recorded.filter(|id| configured.is_some_and(|other| other != *id)) {
+        if has_leaderless_data(path)? {
+            return Err(format!(
+                "`node` differs from {recorded}, whose data this is; correct it, or delete {ID_FILE}"
+            )
+            .into());
+        }
+    }
+    let owner = configured.or(recorded).filter(|_| !has_groups).map_or_else(|| log.node_id(), Ok)?;
+    if recorded != Some(owner) {
+        // With a group, the node must start on a full disk too.
+        write_id(path, owner).or_else(|error| if has_groups { Ok(()) } else { Err(error) })?;
+    }
+    Ok(configured.unwrap_or(owner))
+}
+
+fn has_leaderless_data(path: &Path) -> io::Result<bool> {
+    Ok(names(path)?.iter().any(|name| name.ends_with(JOINED)))
 }
 
 fn names(path: &Path) -> io::Result<Vec<String>> {
@@ -79,5 +110,8 @@ fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
+/// Ends the name of an empty file that shows that a leaderless store has had data.
+pub(super) const JOINED: &str = ".quorum.joined";
+const SHARDED_METADATA: u64 = 1 << 48;
 const ID_FILE: &str = "node-id";
 const ID_HEADER: &str = "quorate node 1\n";

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{InvalidConfig, NodeId};
-use quorate_replication::quorum::storage::{Redb, StorageError};
+use quorate_replication::quorum::storage::{Redb, Storage, StorageError};
 use quorate_replication::quorum::view::Zone;
 use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store};
 
+use super::config::group_of;
+use super::directory::JOINED;
 use super::error::BoxError;
 use super::node::blocking;
 use super::{Cluster, Error, Handle};
@@ -26,8 +28,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for [`raft`](Self::raft), and [`Error::Config`] if `await_restore` finds no file, or if the store has fewer replicas. Add the nodes with the earlier `size`, and call
-    /// `Store::set_replicas`, before you raise `size`. A node has at most one such store.
+    /// As for [`raft`](Self::raft). A node has at most one such store. [`Error::Config`] if `await_restore` finds no restored file, or if
+    /// the store has fewer replicas: add the nodes with the earlier `size`, and call `Store::set_replicas`, before you raise `size`.
     #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
     pub async fn quorum(
         &self,
@@ -42,73 +44,71 @@ impl Cluster {
         config.view.replicas = replicas;
         config.keyspaces.extend(keyspaces);
 
-        let (shared, path) =
-            (self.resources().await?, self.config.directory.join(format!("{name}.quorum.redb")));
-        let (is_stored, await_restore) =
-            (path.exists() || path.with_extension(DAMAGED).exists(), self.config.await_restore);
-        let (slot, may_form) = self.admit(&shared, name, None, is_stored).await?;
-        // Opening creates the file, which the next start would take for a restored one.
+        let (_, shared) = (group_of(name)?, self.resources().await?);
+        let (path, joined) = (
+            shared.directory.path.join(format!("{name}.quorum.redb")),
+            shared.directory.path.join(format!("{name}{JOINED}")),
+        );
+        let damaged = path.with_extension(DAMAGED);
+        let opened = blocking(move || open(&path, size > 1)).await?;
+        let (storage, has_data) =
+            opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
+        let (was_damaged, await_restore) = (damaged.exists(), self.config.await_restore);
+        let (slot, may_form) = self.admit(&shared, name, None, has_data || joined.exists()).await?;
         InvalidConfig::require(
-            is_stored || !await_restore,
+            has_data || !await_restore,
             "await_restore",
             true,
-            format!("false until {} is restored", path.display()),
+            format!("false until the file of `{name}` is restored"),
         )?;
-        let (waiting, transport) = (path.with_extension(WAITING), Arc::clone(&shared.transport));
+        let transport = Arc::clone(&shared.transport);
         drop(shared);
-        if !may_form {
-            fs::write(&waiting, "").map_err(|error| slot.failed(error))?;
-        }
-        let may_form = !waiting.exists() || self.config.adding.iter().any(|added| added == name);
-        let replicated = path.with_extension(REPLICATED);
-        let (storage, was_damaged) =
-            blocking(move || open(&path)).await?.map_err(|error| slot.failed(error))?;
         let mut seed = Seed::new(&self.config.seed, size);
-        seed.may_bootstrap = ((self.config.may_bootstrap && may_form) || await_restore) && !was_damaged;
+        seed.may_bootstrap =
+            ((self.config.may_bootstrap && may_form) || await_restore) && (has_data || !was_damaged);
         seed.timeout = Duration::from_secs(24 * 3600);
         let store = tokio::select! {
             biased;
             stop = self.stopped() => return Err(Error::Stopped(stop)),
             store = Store::builder(transport, storage, config).seed(seed).start() => store.map_err(|error| slot.failed(error))?,
         };
-        let view = store.view();
-        let stored = view.replicas;
-        // Without the marker, a damaged file is only refused.
-        let _ = if stored > 1 && view.members.len() > 1 {
-            fs::write(replicated, "")
+        let stored = store.view().replicas;
+        let checked = if stored < replicas {
+            let allowed = format!("{stored}, until `Store::set_replicas` has raised that of `{name}`");
+            Err(InvalidConfig::new("size", size, allowed).into())
+        } else if was_damaged && stored == 1 {
+            Err(slot.failed(format!(
+                "{} had the only replica of its keys; restore a backup, or delete it to accept the loss",
+                damaged.display()
+            )))
+        } else if joined.exists() {
+            Ok(())
         } else {
-            fs::remove_file(replicated)
+            fs::write(joined, "").map_err(|error| slot.failed(error))
         };
-        if stored < replicas {
+        if let Err(error) = checked {
             store.shutdown().await;
-            return Err(InvalidConfig::new(
-                "size",
-                size,
-                format_args!("{stored}, until `Store::set_replicas` has raised that of `{name}`"),
-            )
-            .into());
+            return Err(error);
         }
         slot.fill(store.clone(), |_| false).await.map(|()| store)
     }
 }
 
-/// Also returns whether a damaged file has been set aside, now or earlier.
-fn open(path: &Path) -> Result<(Redb, bool), BoxError> {
+/// Also returns whether the file has a member's or a restored state.
+fn open(path: &Path, has_peers: bool) -> Result<(Redb, bool), BoxError> {
     let damaged = path.with_extension(DAMAGED);
-    match Redb::open(path) {
-        Err(error @ StorageError::Damaged { .. })
-            if path.with_extension(REPLICATED).exists() && !damaged.exists() =>
-        {
+    let storage = match Redb::open(path) {
+        Err(error @ StorageError::Damaged { .. }) if has_peers && !damaged.exists() => {
             tracing::error!(%error, file = %damaged.display(), "setting a damaged store aside; check the disk, and delete the file later");
             fs::rename(path, &damaged)?;
-            Ok((Redb::open(path)?, true))
+            Redb::open(path)?
         }
-        storage => Ok((storage?, damaged.exists())),
-    }
+        storage => storage?,
+    };
+    let has_data = storage.recover()?.states.iter().any(|(name, _)| name.0 < FIRST_DRIVER_STATE);
+    Ok((storage, has_data))
 }
 
 const DAMAGED: &str = "damaged";
-/// Marks a store whose keys have other replicas.
-const REPLICATED: &str = "replicated";
-/// Marks a store that first started beside unclaimed data, and so may only join.
-const WAITING: &str = "joins";
+/// A node that waits for its peers writes only states from this one on.
+const FIRST_DRIVER_STATE: u16 = 0xff00;

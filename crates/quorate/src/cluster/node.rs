@@ -240,9 +240,9 @@ async fn supervise(
 }
 
 async fn open(config: &Config) -> Result<Directory, Error> {
-    let (path, node) = (config.directory.clone(), config.node);
+    let (path, cluster, node) = (config.directory.clone(), config.cluster_id()?, config.node);
     let part = format!("the node in {}", path.display());
-    blocking(move || Directory::open(path, node)).await?.map_err(|error| Error::start(part, error))
+    blocking(move || Directory::open(path, cluster, node)).await?.map_err(|error| Error::start(part, error))
 }
 
 pub(super) async fn blocking<T: Send + 'static>(

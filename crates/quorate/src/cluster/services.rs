@@ -9,7 +9,6 @@ use quorate_raft::storage::Storage;
 use quorate_raft::{Node, StateMachine};
 
 use super::config::group_of;
-use super::directory::Directory;
 use super::node::{Resources, blocking};
 use super::registry::{Data, Slot, UNCLAIMED};
 use super::{Cluster, Error};
@@ -96,9 +95,8 @@ impl Cluster {
         config.await_restore = self.config.await_restore;
         change(&mut config);
         let (shared, metadata) = (self.resources().await?, config.first_group);
-        let stored =
-            Vec::from_iter(shared.directory.log.groups().into_iter().filter(|group| *group >= metadata));
-        let (slot, may_form) = self.admit(&shared, name, Some(metadata), !stored.is_empty()).await?;
+        let stored = shared.directory.filled_groups.iter().filter(|group| **group >= metadata).count();
+        let (slot, may_form) = self.admit(&shared, name, Some(metadata), stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
             // It is restored while it runs.
             seed.may_bootstrap = (seed.may_bootstrap && may_form) || config.await_restore;
@@ -110,7 +108,7 @@ impl Cluster {
         )
         .await;
         let server = server.map_err(|error| slot.failed(error))?;
-        let (client, has_ranges) = (server.client(), stored.len() > 1);
+        let (client, has_ranges) = (server.client(), stored > 1);
         slot.fill(server, move |server| !has_ranges && super::Handle::status(server).ranges.is_empty())
             .await
             .map(|()| client)
@@ -138,7 +136,7 @@ impl Cluster {
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
-    /// there is none, so the call can stay in a program that never starts that service. Make it before the services start. Its files are all those named `NAME.*`.
+    /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.
     ///
     /// # Cancel safety
     ///
@@ -159,8 +157,15 @@ impl Cluster {
         name: &'a str,
     ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
         let (group, shared) = (group_of(name)?, self.resources().await?);
-        let (slot, may_form) =
-            self.admit(&shared, name, Some(group), shared.directory.log.groups().contains(&group)).await?;
+        let (slot, may_form) = self
+            .admit(
+                &shared,
+                name,
+                Some(group),
+                shared.directory.filled_groups.contains(&group)
+                    && shared.directory.log.groups().contains(&group),
+            )
+            .await?;
         let mut config = self.config.raft(self.node_id(), group);
         config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);
         Ok((slot, shared, config))
@@ -174,13 +179,10 @@ impl Cluster {
         group: Option<u64>,
         is_stored: bool,
     ) -> Result<(Slot<'a>, bool), Error> {
-        let Directory { path, log, first_groups, first_files, .. } = &shared.directory;
-        let has_groups = log.groups().iter().any(|group| first_groups.contains(group));
-        let has_other_data = has_groups
-            || first_files
-                .iter()
-                .any(|file| file.split('.').next() != Some(name) && path.join(file).exists());
-        let is_added = self.config.adding.iter().any(|added| added == name);
+        let (directory, log) = (&shared.directory, &shared.directory.log);
+        let has_other_data =
+            directory.has_data().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
+        let is_added = !is_stored && self.config.adding.iter().any(|added| added == name);
         let data = match is_stored {
             true => Data::Own,
             false if has_other_data && !is_added && !self.registry.has_stored_service() => Data::Unclaimed,
@@ -192,7 +194,9 @@ impl Cluster {
         }
         // A corrupt log takes no new group until the earlier services have healed it.
         for _ in 0..HEALING_SECONDS_MAX {
-            let Some(mut log) = group.filter(|_| !is_stored && has_groups).map(|group| log.group(group))
+            let Some(mut log) = group
+                .filter(|_| !is_stored && !directory.filled_groups.is_empty())
+                .map(|group| log.group(group))
             else {
                 break;
             };
