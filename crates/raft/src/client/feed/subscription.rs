@@ -103,7 +103,7 @@ impl<E: DeserializeOwned> Subscription<E> {
         }
     }
 
-    /// Limits the [keyed events](super::Source::emit_keyed) to these keys. The server does the filtering. Call it before
+    /// Limits the [keyed events](crate::feed::Source::emit_keyed) to these keys. The server does the filtering. Call it before
     /// the first [`next`](Self::next).
     pub fn with_keys(mut self, keys: impl Into<Keys>) -> Self {
         self.leave_stream(keys.into());
@@ -130,7 +130,7 @@ impl<E: DeserializeOwned> Subscription<E> {
         }
     }
 
-    /// The latest [progress event](super::Source::emit_progress) that has arrived, if all events before it have been yielded.
+    /// The latest [progress event](crate::feed::Source::emit_progress) that has arrived, if all events before it have been yielded.
     /// It arrives with other events, and on a client at least every 2 s.
     pub fn progress(&self) -> Option<E> {
         let (_, event) = self.queue.lock().progress()?.clone();

@@ -19,12 +19,12 @@ pub trait Source {
         emit(context, None, event, false);
     }
 
-    /// Emits an event to the subscribers whose [keys](super::Subscription::with_keys) include `key`.
+    /// Emits an event to the subscribers whose [keys](crate::feed::Subscription::with_keys) include `key`.
     fn emit_keyed(context: &ApplyContext, key: impl AsRef<[u8]>, event: &Self::Event) {
         emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event, false);
     }
 
-    /// Notes how far the state has come, for [`Subscription::progress`](super::Subscription::progress). It wakes no
+    /// Notes how far the state has come, for [`Subscription::progress`](crate::feed::Subscription::progress). It wakes no
     /// subscriber, and only the latest is kept, so replicas may emit it for different commands.
     ///
     /// A client of release 0.1.2 receives it as an ordinary event.
