@@ -15,14 +15,15 @@ use crate::Error;
 /// ```
 /// use std::time::Duration;
 /// use quorate_membership::Config;
+/// use quorate_membership::handle::Checkable;
 ///
 /// let mut config = Config::default()
 ///     .with_seeds(["10.0.0.1:7946", "10.0.0.2:7946"])
 ///     .with_metadata("zone=eu-1")
 ///     .with_probe_interval(Duration::from_secs(5)); // For a WAN.
 /// config.indirect_probes = 4;
-/// quorate_membership::handle::Checkable::check(&config)?;
-/// # Ok::<(), quorate_membership::Error>(())
+/// config.check()?;
+/// # Ok::<(), quorate_membership::handle::InvalidConfig>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(
