@@ -156,7 +156,14 @@ async fn a_caller_outside_the_workers_goes_on_after_its_budget_is_spent() {
         }
     };
     let mut gets = Box::pin(async { tokio::join!(kv.get("a"), kv.get("b")) });
-    assert!((&mut gets).now_or_never().is_none());
+    // The worker waits, or it could answer the first get before the second has joined a batch.
+    let barrier = Arc::new(std::sync::Barrier::new(2));
+    let worker = Arc::clone(&barrier);
+    tokio::spawn(async move { [worker.wait(), worker.wait()] });
+    barrier.wait();
+    let first_poll = (&mut gets).now_or_never();
+    barrier.wait();
+    assert!(first_poll.is_none());
     assert!(async { tokio::join!(biased; spend, &mut gets) }.now_or_never().is_none());
     assert_eq!(gets.await, (Ok(None), Ok(None)));
 }
