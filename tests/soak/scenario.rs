@@ -51,13 +51,6 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     deployment.roll(Deployment::change_address).await?;
     report("restarted on new addresses");
 
-    deployment.nodes[0].signal("-KILL").await?;
-    fs::remove_dir_all(&deployment.nodes[0].directory)?;
-    deployment.change_address(0);
-    deployment.start(0)?;
-    deployment.until_all_ready().await?;
-    report("replaced a lost node");
-
     deployment.stop(1).await?;
     deployment.nodes[1].release = "broken";
     deployment.start(1)?;
@@ -74,6 +67,14 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     let is_upgraded = |text: &str| values(text, "quorate_raft_application_version").eq([1.0, 1.0]);
     deployment.nodes[0].until("/metrics", is_upgraded).await?;
     report("upgraded");
+
+    // Until the autopilot has removed it, a lost node would hold an upgrade up.
+    deployment.nodes[0].signal("-KILL").await?;
+    fs::remove_dir_all(&deployment.nodes[0].directory)?;
+    deployment.change_address(0);
+    deployment.start(0)?;
+    deployment.until_all_ready().await?;
+    report("replaced a lost node");
 
     let (old, new) = (deployment.secret.clone(), "2e".repeat(32));
     for secret in [format!("{old},{new}"), format!("{new},{old}"), new] {
