@@ -111,6 +111,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     /// Like [`follow`](Self::follow), but creates values as [`update_with`](Self::update_with) does.
     ///
     /// If `connect` panics, no later snapshot is applied. Filter out invalid addresses in the stream.
+    ///
+    /// For a source that can stop, use [`follow_source_with`](Self::follow_source_with).
     pub fn follow_with<A: 'static, S>(&self, snapshots: S, connect: impl FnMut(A) -> T + Send + 'static)
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<A>>>> + Send + 'static,

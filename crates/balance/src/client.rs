@@ -89,6 +89,8 @@ impl Client {
     /// is the [`origin`](Builder::origin), or else the backend's address. A `Host` header of the request's own is
     /// kept, and does not change the name for TLS; the [manual](crate::manual::client#host-header-and-tls) has the exceptions.
     ///
+    /// For a request that a server has received, use [`forward`](Self::forward), which does not trust the caller's scheme and host.
+    ///
     /// # Errors
     ///
     /// [`ClientError`] if the last attempt got no response. Its cause may be a [`NoBackend`](crate::NoBackend).

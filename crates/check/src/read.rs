@@ -113,6 +113,8 @@ pub fn parse_strict(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_
 
 /// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first events.
 ///
+/// To reject a file that is not valid in its format, use [`parse_strict`].
+///
 /// # Errors
 ///
 /// Fails on a malformed event, a value nested deeper than 64 levels, or input of 4 GiB or more.

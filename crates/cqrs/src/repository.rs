@@ -136,6 +136,8 @@ impl<A: Aggregate> Repository<A> {
 
     /// Runs a command, and returns the new state once its events are stored.
     ///
+    /// If the command may be retried, give it an ID with [`execute_with`](Self::execute_with), so that it runs once.
+    ///
     /// # Errors
     /// [`CommandError::Rejected`] from the aggregate, or as [`load`](Self::load) and [`EventStore::append`].
     ///

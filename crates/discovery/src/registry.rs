@@ -12,7 +12,7 @@
 //!
 //! let network = MemoryNetwork::new(1.into());
 //! let servers = [(1, "memory:1")];
-//! let storage = Memory::new(1); // `Log::open(directory)?` in production
+//! let storage = Memory::new(1); // `Log::open_healing(directory)?` in production
 //! let server = Server::start(Config::new(1).members(servers), storage, Arc::new(network.join(1.into()))).await?;
 //!
 //! let discovery = Discovery::new(Client::new(Arc::new(network.join(100.into())), servers)?);

@@ -10,7 +10,7 @@
 //!     let cluster = ClusterId::from_name("users-prod")?;
 //!     let transport = Arc::new(Endpoint::builder(cluster, id.into()).bind(&format!("db{id}:7000")).await?);
 //!     let config = Config::new(id, Seed::new("db1:7000,db2:7000,db3:7000", 3));
-//!     let server = Server::start(config, Log::open("data")?, transport).await?;
+//!     let server = Server::start(config, Log::open_healing("data")?, transport).await?;
 //!     let kv = ShardedKv::from(server.client());
 //!     kv.put("users/7", "Ada").await?;
 //!     assert!(kv.get("users/7").await?.is_some());

@@ -79,7 +79,7 @@ impl Store {
     /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
     ///
     /// A file of release 0.1.2 is verified and converted, after which that
-    /// release refuses it. In a cluster, prefer [`open_healing`](Self::open_healing).
+    /// release refuses it. In a cluster, prefer [`open_healing`](Self::open_healing), which rebuilds a corrupt or lost file from a peer.
     ///
     /// # Errors
     ///

@@ -61,7 +61,10 @@ impl<T: Payload> Queue<T> {
         Ok(Self { group: Group::lazy(Topic::attach_or_create(broker, name, storage).await?, GROUP) })
     }
 
-    /// Creates or opens a queue, and **resets** it to the default settings. [`attach`](Self::attach) keeps them.
+    /// Creates or opens a queue, and **resets** it to the default settings.
+    ///
+    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The service that owns
+    /// them uses [`open_with`](Self::open_with).
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).

@@ -53,7 +53,10 @@ impl<T: Payload> Topic<T> {
         Ok(Self { broker, name: name.into(), body: PhantomData })
     }
 
-    /// Creates or opens a topic, and **resets** it to the default settings. [`attach`](Self::attach) keeps them.
+    /// Creates or opens a topic, and **resets** it to the default settings.
+    ///
+    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The service that owns
+    /// them uses [`open_with`](Self::open_with).
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
@@ -115,7 +118,9 @@ impl<T: Payload> Topic<T> {
     }
 
     /// Creates or opens a durable consumer group, and **resets** it to the default settings.
-    /// [`attach_group`](Self::attach_group) keeps them.
+    ///
+    /// In new programs, use [`attach_group`](Self::attach_group), which keeps the settings that another service has chosen. The
+    /// service that owns them uses [`group_with`](Self::group_with).
     ///
     /// # Errors
     /// As [`group_with`](Self::group_with).

@@ -185,6 +185,8 @@ impl Endpoint {
     /// Starts an endpoint that only dials, over plain TCP and with a random node ID. It suits the client of a service.
     /// [`Builder::start_client`] takes other settings.
     ///
+    /// Unless you trust the whole network, use `client_tls` (feature `tls`), which authenticates servers and encrypts.
+    ///
     /// # Errors
     ///
     /// A [`StartError`](crate::StartError) if there is no Tokio runtime, or system randomness is unavailable.

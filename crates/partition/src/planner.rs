@@ -245,6 +245,8 @@ impl Planner {
 
     /// Like [`propose`](Self::propose), but makes a plan only if it reaches the goal.
     ///
+    /// For repairs, use `propose`, so that one unmet constraint does not hold up the other partitions.
+    ///
     /// # Errors
     ///
     /// A [`PlanError`] that names the first unmet constraint.

@@ -40,8 +40,8 @@ pub struct Config {
     /// The initial membership, used unless the storage holds a newer view. Do not edit it to add or remove nodes:
     /// follow the two steps described at [`View`].
     pub view: View,
-    /// Whether a node with empty storage bootstraps a cluster or joins one. Default: [`Start::Join`]. The initial
-    /// members need [`Start::Found`], or they wait for each other forever.
+    /// Whether a node with empty storage bootstraps a cluster or joins one. Default: [`Start::Join`]. Without
+    /// `Builder::seed`, the initial members need [`Start::Found`], or they wait for each other forever.
     pub start: Start,
     /// Replica placement. Default: [`ZonedRendezvous`].
     pub strategy: Box<dyn Strategy>,

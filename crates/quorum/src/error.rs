@@ -132,7 +132,7 @@ pub enum Refusal {
     #[error("the coordinator and the replica disagree on a node's store ID; retry")]
     StaleRoster,
     /// The replica is new or lost its storage, and is waiting for state transfer. If all replicas of a new cluster
-    /// report this, bootstrap it with [`Start::Found`](crate::Start::Found).
+    /// report this, bootstrap it with `Builder::seed` or [`Start::Found`](crate::Start::Found).
     #[error(
         "the replica is waiting for state transfer; retry later, or bootstrap the cluster if it is new \
          (`Start::Found`, on empty storage only)"

@@ -231,6 +231,9 @@ impl Store {
     /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
     /// [`StoreError::Stopped`].
     ///
+    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
+    /// the cluster can spare the node.
+    ///
     /// # Cancel safety
     ///
     /// Once polled, the node stops even if the future is dropped.

@@ -21,7 +21,7 @@ pub struct Raft(Engine);
 impl Raft {
     /// Creates a node from its recovered state.
     ///
-    /// Superseded by [`Engine::new`].
+    /// Superseded by [`Engine::new`], whose node has membership changes, leadership transfer and a cluster identity.
     ///
     /// `boot` must be new at each start. `seed` randomizes the timeouts and must differ between nodes.
     ///

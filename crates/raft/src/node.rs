@@ -298,6 +298,9 @@ impl<S: StateMachine> Node<S> {
     /// stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A running storage call or apply is
     /// awaited for up to 10 s.
     ///
+    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
+    /// the cluster can spare the node.
+    ///
     /// # Cancel safety
     ///
     /// The node stops even if the future is dropped, once it was polled.

@@ -75,6 +75,8 @@ impl EventStore {
     }
 
     /// Opens or creates a durable store in a directory. See [`Wal::open`].
+    ///
+    /// After the first start, pass [`Wal::open_existing`] to [`new`](Self::new), so that a missing volume is an error.
     #[cfg(all(feature = "wal", any(unix, windows)))]
     pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
         Wal::open(directory).await.map(Self::new)

@@ -60,7 +60,8 @@ impl Client {
         Ok(Self::remote(servers))
     }
 
-    /// Uses the servers with these IDs and addresses. The list need not be complete.
+    /// Uses the servers with these IDs and addresses. The list need not be complete. If servers can be replaced, use
+    /// [`from_seeds`](Self::from_seeds), which resolves their names again.
     ///
     /// # Errors
     ///

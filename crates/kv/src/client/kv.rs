@@ -127,6 +127,8 @@ impl Kv {
     }
 
     /// Reads and [decodes](Entry::decode) a typed value. Unlike [`get_checked`](Self::get_checked), it cannot refuse to drop a field.
+    ///
+    /// Use `get_checked` with a strict schema for a value that is written back.
     pub async fn get_typed<T: DeserializeOwned>(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         self.get(key).await?.map(|entry| entry.decode()).transpose()
     }
@@ -292,6 +294,9 @@ impl Kv {
 
     /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes, or at
     /// [`Member::reclaim_space`](crate::Member::reclaim_space).
+    ///
+    /// To change one limit, use [`set_bytes_max`](Self::set_bytes_max) or [`set_history_bytes_max`](Self::set_history_bytes_max),
+    /// which keep a concurrent change of another.
     #[doc(alias("quota", "compact"))]
     pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
         self.propose(Command::SetLimits(limits)).await.map(drop)

@@ -44,7 +44,8 @@ impl Entry {
     }
 
     /// Like [`decode_checked`](Self::decode_checked) with a lenient schema, for a type that cannot be encoded. So it does not
-    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`.
+    /// notice the fields that are dropped inside `flatten`, `tag` and `untagged`. Use `decode_checked` with a strict schema for a
+    /// value that is written back.
     ///
     /// # Errors
     ///

@@ -17,7 +17,10 @@ use crate::settings::within;
 
 impl Embedded {
     /// Opens or creates a durable broker in a directory, which only one broker can use at a time. It reads all stored
-    /// messages once. Messages that were leased before are available again at once.
+    /// messages twice: to verify the log, and to rebuild the broker's state. Messages that were leased before are available again
+    /// at once.
+    ///
+    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an error.
     ///
     /// # Errors
     /// [`Error::Storage`] if the directory is in use, damaged, or holds another application's log. Its source is the

@@ -129,7 +129,9 @@ impl JetStream {
         Self::with_connection(Connection::connect(urls).await?, JetStreamConfig::default())
     }
 
-    /// [`with_connection`](Self::with_connection) for a client of async-nats 0.46.
+    /// Uses a connected client of async-nats 0.46.
+    ///
+    /// Superseded by [`with_connection`](Self::with_connection), which takes the same client, one of 0.53 or a [`Connection`].
     pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
         Self::with_connection(client, config)
     }

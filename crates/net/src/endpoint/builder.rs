@@ -105,6 +105,8 @@ impl Builder {
     /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port. Host names are resolved
     /// by [`Names`] with the [`SystemResolver`].
     ///
+    /// Unless you trust the whole network, use `bind_tls` (feature `tls`), which authenticates peers and encrypts.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future starts nothing.

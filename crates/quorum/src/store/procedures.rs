@@ -17,7 +17,7 @@ impl Store {
     #[doc = include_str!("doctest_setup.txt")]
     /// # let seed = "memory:1";
     /// # let transport = std::sync::Arc::new(network.join(NodeId::new(4)));
-    /// let config = Config::single_node(4)
+    /// let config = Config::for_node(4)
     ///     .keyspace(CARTS, Keyspace::CAUSAL)
     ///     .keyspace(PROFILES, Keyspace::LAST_WRITER)
     ///     .keyspace(FLAGS, Keyspace::REGISTER)

@@ -113,7 +113,8 @@ impl Builder {
     /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
     /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
     ///
-    /// The first node of a cluster can have none, so it needs a configuration of its own. [`seed`](Self::seed) avoids that.
+    /// The first node of a cluster can have none, so it needs a configuration of its own. [`seed`](Self::seed) avoids that, so
+    /// prefer it unless an operator must admit each node.
     #[doc(alias = "join")]
     #[must_use]
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {

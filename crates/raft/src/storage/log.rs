@@ -48,7 +48,7 @@ use crate::types::membership::Configuration;
 /// use quorate_raft::Log;
 ///
 /// let directory = tempfile::tempdir()?;
-/// let log = Log::open(directory.path())?; // pass this to `Node::start`
+/// let log = Log::open_healing(directory.path())?; // pass this to `Node::start`
 /// assert!(matches!(Log::open(directory.path()), Err(StorageError::Unavailable(_))));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -91,7 +91,8 @@ impl Limits {
 
 impl Log {
     /// Opens or creates the log in a directory, and returns the storage of group 0. For a node that has peers, prefer
-    /// [`open_healing`](Log::open_healing).
+    /// [`open_healing`](Log::open_healing), which replaces a corrupt log from them. This form suits a single node, a restore
+    /// and a forced recovery.
     ///
     /// # Errors
     ///
@@ -118,7 +119,8 @@ impl Log {
     }
 
     /// Like [`open`](Log::open), with other settings, such as smaller segments for a log that takes less disk space. The files
-    /// of a larger segment size are deleted once their entries are discarded.
+    /// of a larger segment size are deleted once their entries are discarded. For a node that has peers, prefer
+    /// [`open_healing_with`](Log::open_healing_with).
     ///
     /// The config's `record_bytes_max` limits a command, and its `sealed_bytes_max` a snapshot that is not streamed.
     ///
@@ -161,7 +163,8 @@ impl Log {
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens or creates the log on any [`Disk`], and returns the storage of group 0.
+    /// Opens or creates the log on any [`Disk`], and returns the storage of group 0. For a node that has peers, prefer
+    /// [`with_disk_healing`](Log::with_disk_healing).
     ///
     /// A command can be as large as the WAL's record limit minus 9 bytes. The WAL's state limit must allow 87
     /// bytes, of which 48 are the node's identity, plus 24 for each voter and for a cluster name.

@@ -100,6 +100,8 @@ impl ClientLayer {
     /// [`with_body`](Self::with_body). An attempt then ends early only to move from a silent backend of a `Balance` to
     /// another, or if its server answers nothing for 6 minutes. Set a deadline on each unary call, and keepalive on the channel.
     /// The layer has no circuit breaker, because one client may call many servers.
+    ///
+    /// If another kind of inner service has a timeout of its own, use [`with_timeout`](Self::with_timeout).
     pub fn new() -> Self {
         Self::with_defaults(None)
     }

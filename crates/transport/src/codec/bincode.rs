@@ -12,6 +12,8 @@ use super::{Codec, CodecError};
 ///
 /// The encoding is byte-compatible with bincode 1 and wincode.
 ///
+/// For a value that is stored, use [`encode_complete`](Self::encode_complete), which refuses one with a skipped field.
+///
 /// ```
 /// use quorate_transport::codec::{Bincode, Codec};
 /// let bytes = Bincode::default().encode(&(7u32, "seven"))?;

@@ -100,6 +100,9 @@ impl SelfDescribing {
     ///
     /// Bincode is positional: it needs the type that wrote it.
     ///
+    /// Stored fields that `T` lacks are dropped. For a value that is written back, use [`decode_checked`](Self::decode_checked),
+    /// which reports or refuses that.
+    ///
     /// # Errors
     ///
     /// As for [`decode`](Codec::decode). A well-formed value that does not fit `T` is never tried as bincode.

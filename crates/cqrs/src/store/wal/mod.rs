@@ -44,6 +44,8 @@ type Reply = oneshot::Sender<Result<u64, Error>>;
 impl Wal<quorate_wal::Directory> {
     /// Opens or creates the store in a directory of its own. It reads all commits to build its index.
     ///
+    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an error.
+    ///
     /// # Errors
     /// [`Error::Storage`] if the directory is in use, unreadable or damaged, or as [`with_log`](Self::with_log).
     pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {

@@ -56,7 +56,10 @@ impl ApplyContext {
         Duration::from_nanos(self.lease_nanos)
     }
 
-    /// A replicated monotonic clock that frequent leader changes can stop. Prefer [`lease_clock`](Self::lease_clock).
+    /// A replicated monotonic clock that frequent leader changes can stop.
+    ///
+    /// In new programs, use [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes. The values differ,
+    /// so switch an existing state machine at a new [application version](Self::application_version).
     ///
     /// It adds up the leader's monotonic time between the stamps of each term, so it stands still from one
     /// leader's last stamp to the next leader's first.
