@@ -5,7 +5,7 @@ mod admin;
 mod admission;
 mod applier;
 mod applying;
-mod command;
+pub(crate) mod command;
 mod compat;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_raft::client::{Client, Queryable};
+use quorate_raft::client::{Client, ClientError, Queryable};
+use quorate_raft::engine::EncodedCommand;
 use quorate_raft::state_machine::Schema;
 use quorate_raft::storage::Memory;
 use quorate_raft::{ApplyContext, Config, Node, ProposeError, SerdeStateMachine};
@@ -99,6 +100,13 @@ impl<const IS_STRICT: bool> SerdeStateMachine for Sink<IS_STRICT> {
     fn apply(&mut self, _: Ambiguous, _: &ApplyContext) {}
 }
 
+impl<const IS_STRICT: bool> Queryable for Sink<IS_STRICT> {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
 async fn alone<const IS_STRICT: bool>() -> Node<Sink<IS_STRICT>> {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let node =
@@ -113,7 +121,12 @@ async fn a_command_that_loses_a_field_in_its_own_encoding_is_refused_or_reported
     let (strict, lenient) = (alone::<true>().await, alone::<false>().await);
     let error = strict.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
     assert!(matches!(error, ProposeError::Encode(_)) && error.to_string().contains("amount"), "{error}");
+    let error = Client::local(&strict).propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
+    assert!(matches!(error, ClientError::Codec(_)) && error.to_string().contains("amount"), "{error}");
+    let command = Ambiguous::Add { key: 1, amount: 2 }.into();
+    assert!(EncodedCommand::with_schema::<Sink<true>>(&command, &strict.status(), Schema::strict()).is_err());
     strict.propose(Ambiguous::Put { key: 1 }).await.unwrap();
     lenient.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap();
     assert_eq!(lenient.dropped_fields(), ["amount"]);
+    Client::local(&lenient).propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap();
 }

@@ -364,3 +364,47 @@ async fn a_strict_shard_stops_instead_of_dropping_a_field() {
     let reason = tokio::time::timeout(ms(30_000), server.stopped()).await.unwrap().to_string();
     assert!(reason.contains("`history`"), "{reason}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_strict_shard_refuses_a_command_that_loses_a_field_in_the_log() {
+    /// An `OldAdd` decodes as an `Add`, and that as a `Put`.
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Ambiguous {
+        Put {
+            mode: u64,
+        },
+        Add {
+            amount: u64,
+            #[serde(default)]
+            mode: u64,
+        },
+        OldAdd {
+            amount: u64,
+        },
+    }
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sink {}
+    impl Shard for Sink {
+        type Command = Ambiguous;
+        type Response = ();
+        type Query = ();
+        type Answer = ();
+        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::strict();
+        fn apply(&mut self, _: &[u8], _: Ambiguous, _: &Context<'_>) {}
+        fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
+        fn split(&mut self, _: &[u8]) -> Self {
+            Self {}
+        }
+        fn merge(&mut self, _: Self) {}
+        fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)> {
+            std::iter::empty::<(String, u64)>()
+        }
+    }
+    let mut cluster = Cluster::stopped(1, |_| {});
+    let server = cluster.start_as::<Sink>(1, |config| config.replicas = 1).await.0;
+    server.ready().await.unwrap();
+    let error = server.client().propose("a", Ambiguous::OldAdd { amount: 2 }).await.unwrap_err();
+    assert!(error.to_string().contains("amount"), "{error}");
+    server.client().propose("a", Ambiguous::Put { mode: 1 }).await.unwrap();
+}

@@ -30,11 +30,26 @@ pub(super) struct Conditions {
 impl EncodedCommand {
     /// Encodes a command for the node that has this status. Pass it through [`wrap`](Self::wrap) next.
     ///
+    /// A state machine with a strict schema needs [`with_schema`](Self::with_schema) instead.
+    ///
     /// # Errors
     ///
     /// [`ProposeError::Encode`] if the command does not encode, or does not decode from its own encoding.
     pub fn new<S: StateMachine>(command: &S::Command, status: &Status) -> Result<Self, ProposeError> {
-        Self::with_status::<S>(command, None, Schema::lenient(), || *status).map(|(encoded, _)| encoded)
+        Self::with_schema::<S>(command, status, Schema::lenient())
+    }
+
+    /// Like [`new`](Self::new), for a state machine with this [schema](StateMachine::schema).
+    ///
+    /// # Errors
+    ///
+    /// Also if the schema is strict and the command loses a field in its own encoding, which would stop each node that applies it.
+    pub fn with_schema<S: StateMachine>(
+        command: &S::Command,
+        status: &Status,
+        schema: Schema,
+    ) -> Result<Self, ProposeError> {
+        Self::with_status::<S>(command, None, schema, || *status).map(|(encoded, _)| encoded)
     }
 
     /// Reads the status only if the command depends on it, because a node's handles share it behind a lock. Also returns what the
@@ -123,22 +138,30 @@ fn checked<S: StateMachine>(
     if source == Some(&bytes) {
         return Ok((bytes, None));
     }
-    // The first clone allocates, and `Typed` needs none.
-    let (is_typed, mut dropped) = (S::Command::IS_BINCODE.is_some(), Dropped::new(schema));
-    let cause = match if is_typed {
-        S::Command::decode_noting(&bytes, &mut dropped)
-    } else {
-        S::Command::decode(bytes.clone())
-    } {
-        Ok(_) if schema.is_strict() && !dropped.is_empty() => {
+    let cause = match decode::<S>(&bytes, schema) {
+        Ok((_, dropped)) if schema.is_strict() && !dropped.is_empty() => {
             format!("it loses the fields {:?}", dropped.fields)
         }
-        Ok(decoded) => {
+        Ok((decoded, dropped)) => {
             return Ok((bytes, (dropped.is_empty() && !dropped.has_removed_data).then_some(decoded)));
         }
         Err(CommandError(cause)) => cause,
     };
     Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
+}
+
+/// Also returns the fields that the command's type lacks, if the type is `Typed` or the schema is strict.
+pub(crate) fn decode<S: StateMachine>(
+    bytes: &Bytes,
+    schema: Schema,
+) -> Result<(S::Command, Dropped), CommandError> {
+    let mut dropped = Dropped::new(schema);
+    // Other types would copy the bytes to note what they drop.
+    let command = match S::Command::IS_BINCODE.is_some() || schema.is_strict() {
+        true => S::Command::decode_noting(bytes, &mut dropped),
+        false => S::Command::decode(bytes.clone()),
+    };
+    command.map(|command| (command, dropped))
 }
 
 fn needs_format_2_1(CommandError(cause): CommandError) -> ProposeError {

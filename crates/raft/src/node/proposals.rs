@@ -103,6 +103,14 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
+    /// Decodes a client's command. A field that the type lacks is refused or logged, as the schema says.
+    #[cfg(feature = "typed")]
+    pub(crate) fn decode(&self, bytes: &bytes::Bytes) -> Result<S::Command, ProposeError> {
+        let (command, dropped) = crate::engine::command::decode::<S>(bytes, self.0.schema)?;
+        dropped.enforce::<S::Command>().map_err(crate::types::state_machine::CommandError)?;
+        Ok(command)
+    }
+
     /// `source` is what the command was decoded from.
     pub(crate) fn encode(
         &self,

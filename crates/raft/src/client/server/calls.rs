@@ -25,7 +25,7 @@ use crate::node::Node;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
-use crate::types::state_machine::{Command, CommandError, StateMachine, nanos};
+use crate::types::state_machine::{CommandError, StateMachine, nanos};
 use crate::types::typed;
 
 pub(super) struct Calls<S: StateMachine> {
@@ -161,7 +161,7 @@ impl<S: StateMachine> Calls<S> {
         if required > current {
             return Err(ProposeError::VersionRequired { required, current }.into());
         }
-        let command = S::Command::decode(bytes.clone()).map_err(ProposeError::Encode)?;
+        let command = self.node.decode(&bytes)?;
         if S::is_administrative(&command) {
             caller.require(Access::Administer)?;
         }

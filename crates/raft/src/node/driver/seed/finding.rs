@@ -17,10 +17,10 @@ use tokio::time::{Instant, sleep};
 
 use super::introduction::Introduction;
 use super::{Board, LEADER_SEARCH, SeedRequest, Task};
+use crate::engine::event::RoleKind;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Formation, Overview, Status};
 use crate::node::links::RAFT_PROTOCOL;
-use crate::status::RoleKind;
 use crate::types::seed::Doubt;
 use crate::types::state_machine::StateMachine;
 

@@ -7,9 +7,9 @@ use tokio::time::{sleep, timeout};
 
 use super::leader::{self, Leader};
 use super::{LEADER_SEARCH, SeedRequest, Task};
+use crate::engine::event::RoleKind;
 use crate::engine::{Event, Formation, Overview};
 use crate::node::driver::Request;
-use crate::status::RoleKind;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::seed::Decision;
 use crate::types::state_machine::StateMachine;
