@@ -1,5 +1,6 @@
 #![doc = include_str!("../docs/cluster.md")]
 
+mod admission;
 mod client;
 mod config;
 mod directory;

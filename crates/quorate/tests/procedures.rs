@@ -93,6 +93,19 @@ async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
     assert_eq!(deployment.client(1).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 1);
     assert_eq!(deployment.client(2).sharded::<Counters>().unwrap().propose("key", 1).await.unwrap(), 1);
 
+    // It is removed, added again with its data, and no step makes a node unready.
+    for (services, is_added) in [(added, false), (rolled_back, false), (added, true)] {
+        for number in 0..3 {
+            nodes[number].cluster.until_safe_to_stop(MINUTE).await.unwrap();
+            deployment.stop(&nodes[number]).await;
+            let mut config = deployment.config(number);
+            *if is_added { &mut config.adding } else { &mut config.removing } =
+                vec!["shards".to_owned(), "b".to_owned()];
+            nodes[number] = deployment.node(config, services).await;
+        }
+    }
+    assert_eq!(deployment.client(4).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 2);
+
     for (number, node) in nodes.iter().enumerate() {
         assert!(matches!(node.cluster.delete_service("b").await, Err(Error::Config(_))));
         deployment.stop(node).await;
@@ -100,7 +113,7 @@ async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
         cluster.delete_service("b").await.and(cluster.delete_service("b").await).unwrap();
         deployment.stop(&Node { cluster, users: None }).await;
     }
-    let _nodes = deployment.three("a b").await;
+    let _nodes = deployment.three("a shards b").await;
     assert_eq!(deployment.client(3).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 1);
 }
 
@@ -122,8 +135,12 @@ async fn a_node_with_a_lost_ones_id_takes_its_place_in_all_services() {
     let nodes = deployment.three("kv shards users").await;
     deployment.stop(&nodes[2]).await;
     fs::remove_dir_all(deployment.path(2)).unwrap();
+    deployment.stop(&deployment.try_node(deployment.config(2), "users").await.unwrap()).await;
     let mut config = deployment.config(2);
     config.node = Some(nodes[2].cluster.node_id());
+    assert!(deployment.try_node(config.clone(), "users").await.err().unwrap().to_string().contains("erased"));
+    sleep(MINUTE).await;
+    fs::remove_dir_all(deployment.path(2)).unwrap();
     let _new = deployment.node(config, "kv shards users").await;
     nodes[0].cluster.until_safe_to_stop(MINUTE).await.unwrap();
 }
@@ -142,6 +159,7 @@ async fn a_damaged_log_and_leaderless_store_heal_while_a_service_is_added() {
     assert!(damage(&deployment.path("2/log")) > 0 && damage(&deployment.path("2/users.quorum.redb")) > 0);
     let mut config = deployment.config(2);
     config.adding.push("new".to_owned());
+    config.await_restore = true;
     let healed = deployment.node(config, "kv new users").await;
     nodes[0].cluster.shutdown_when_safe(MINUTE).await.unwrap();
     assert_eq!(
@@ -282,6 +300,14 @@ async fn a_node_keeps_its_id_without_any_group_and_rejoins_a_deleted_service() {
     mistyped.node = Some(7.into());
     assert!(Cluster::start_with(mistyped, unused).await.unwrap_err().to_string().contains("`node` differs"));
     fs::remove_dir_all(deployment.path("2/log")).unwrap();
+    fs::remove_file(deployment.path("2/node-id")).unwrap();
+    let mut config = deployment.config(2);
+    config.node = Some(7.into());
+    assert!(deployment.try_node(config.clone(), "users").await.is_err());
+    sleep(MINUTE).await;
+    config.node = Some(nodes[2].cluster.node_id());
+    deployment.stop(&deployment.node(config, "users").await).await;
+    assert!(deployment.path("2/node-id").exists());
     for text in ["", "quorate node 2\n7\n", "quorate node 1\n7x\n"] {
         fs::write(deployment.path("2/node-id"), text).unwrap();
         let error = Cluster::start_with(deployment.config(2), unused).await.unwrap_err();
@@ -290,19 +316,47 @@ async fn a_node_keeps_its_id_without_any_group_and_rejoins_a_deleted_service() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renamed_leaderless_store_does_not_start_empty() {
+async fn a_service_with_another_name_or_kind_does_not_start_empty() {
     let deployment = Deployment::new();
-    for node in deployment.three("users").await {
+    for node in deployment.three("users a orders").await {
         deployment.stop(&node).await;
     }
-    for _ in 0..2 {
-        let start = async |node| {
-            let cluster = deployment.start(deployment.config(node)).await;
-            assert!(tokio::time::timeout(MINUTE, cluster.quorum("people", [])).await.is_err());
-            deployment.stop(&Node { cluster, users: None }).await;
-        };
-        tokio::join!(start(0), start(1), start(2));
+    let start = async |node| deployment.try_node(deployment.config(node), "users a order").await.unwrap();
+    let nodes: [Node; 3] = tokio::join!(start(0), start(1), start(2)).into();
+    sleep(MINUTE).await;
+    let cluster = &nodes[0].cluster;
+    assert!(cluster.health().unwrap_err().to_string().contains("`adding`"));
+    for (error, remedy) in [
+        (cluster.kv("orders").await.unwrap_err(), "Cluster::raft"),
+        (cluster.sharded::<Counters>("orders").await.unwrap_err(), "Cluster::raft"),
+        (cluster.quorum("people", []).await.unwrap_err(), "`users`"),
+    ] {
+        assert!(matches!(error, Error::Config(_)) && error.to_string().contains(remedy), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_whose_data_is_gone_does_not_start_empty() {
+    for (service, data, marker) in [
+        ("a", "log", "a.raft"),
+        ("shards", "log", "shards.sharded"),
+        ("users", "users.quorum.redb", "users.quorum"),
+    ] {
+        let deployment = Deployment::new();
+        deployment.network.set_seed("memory:seed", ["memory:host-0"]);
+        let mut config = deployment.config(0);
+        config.size = 1;
+        let node = deployment.node(config.clone(), service).await;
+        deployment.stop(&node).await;
+        let data = config.directory.join(data);
+        fs::remove_dir_all(&data).or_else(|_| fs::remove_file(&data)).unwrap();
+        assert!(
+            tokio::time::timeout(MINUTE, deployment.node(config.clone(), service)).await.is_err(),
+            "{service}"
+        );
         sleep(MINUTE).await;
+        fs::remove_file(config.directory.join(format!("{marker}.joined"))).unwrap();
+        deployment.node(config, service).await;
     }
 }
 

@@ -54,8 +54,10 @@ pub struct Config {
     /// nodes, until the restore is complete. Off by default.
     pub await_restore: bool,
     /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so it does not count in the
-    /// node's health and stop checks until it has data. Default none.
+    /// node's health and stop checks until enough nodes run it. Default none.
     pub adding: Vec<String>,
+    /// The services that the next upgrade removes. They still run, but do not count in the node's health and stop checks. Default none.
+    pub removing: Vec<String>,
     /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
     pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
@@ -90,6 +92,7 @@ impl Config {
             may_bootstrap: true,
             await_restore: false,
             adding: Vec::new(),
+            removing: Vec::new(),
             node: None,
             http: None,
             stop_timeout: Duration::from_secs(20),
@@ -166,8 +169,10 @@ impl Config {
             )?;
             port("http", http)?;
         }
-        for name in &self.adding {
-            group_of(name).map_err(|error| InvalidConfig::new("adding", name, error.allowed()))?;
+        for (field, names) in [("adding", &self.adding), ("removing", &self.removing)] {
+            for name in names {
+                group_of(name).map_err(|error| InvalidConfig::new(field, name, error.allowed()))?;
+            }
         }
         let is_bounded = self.stop_timeout <= Duration::from_secs(24 * 3600);
         InvalidConfig::require(is_bounded, "stop_timeout", self.stop_timeout, "at most a day")?;
@@ -205,6 +210,7 @@ impl fmt::Debug for Config {
             .field("may_bootstrap", &self.may_bootstrap)
             .field("await_restore", &self.await_restore)
             .field("adding", &self.adding)
+            .field("removing", &self.removing)
             .field("node", &self.node)
             .field("http", &self.http)
             .field("stop_timeout", &self.stop_timeout)

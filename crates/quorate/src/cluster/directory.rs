@@ -1,4 +1,6 @@
 //! A node's directory: its log, its ID, and the files of its services.
+//!
+//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that data.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -16,12 +18,42 @@ pub(super) struct Directory {
     pub(super) log: Log,
     pub(super) node: NodeId,
     /// The groups that had entries when it was opened. A group that waits for its peers has none.
-    pub(super) filled_groups: Vec<u64>,
+    filled_groups: Vec<u64>,
+}
+
+/// What a service is, and where it keeps its data.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Kind {
+    /// The name of the method that starts it.
+    pub(super) name: &'static str,
+    /// Its Raft group, or that of its metadata.
+    pub(super) group: Option<u64>,
+}
+
+impl Kind {
+    pub(super) const QUORUM: Self = Self { name: "quorum", group: None };
+    pub(super) const SHARDED: &str = "sharded";
+
+    pub(super) fn owns(self, group: u64) -> bool {
+        self.group.is_some_and(|first| first == group || (self.name == Self::SHARDED && first < group))
+    }
+}
+
+/// A service that has had data here.
+pub(super) struct Marker {
+    pub(super) service: String,
+    pub(super) kind: String,
 }
 
 impl Directory {
     pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
-        let log = Log::open_healing(path.join("log"))?;
+        let log = Log::open_healing(path.join("log")).map_err(|error| match markers(&path).as_deref() {
+            Ok([only]) if only.kind == Kind::QUORUM.name && error.is_corruption() => {
+                format!("{error} (the leaderless store does not use the folder `log`, so delete only that)")
+                    .into()
+            }
+            _ => BoxError::from(error),
+        })?;
         let mut filled_groups = Vec::new();
         for group in log.groups() {
             // A sharded service can have thousands of ranges. A group that cannot be read reports that at its start, or heals.
@@ -32,18 +64,38 @@ impl Directory {
             }
             filled_groups.extend(replica.is_none_or(|replica| replica.last.index > 0).then_some(group));
         }
+        filled_groups.sort_unstable();
         Ok(Self { node: identify(&path, &log, node)?, path, log, filled_groups })
     }
 
-    /// Whether any service has data here.
-    pub(super) fn has_data(&self) -> io::Result<bool> {
-        Ok(self.log.groups().iter().any(|group| self.filled_groups.contains(group))
-            || has_leaderless_data(&self.path)?)
+    /// The groups that had entries when it was opened, and were not deleted since.
+    pub(super) fn filled_groups(&self) -> Vec<u64> {
+        self.log
+            .groups()
+            .into_iter()
+            .filter(|group| self.filled_groups.binary_search(group).is_ok())
+            .collect()
+    }
+
+    pub(super) fn markers(&self) -> io::Result<Vec<Marker>> {
+        markers(&self.path)
+    }
+
+    /// Records that a service has data. That also confirms the node's ID.
+    pub(super) fn mark(&self, service: &str, kind: Kind) -> io::Result<()> {
+        File::options()
+            .append(true)
+            .create(true)
+            .open(self.path.join(format!("{service}.{}{JOINED}", kind.name)))?;
+        if self.path.join(ID_FILE).exists() { Ok(()) } else { write_id(&self.path, self.node) }
     }
 
     pub(super) fn delete(&self, service: &str) -> Result<(), BoxError> {
         let is_own = |name: &String| {
-            [".redb", ".quorum."].iter().any(|kind| name.starts_with(&format!("{service}{kind}")))
+            let rest = name.strip_prefix(service).filter(|rest| rest.starts_with('.'));
+            rest.is_some_and(|rest| {
+                rest.starts_with(".redb") || rest.starts_with(".quorum.") || rest.ends_with(JOINED)
+            })
         };
         let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
         files.filter(|file| !file.is_dir()).try_for_each(fs::remove_file)?;
@@ -76,7 +128,8 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
         }
     }
     let owner = configured.or(recorded).filter(|_| !has_groups).map_or_else(|| log.node_id(), Ok)?;
-    if recorded != Some(owner) {
+    // Without the file, only the leaderless store can tell whether the ID is right.
+    if recorded != Some(owner) && (has_groups || !has_leaderless_data(path)?) {
         // With a group, the node must start on a full disk too.
         write_id(path, owner).or_else(|error| if has_groups { Ok(()) } else { Err(error) })?;
     }
@@ -84,7 +137,15 @@ fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId
 }
 
 fn has_leaderless_data(path: &Path) -> io::Result<bool> {
-    Ok(names(path)?.iter().any(|name| name.ends_with(JOINED)))
+    Ok(markers(path)?.iter().any(|marker| marker.kind == Kind::QUORUM.name))
+}
+
+fn markers(path: &Path) -> io::Result<Vec<Marker>> {
+    let parse = |name: &String| {
+        let (service, kind) = name.strip_suffix(JOINED)?.split_once('.')?;
+        group_of(service).is_ok().then(|| Marker { service: service.to_owned(), kind: kind.to_owned() })
+    };
+    Ok(names(path)?.iter().filter_map(parse).collect())
 }
 
 fn names(path: &Path) -> io::Result<Vec<String>> {
@@ -110,8 +171,7 @@ fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
     if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
-/// Ends the name of an empty file that shows that a leaderless store has had data.
-pub(super) const JOINED: &str = ".quorum.joined";
+const JOINED: &str = ".joined";
 const SHARDED_METADATA: u64 = 1 << 48;
 const ID_FILE: &str = "node-id";
 const ID_HEADER: &str = "quorate node 1\n";

@@ -11,9 +11,10 @@ use quorate_replication::quorum::view::Zone;
 use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store};
 
 use super::config::group_of;
-use super::directory::JOINED;
+use super::directory::Kind;
 use super::error::BoxError;
 use super::node::blocking;
+use super::registry::Progress;
 use super::{Cluster, Error, Handle};
 
 impl Cluster {
@@ -45,18 +46,21 @@ impl Cluster {
         config.keyspaces.extend(keyspaces);
 
         let (_, shared) = (group_of(name)?, self.resources().await?);
-        let (path, joined) = (
-            shared.directory.path.join(format!("{name}.quorum.redb")),
-            shared.directory.path.join(format!("{name}{JOINED}")),
-        );
+        let path = shared.directory.path.join(format!("{name}.quorum.redb"));
         let damaged = path.with_extension(DAMAGED);
         let opened = blocking(move || open(&path, size > 1)).await?;
         let (storage, has_data) =
             opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let (was_damaged, await_restore) = (damaged.exists(), self.config.await_restore);
-        let (slot, may_form) = self.admit(&shared, name, None, has_data || joined.exists()).await?;
+        let (slot, may_form) = self.admit(&shared.directory, name, Kind::QUORUM, has_data).await?;
+        let is_marked = shared
+            .directory
+            .markers()
+            .map_err(|error| slot.failed(error))?
+            .iter()
+            .any(|it| it.service == name);
         InvalidConfig::require(
-            has_data || !await_restore,
+            has_data || is_marked || !await_restore,
             "await_restore",
             true,
             format!("false until the file of `{name}` is restored"),
@@ -65,13 +69,19 @@ impl Cluster {
         drop(shared);
         let mut seed = Seed::new(&self.config.seed, size);
         seed.may_bootstrap =
-            ((self.config.may_bootstrap && may_form) || await_restore) && (has_data || !was_damaged);
+            (self.config.may_bootstrap || await_restore) && may_form && (has_data || !was_damaged);
         seed.timeout = Duration::from_secs(24 * 3600);
         let store = tokio::select! {
             biased;
             stop = self.stopped() => return Err(Error::Stopped(stop)),
-            store = Store::builder(transport, storage, config).seed(seed).start() => store.map_err(|error| slot.failed(error))?,
+            store = Store::builder(transport, storage, config).seed(seed).start() => store,
         };
+        let store = store.map_err(|error| match self.config.node {
+            Some(_) if has_data && !is_marked && !await_restore => {
+                slot.failed(format!("{error} ({NOT_ERASED})"))
+            }
+            _ => slot.failed(error),
+        })?;
         let stored = store.view().replicas;
         let checked = if stored < replicas {
             let allowed = format!("{stored}, until `Store::set_replicas` has raised that of `{name}`");
@@ -81,16 +91,17 @@ impl Cluster {
                 "{} had the only replica of its keys; restore a backup, or delete it to accept the loss",
                 damaged.display()
             )))
-        } else if joined.exists() {
-            Ok(())
         } else {
-            fs::write(joined, "").map_err(|error| slot.failed(error))
+            Ok(())
         };
         if let Err(error) = checked {
             store.shutdown().await;
             return Err(error);
         }
-        slot.fill(store.clone(), |_| false).await.map(|()| store)
+        let node = self.node_id();
+        let progress =
+            move |store: &Store| Progress { has_data: store.view().is_member(node), is_active: true };
+        slot.fill(store.clone(), None, progress).await.map(|()| store)
     }
 }
 
@@ -110,5 +121,7 @@ fn open(path: &Path, has_peers: bool) -> Result<(Redb, bool), BoxError> {
 }
 
 const DAMAGED: &str = "damaged";
+const NOT_ERASED: &str =
+    "a node that has run without `node` must be erased before it can take a lost one's place";
 /// A node that waits for its peers writes only states from this one on.
 const FIRST_DRIVER_STATE: u16 = 0xff00;

@@ -19,8 +19,8 @@ use super::{Config, Error, Event, ServiceStatus, Status};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are, and may stop if all of them may. One that [`Config::adding`] names counts
-/// once it has data. If one of them stops, it stops the others.
+/// It is healthy while all its services are, and may stop if all of them may. [`Config::adding`] and [`Config::removing`]
+/// make exceptions. If one of them stops, it stops the others.
 /// Dropping it stops them too, so keep it as long as their handles are in use.
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
@@ -137,7 +137,8 @@ impl Cluster {
         let (observer, weak, services) =
             (publisher.observer(), Arc::downgrade(&resources), Arc::clone(&registry));
         let task = Task::spawn(|shutdown| async move {
-            let failed = supervise(&services, &publisher, &shutdown).await;
+            let failed = supervise(&services, &resources, &publisher, &shutdown).await;
+            mark_filled(&services, &resources).await;
             // The services hand their leaderships over, so the endpoint outlasts them.
             let mut stops = services.close().await;
             let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
@@ -207,11 +208,13 @@ impl Cluster {
 /// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
 async fn supervise(
     registry: &Registry,
+    resources: &Arc<Resources>,
     publisher: &Publisher<Status, Event>,
     shutdown: &ShutdownSignal,
 ) -> Option<String> {
     let mut last = Status::default();
     while timeout(POLL_INTERVAL, shutdown.requested()).await.is_err() {
+        mark_filled(registry, resources).await;
         let status = registry.status();
         for service in &status.services {
             if !last
@@ -237,6 +240,16 @@ async fn supervise(
         last = status;
     }
     None
+}
+
+/// A marker is only a safeguard, so the node runs on without it, and the next start tries again.
+async fn mark_filled(registry: &Registry, resources: &Arc<Resources>) {
+    for (service, kind) in registry.advance() {
+        let (resources, name) = (Arc::clone(resources), service.clone());
+        if let Ok(Err(error)) = blocking(move || resources.directory.mark(&name, kind)).await {
+            tracing::warn!(service, %error, "cannot record in the directory that the service has data");
+        }
+    }
 }
 
 async fn open(config: &Config) -> Result<Directory, Error> {

@@ -8,9 +8,11 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use quorate_core::InvalidConfig;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
+use quorate_raft::client::Server;
 
 use super::Error;
 use super::config::group_of;
+use super::directory::Kind;
 use super::error::BoxError;
 
 /// The state of a node's services.
@@ -39,31 +41,44 @@ pub enum Event {
     HealthChanged(ServiceStatus),
 }
 
+/// How far a service has come on this node.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Progress {
+    pub(super) has_data: bool,
+    /// Whether enough peers run it, or it has a fault of its own.
+    pub(super) is_active: bool,
+}
+
 /// A running service.
 trait Service: Send + Sync {
     fn health(&self) -> Result<(), Unhealthy>;
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, Stop>;
-    /// Whether it has yet to form or join on this node.
-    fn is_empty(&self) -> bool;
+    fn progress(&self) -> Progress;
 }
 
-/// A handle, and the test for `is_empty`.
-impl<H: Replicated, F: Fn(&H) -> bool + Send + Sync> Service for (H, F) {
+struct Running<H, F> {
+    handle: H,
+    progress: F,
+    /// It serves the clients or the operator, unless the handle does.
+    _server: Option<Server>,
+}
+
+impl<H: Replicated, F: Fn(&H) -> Progress + Send + Sync> Service for Running<H, F> {
     fn health(&self) -> Result<(), Unhealthy> {
-        self.0.health()
+        self.handle.health()
     }
 
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {
-        self.0.reserve_stop(time).boxed()
+        self.handle.reserve_stop(time).boxed()
     }
 
     fn shutdown(&self) -> BoxFuture<'_, Stop> {
-        self.0.shutdown().boxed()
+        self.handle.shutdown().boxed()
     }
 
-    fn is_empty(&self) -> bool {
-        self.1(&self.0)
+    fn progress(&self) -> Progress {
+        (self.progress)(&self.handle)
     }
 }
 
@@ -80,36 +95,39 @@ struct State {
 struct Entry {
     /// `None` while it starts.
     service: Option<Arc<dyn Service>>,
-    /// Its Raft group, or that of its metadata.
-    #[cfg_attr(not(feature = "cluster-http"), allow(dead_code))]
-    group: Option<u64>,
-    data: Data,
-    /// Whether it is being added, and has had no data so far.
-    is_exempt: bool,
+    terms: Terms,
+    was_active: bool,
+    /// Whether the directory has been told that it has data.
+    is_marked: bool,
 }
 
-/// What the directory had of a service when the node started.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Data {
-    Own,
-    /// Nothing, and nothing else that could be its data.
-    None,
-    /// Nothing, but data that no service has claimed, which may be its own under another name.
-    Unclaimed,
+/// The terms on which a service starts.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    pub(super) kind: Kind,
+    /// Why it must not start empty.
+    pub(super) doubt: Option<&'static str>,
+    pub(super) is_added: bool,
+    pub(super) is_removed: bool,
 }
 
 impl Entry {
+    fn progress(&self) -> Progress {
+        self.service.as_ref().map(|it| it.progress()).unwrap_or_default()
+    }
+
+    /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes it, too few nodes run it.
+    fn counts(&self) -> bool {
+        !self.terms.is_removed && (!self.terms.is_added || self.was_active || self.progress().is_active)
+    }
+
     fn health(&self) -> Result<(), Unhealthy> {
         let health = self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health());
-        match health {
-            Err(why)
-                if self.data == Data::Unclaimed
-                    && !why.is_stopped()
-                    && self.service.as_ref().is_none_or(|it| it.is_empty()) =>
-            {
-                Err(Unhealthy::new(format!("{why} ({UNCLAIMED})")))
+        match (health, self.terms.doubt) {
+            (Err(why), Some(doubt)) if !why.is_stopped() && !self.progress().has_data => {
+                Err(Unhealthy::new(format!("{why} ({doubt})")))
             }
-            health => health,
+            (health, _) => health,
         }
     }
 
@@ -127,36 +145,42 @@ pub(super) struct Slot<'a> {
 }
 
 impl Registry {
-    pub(super) fn claim<'a>(
-        &'a self,
-        name: &'a str,
-        group: Option<u64>,
-        data: Data,
-        is_exempt: bool,
-    ) -> Result<Slot<'a>, Error> {
+    pub(super) fn claim<'a>(&'a self, name: &'a str, terms: Terms) -> Result<Slot<'a>, Error> {
         let (hash, mut state) = (group_of(name)?, self.lock());
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state.entries.insert(name.to_owned(), Entry { service: None, group, data, is_exempt });
+        state
+            .entries
+            .insert(name.to_owned(), Entry { service: None, terms, was_active: false, is_marked: false });
         Ok(Slot { registry: self, name })
     }
 
-    /// Whether a service has found something of its own in the directory.
-    pub(super) fn has_stored_service(&self) -> bool {
-        self.lock().entries.values().any(|entry| entry.data == Data::Own)
+    pub(super) fn kinds(&self) -> BTreeMap<String, Kind> {
+        self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.terms.kind)).collect()
+    }
+
+    /// Notes each service's progress, and returns those that have data for the first time in this process.
+    pub(super) fn advance(&self) -> Vec<(String, Kind)> {
+        let mut filled = Vec::new();
+        for (name, entry) in &mut self.lock().entries {
+            let progress = entry.progress();
+            entry.was_active |= progress.is_active;
+            if progress.has_data && !std::mem::replace(&mut entry.is_marked, true) {
+                filled.push((name.clone(), entry.terms.kind));
+            }
+        }
+        filled
     }
 
     pub(super) fn status(&self) -> Status {
         let status =
             |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
-        // This also keeps `is_exempt` current.
-        self.counted();
         Status { services: self.lock().entries.iter().map(status).collect() }
     }
 
     #[cfg(feature = "cluster-http")]
     pub(super) fn group(&self, name: &str) -> Option<u64> {
-        self.lock().entries.get(name)?.group
+        self.lock().entries.get(name)?.terms.kind.group
     }
 
     pub(super) fn health(&self) -> Result<(), Unhealthy> {
@@ -204,15 +228,13 @@ impl Registry {
         stops.into_iter().flatten().collect()
     }
 
-    /// The services that count in the node's health and stop checks. One that is being added to a running cluster does not, because
-    /// it forms only once the last node has been restarted with it.
     fn counted(&self) -> Vec<(String, Entry)> {
-        let entries = &mut self.lock().entries;
+        let entries = &self.lock().entries;
         entries
-            .values_mut()
-            .for_each(|entry| entry.is_exempt &= entry.service.as_ref().is_none_or(|it| it.is_empty()));
-        let counted = entries.iter().filter(|(_, entry)| !entry.is_exempt);
-        counted.map(|(name, entry)| (name.clone(), entry.clone())).collect()
+            .iter()
+            .filter(|(_, entry)| entry.counts())
+            .map(|(name, entry)| (name.clone(), entry.clone()))
+            .collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -225,9 +247,10 @@ impl Slot<'_> {
     pub(super) async fn fill<H: Replicated + 'static>(
         self,
         handle: H,
-        is_empty: impl Fn(&H) -> bool + Send + Sync + 'static,
+        server: Option<Server>,
+        progress: impl Fn(&H) -> Progress + Send + Sync + 'static,
     ) -> Result<(), Error> {
-        let service: Arc<dyn Service> = Arc::new((handle, is_empty));
+        let service: Arc<dyn Service> = Arc::new(Running { handle, progress, _server: server });
         {
             let State { entries, is_closed } = &mut *self.registry.lock();
             if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {
@@ -249,6 +272,4 @@ impl Drop for Slot<'_> {
     }
 }
 
-const NO_SERVICE: &str = "no service has been started, except for those in `adding`";
-pub(super) const UNCLAIMED: &str = "it forms no new service, because the directory has only data of other names; check its name and the \
-                                    --service of a restore, or list it in `adding`";
+const NO_SERVICE: &str = "no service has been started, except for those in `adding` and `removing`";

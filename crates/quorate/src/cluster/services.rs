@@ -1,21 +1,21 @@
 //! Starts each kind of service in its safe form.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_core::{InvalidConfig, Schema};
 use quorate_raft::client::{Server, ServerConfig, Service};
-use quorate_raft::storage::Storage;
+use quorate_raft::status::Availability;
 use quorate_raft::{Node, StateMachine};
 
 use super::config::group_of;
+use super::directory::Kind;
 use super::node::{Resources, blocking};
-use super::registry::{Data, Slot, UNCLAIMED};
+use super::registry::{Progress, Slot, Terms};
 use super::{Cluster, Error};
 
 /// Each method starts this node's part of a service. All nodes must start the same services under the same names.
 ///
-/// A name has 1 to 64 lower-case ASCII letters, digits, `-` and `_`. It identifies the service's data, so it cannot change. Dropping
+/// A name has 1 to 64 lower-case ASCII letters, digits, `-` and `_`. It identifies the service's data, so neither it nor its kind can change. Dropping
 /// a future stops what it started, which releases its files soon after.
 impl Cluster {
     /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their timeout.
@@ -28,7 +28,7 @@ impl Cluster {
     pub async fn kv(&self, name: &str) -> Result<quorate_kv::Member, Error> {
         use quorate_kv::{Member, Store};
 
-        let (slot, shared, config) = self.admit_group(name).await?;
+        let (slot, shared, config) = self.admit_group(name, "kv").await?;
         let (path, cache_bytes) =
             (shared.directory.path.join(format!("{name}.redb")), self.config.cache_bytes);
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
@@ -36,7 +36,7 @@ impl Cluster {
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.fill(member.clone(), |member| is_empty(member.node())).await.map(|()| member)
+        slot.fill(member.clone(), None, |member| progress(member.node())).await.map(|()| member)
     }
 
     /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
@@ -46,13 +46,13 @@ impl Cluster {
     /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used.
     pub async fn raft<S: Service>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         require_strict(machine.schema())?;
-        let (slot, shared, config) = self.admit_group(name).await?;
+        let (slot, shared, config) = self.admit_group(name, "raft").await?;
         let log = shared.directory.log.group(config.group);
         let node = Node::start(config, log, machine, Arc::clone(&shared.transport)).await;
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.fill(node.clone(), keeping(server, is_empty)).await.map(|()| node)
+        slot.fill(node.clone(), Some(server), progress).await.map(|()| node)
     }
 
     /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
@@ -94,9 +94,10 @@ impl Cluster {
         (config.replicas, config.remote_admin) = (self.config.size.min(3), true);
         config.await_restore = self.config.await_restore;
         change(&mut config);
-        let (shared, metadata) = (self.resources().await?, config.first_group);
-        let stored = shared.directory.filled_groups.iter().filter(|group| **group >= metadata).count();
-        let (slot, may_form) = self.admit(&shared, name, Some(metadata), stored > 0).await?;
+        let (shared, kind) =
+            (self.resources().await?, Kind { name: Kind::SHARDED, group: Some(config.first_group) });
+        let stored = shared.directory.filled_groups().into_iter().filter(|group| kind.owns(*group)).count();
+        let (slot, may_form) = self.admit(&shared.directory, name, kind, stored > 0).await?;
         if let Some(seed) = &mut config.raft.seed {
             // It is restored while it runs.
             seed.may_bootstrap = (seed.may_bootstrap && may_form) || config.await_restore;
@@ -108,10 +109,12 @@ impl Cluster {
         )
         .await;
         let server = server.map_err(|error| slot.failed(error))?;
-        let (client, has_ranges) = (server.client(), stored > 1);
-        slot.fill(server, move |server| !has_ranges && super::Handle::status(server).ranges.is_empty())
-            .await
-            .map(|()| client)
+        let client = server.client();
+        let progress = move |server: &quorate_sharded::Server<S>| Progress {
+            has_data: stored > 1 || !super::Handle::status(server).ranges.is_empty(),
+            is_active: super::Handle::health(server).is_ok(),
+        };
+        slot.fill(server, None, progress).await.map(|()| client)
     }
 
     /// Starts the node's replica of a service registry.
@@ -124,15 +127,13 @@ impl Cluster {
     pub async fn discovery(&self, name: &str) -> Result<quorate_discovery::Discovery, Error> {
         use quorate_discovery::{Discovery, registry};
 
-        let (slot, shared, config) = self.admit_group(name).await?;
+        let (slot, shared, config) = self.admit_group(name, "discovery").await?;
         let log = shared.directory.log.group(config.group);
         let server = registry::Server::start(config, log, Arc::clone(&shared.transport)).await;
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
-        slot.fill(server, keeping(admin, |server: &registry::Server| is_empty(server.raft())))
-            .await
-            .map(|()| discovery)
+        slot.fill(server, Some(admin), |server| progress(server.raft())).await.map(|()| discovery)
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
@@ -147,7 +148,9 @@ impl Cluster {
     /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails.
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
         let (shared, service) = (self.resources().await?, name.to_owned());
-        let _slot = self.registry.claim(name, None, Data::None, false)?;
+        let kind = Kind { name: "delete_service", group: None };
+        let _slot =
+            self.registry.claim(name, Terms { kind, doubt: None, is_added: false, is_removed: false })?;
         let deleted = blocking(move || shared.directory.delete(&service)).await?;
         deleted.map_err(|error| Error::start(format!("the deletion of the service `{name}`"), error))
     }
@@ -155,72 +158,24 @@ impl Cluster {
     async fn admit_group<'a>(
         &'a self,
         name: &'a str,
+        kind: &'static str,
     ) -> Result<(Slot<'a>, Arc<Resources>, quorate_raft::Config), Error> {
         let (group, shared) = (group_of(name)?, self.resources().await?);
-        let (slot, may_form) = self
-            .admit(
-                &shared,
-                name,
-                Some(group),
-                shared.directory.filled_groups.contains(&group)
-                    && shared.directory.log.groups().contains(&group),
-            )
-            .await?;
+        let (kind, is_stored) =
+            (Kind { name: kind, group: Some(group) }, shared.directory.filled_groups().contains(&group));
+        let (slot, may_form) = self.admit(&shared.directory, name, kind, is_stored).await?;
         let mut config = self.config.raft(self.node_id(), group);
         config.seed.iter_mut().for_each(|seed| seed.may_bootstrap &= may_form);
         Ok((slot, shared, config))
     }
-
-    /// Takes a name, and returns whether the service may form. It must not start empty in place of one whose data has another name.
-    pub(super) async fn admit<'a>(
-        &'a self,
-        shared: &Resources,
-        name: &'a str,
-        group: Option<u64>,
-        is_stored: bool,
-    ) -> Result<(Slot<'a>, bool), Error> {
-        let (directory, log) = (&shared.directory, &shared.directory.log);
-        let has_other_data =
-            directory.has_data().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
-        let is_added = !is_stored && self.config.adding.iter().any(|added| added == name);
-        let data = match is_stored {
-            true => Data::Own,
-            false if has_other_data && !is_added && !self.registry.has_stored_service() => Data::Unclaimed,
-            false => Data::None,
-        };
-        let slot = self.registry.claim(name, group, data, is_added)?;
-        if data == Data::Unclaimed {
-            tracing::warn!(service = name, "{UNCLAIMED}");
-        }
-        // A corrupt log takes no new group until the earlier services have healed it.
-        for _ in 0..HEALING_SECONDS_MAX {
-            let Some(mut log) = group
-                .filter(|_| !is_stored && !directory.filled_groups.is_empty())
-                .map(|group| log.group(group))
-            else {
-                break;
-            };
-            if !blocking(move || log.recover().is_err_and(|error| error.is_corruption())).await? {
-                break;
-            }
-            if let Ok(stop) = tokio::time::timeout(Duration::from_secs(1), super::Handle::stopped(self)).await
-            {
-                return Err(Error::Stopped(stop));
-            }
-        }
-        Ok((slot, data != Data::Unclaimed))
-    }
 }
 
-fn is_empty(node: &Node<impl StateMachine>) -> bool {
-    node.status().last.index == 0
-}
-
-/// Makes a server last as long as the test, which the registry holds until the service has stopped.
-fn keeping<H>(server: Server, test: impl Fn(&H) -> bool) -> impl Fn(&H) -> bool {
-    move |handle| {
-        let _kept = &server;
-        test(handle)
+fn progress(node: &Node<impl StateMachine>) -> Progress {
+    let status = node.status();
+    let is_damaged = status.has_damaged_log || status.availability == Availability::Quarantined;
+    Progress {
+        has_data: status.durable > 0,
+        is_active: is_damaged || (status.durable > 0 && status.leader.is_some()),
     }
 }
 
@@ -228,5 +183,3 @@ fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
     let allowed = "`Schema::strict()`, so that an upgrade cannot drop stored fields";
     InvalidConfig::require(schema.is_strict(), "SCHEMA", format_args!("lenient"), allowed)
 }
-
-const HEALING_SECONDS_MAX: u32 = 600;

@@ -12,7 +12,7 @@ use super::error::BoxError;
 use super::{Config, Error};
 
 /// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 16] = [
+const VARIABLES: [(&str, &str); 17] = [
     ("name", "QUORATE_CLUSTER_NAME"),
     ("seed", "QUORATE_SEED_ADDRESS"),
     ("secret", "QUORATE_SECRET"),
@@ -25,6 +25,7 @@ const VARIABLES: [(&str, &str); 16] = [
     ("may_bootstrap", "QUORATE_MAY_BOOTSTRAP"),
     ("await_restore", "QUORATE_AWAIT_RESTORE"),
     ("adding", "QUORATE_ADDING"),
+    ("removing", "QUORATE_REMOVING"),
     ("node", "QUORATE_NODE"),
     ("http", "QUORATE_HTTP"),
     ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
@@ -83,7 +84,7 @@ impl Config {
                 let field = if field.len() < 32 { field } else { "a long name".to_owned() };
                 return Err(InvalidConfig::new(field, format_args!("an unknown field"), fields));
             };
-            let is_list = matches!(*known, "seed" | "adding" | "secret" | "client_secret");
+            let is_list = matches!(*known, "seed" | "adding" | "removing" | "secret" | "client_secret");
             let text = match &value {
                 Value::Array(items) if is_list => {
                     items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|it| it.join(","))
@@ -114,14 +115,8 @@ impl Config {
             "zone" => self.zone = Some(text.to_owned()),
             "may_bootstrap" => self.may_bootstrap = flag(text).ok_or_else(|| invalid("true or false"))?,
             "await_restore" => self.await_restore = flag(text).ok_or_else(|| invalid("true or false"))?,
-            "adding" => {
-                self.adding = text
-                    .split([',', ' '])
-                    .map(trim)
-                    .filter(|name| !name.is_empty())
-                    .map(str::to_owned)
-                    .collect()
-            }
+            "adding" => self.adding = names(text),
+            "removing" => self.removing = names(text),
             "node" => {
                 self.node = Some(
                     text.parse().map_err(|_| invalid("a node ID, as `quorate-admin members` prints it"))?,
@@ -200,6 +195,10 @@ fn variable_name(field: &str) -> &'static str {
 /// Environment files and manifests leave quotes, line ends and byte order marks in their values.
 fn trim(text: &str) -> &str {
     text.trim_matches(|letter: char| letter.is_whitespace() || "\"'\u{feff}".contains(letter))
+}
+
+fn names(text: &str) -> Vec<String> {
+    text.split([',', ' ']).map(trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
 fn flag(text: &str) -> Option<bool> {

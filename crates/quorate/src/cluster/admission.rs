@@ -1,0 +1,82 @@
+//! Decides whether a service may start in this directory, and whether it may start empty.
+
+use std::time::Duration;
+
+use quorate_core::InvalidConfig;
+use quorate_raft::storage::Storage;
+
+use super::directory::{Directory, Kind, Marker};
+use super::node::blocking;
+use super::registry::{Slot, Terms};
+use super::{Cluster, Error, Handle};
+
+impl Cluster {
+    /// Takes a name, and returns whether the service may form. `is_stored` says whether it has data here.
+    pub(super) async fn admit<'a>(
+        &'a self,
+        directory: &Directory,
+        name: &'a str,
+        kind: Kind,
+        is_stored: bool,
+    ) -> Result<(Slot<'a>, bool), Error> {
+        let markers =
+            directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
+        let is_listed = |names: &[String]| names.iter().any(|listed| listed == name);
+        let (is_added, is_removed) = (is_listed(&self.config.adding), is_listed(&self.config.removing));
+        let doubt = match markers.iter().any(|marker| marker.service == name) {
+            _ if is_stored => None,
+            true => Some(LOST),
+            false => (!is_added && self.has_unclaimed_data(directory, &markers)).then_some(UNCLAIMED),
+        };
+        let slot = self.registry.claim(name, Terms { kind, doubt, is_added, is_removed })?;
+        markers.iter().try_for_each(|marker| check_against(marker, name, kind))?;
+        if let Some(doubt) = doubt {
+            tracing::warn!(service = name, "{doubt}");
+        }
+        if let Some(group) = kind.group.filter(|_| !is_stored && !directory.filled_groups().is_empty()) {
+            self.until_healed(directory, group).await?;
+        }
+        Ok((slot, doubt.is_none()))
+    }
+
+    /// Whether there is data that belongs to none of the started services. It may be the next one's, under another name.
+    fn has_unclaimed_data(&self, directory: &Directory, markers: &[Marker]) -> bool {
+        let started = self.registry.kinds();
+        // The sharded service's name is only a label.
+        markers.iter().any(|marker| marker.kind != Kind::SHARDED && !started.contains_key(&marker.service))
+            || directory.filled_groups().iter().any(|group| !started.values().any(|kind| kind.owns(*group)))
+    }
+
+    /// A corrupt log takes no new group until the earlier services have healed it.
+    async fn until_healed(&self, directory: &Directory, group: u64) -> Result<(), Error> {
+        for _ in 0..HEALING_SECONDS_MAX {
+            let mut log = directory.log.group(group);
+            if !blocking(move || log.recover().is_err_and(|error| error.is_corruption())).await? {
+                break;
+            }
+            if let Ok(stop) = tokio::time::timeout(Duration::from_secs(1), self.stopped()).await {
+                return Err(Error::Stopped(stop));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_against(marker: &Marker, name: &str, kind: Kind) -> Result<(), InvalidConfig> {
+    let Marker { service, kind: stored } = marker;
+    let allowed = if service == name && stored != kind.name {
+        format!("another name, because this one's data belongs to `Cluster::{stored}`")
+    } else if service != name && stored == kind.name && kind == Kind::QUORUM {
+        // Its name does not reach the peers, so it would join the other store.
+        format!("`{service}`, until that leaderless store has been deleted on all nodes")
+    } else {
+        return Ok(());
+    };
+    Err(InvalidConfig::new("service", name, allowed))
+}
+
+const HEALING_SECONDS_MAX: u32 = 600;
+const LOST: &str = "it has lost its data on this node, so it joins its peers but does not start empty; if they have none either, \
+                    restore a backup, or delete its `.joined` file on each node to accept the loss";
+const UNCLAIMED: &str = "it forms no new service, because the directory has data that no service has claimed; check its name and the \
+                         --service of a restore, or list it in `adding`";
