@@ -211,4 +211,4 @@ fn is_ok(answer: &str) -> bool {
 }
 
 const CLIENT_SECRET: &str = "c0c1c2c3c4c5c6c7c8c9cacbcccdcecf";
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_secs(400);

@@ -51,6 +51,13 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     deployment.roll(Deployment::change_address).await?;
     report("restarted on new addresses");
 
+    deployment.nodes[0].signal("-KILL").await?;
+    fs::remove_dir_all(&deployment.nodes[0].directory)?;
+    deployment.change_address(0);
+    deployment.start(0)?;
+    deployment.until_all_ready().await?;
+    report("replaced a lost node");
+
     deployment.stop(1).await?;
     deployment.nodes[1].release = "broken";
     deployment.start(1)?;
@@ -64,17 +71,10 @@ async fn go_through_events(deployment: &mut Deployment<'_>, report: impl Fn(&str
     report("rolled a failed upgrade back");
 
     deployment.roll(|deployment, node| deployment.nodes[node].release = "new").await?;
+    // This waits until the autopilot has removed the lost node.
     let is_upgraded = |text: &str| values(text, "quorate_raft_application_version").eq([1.0, 1.0]);
     deployment.nodes[0].until("/metrics", is_upgraded).await?;
     report("upgraded");
-
-    // Until the autopilot has removed it, a lost node would hold an upgrade up.
-    deployment.nodes[0].signal("-KILL").await?;
-    fs::remove_dir_all(&deployment.nodes[0].directory)?;
-    deployment.change_address(0);
-    deployment.start(0)?;
-    deployment.until_all_ready().await?;
-    report("replaced a lost node");
 
     let (old, new) = (deployment.secret.clone(), "2e".repeat(32));
     for secret in [format!("{old},{new}"), format!("{new},{old}"), new] {
