@@ -119,7 +119,7 @@ impl<T: Payload> Topic<T> {
 
     /// Creates or opens a durable consumer group, and **resets** it to the default settings.
     ///
-    /// In new programs, use [`attach_group`](Self::attach_group), which keeps the settings that another service has chosen. The
+    /// Superseded by [`attach_group`](Self::attach_group), which keeps the settings that another service has chosen. The
     /// service that owns them uses [`group_with`](Self::group_with).
     ///
     /// # Errors

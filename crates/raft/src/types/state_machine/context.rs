@@ -58,7 +58,7 @@ impl ApplyContext {
 
     /// A replicated monotonic clock that frequent leader changes can stop.
     ///
-    /// In new programs, use [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes. The values differ,
+    /// Superseded by [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes. The values differ,
     /// so switch an existing state machine at a new [application version](Self::application_version).
     ///
     /// It adds up the leader's monotonic time between the stamps of each term, so it stands still from one
