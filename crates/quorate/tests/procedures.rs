@@ -94,13 +94,12 @@ async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
     assert_eq!(deployment.client(2).sharded::<Counters>().unwrap().propose("key", 1).await.unwrap(), 1);
 
     // It is removed, added again with its data, and no step makes a node unready.
-    for (services, is_added) in [(added, false), (rolled_back, false), (added, true)] {
+    for services in [added, rolled_back, added] {
         for number in 0..3 {
             nodes[number].cluster.until_safe_to_stop(MINUTE).await.unwrap();
             deployment.stop(&nodes[number]).await;
             let mut config = deployment.config(number);
-            *if is_added { &mut config.adding } else { &mut config.removing } =
-                vec!["shards".to_owned(), "b".to_owned()];
+            config.removing = vec!["shards".to_owned(), "b".to_owned()];
             nodes[number] = deployment.node(config, services).await;
         }
     }
@@ -127,6 +126,35 @@ async fn a_node_that_stops_before_its_cluster_has_formed_starts_again() {
         deployment.stop(&node).await;
     }
     deployment.three("a shards kv").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_forms_after_a_restart_although_a_later_one_has_formed_first() {
+    let deployment = Deployment::new();
+    let start = async |node, services| deployment.try_node(deployment.config(node), services).await.unwrap();
+    let nodes: [Node; 3] = tokio::join!(start(0, "a b"), start(1, "b"), start(2, "b")).into();
+    soon(nodes[1].cluster.ready()).await.unwrap();
+    sleep(MINUTE).await;
+    deployment.stop(&nodes[0]).await;
+    let first = start(0, "a b").await;
+    for node in &nodes[1..] {
+        node.cluster.raft("a", Counter::<true>::default()).await.unwrap();
+    }
+    soon(first.cluster.ready()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_with_data_counts_although_it_is_still_in_adding() {
+    let deployment = Deployment::new();
+    for node in deployment.three("a b").await {
+        deployment.stop(&node).await;
+    }
+    let mut config = deployment.config(0);
+    config.adding.push("b".to_owned());
+    let start = |node| deployment.node(deployment.config(node), "a");
+    let (first, _second, _third) = tokio::join!(deployment.try_node(config, "a b"), start(1), start(2));
+    sleep(MINUTE).await;
+    assert!(first.unwrap().cluster.health().unwrap_err().to_string().starts_with("b: "));
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,8 +187,15 @@ async fn a_damaged_log_and_leaderless_store_heal_while_a_service_is_added() {
     assert!(damage(&deployment.path("2/log")) > 0 && damage(&deployment.path("2/users.quorum.redb")) > 0);
     let mut config = deployment.config(2);
     config.adding.push("new".to_owned());
-    config.await_restore = true;
     let healed = deployment.node(config, "kv new users").await;
+    // A restore's setting may still be on at the next damage.
+    sleep(MINUTE).await;
+    deployment.stop(&healed).await;
+    fs::remove_file(deployment.path("2/users.quorum.damaged")).unwrap();
+    assert!(damage(&deployment.path("2/users.quorum.redb")) > 0);
+    let mut config = deployment.config(2);
+    config.await_restore = true;
+    let healed = deployment.node(config, "kv users").await;
     nodes[0].cluster.shutdown_when_safe(MINUTE).await.unwrap();
     assert_eq!(
         healed.users.unwrap().last_writer(USERS).unwrap().get("key").await.unwrap(),

@@ -23,15 +23,20 @@ impl Cluster {
             directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let is_listed = |names: &[String]| names.iter().any(|listed| listed == name);
         let (is_added, is_removed) = (is_listed(&self.config.adding), is_listed(&self.config.removing));
-        let doubt = match markers.iter().any(|marker| marker.service == name) {
-            _ if is_stored => None,
-            true => Some(LOST),
-            false => (!is_added && self.has_unclaimed_data(directory, &markers)).then_some(UNCLAIMED),
+        let is_new = !is_stored && !markers.iter().any(|marker| marker.service == name);
+        let doubt = match is_new {
+            false => (!is_stored).then_some(LOST),
+            // A first start may have ended after a later service had formed.
+            true if is_added || directory.is_pending(name) => None,
+            true => self.has_unclaimed_data(directory, &markers).then_some(UNCLAIMED),
         };
+        let is_added = is_added && is_new && !self.config.await_restore;
         let slot = self.registry.claim(name, Terms { kind, doubt, is_added, is_removed })?;
         markers.iter().try_for_each(|marker| check_against(marker, name, kind))?;
-        if let Some(doubt) = doubt {
-            tracing::warn!(service = name, "{doubt}");
+        match doubt {
+            Some(doubt) => tracing::warn!(service = name, "{doubt}"),
+            None if is_new => directory.set_pending(name).map_err(|error| slot.failed(error))?,
+            None => {}
         }
         if let Some(group) = kind.group.filter(|_| !is_stored && !directory.filled_groups().is_empty()) {
             self.until_healed(directory, group).await?;
@@ -77,6 +82,6 @@ fn check_against(marker: &Marker, name: &str, kind: Kind) -> Result<(), InvalidC
 
 const HEALING_SECONDS_MAX: u32 = 600;
 const LOST: &str = "it has lost its data on this node, so it joins its peers but does not start empty; if they have none either, \
-                    restore a backup, or delete its `.joined` file on each node to accept the loss";
+                    restore a backup, or accept the loss: delete its `.joined` file on each node, and list it in `adding`";
 const UNCLAIMED: &str = "it forms no new service, because the directory has data that no service has claimed; check its name and the \
                          --service of a restore, or list it in `adding`";

@@ -54,9 +54,10 @@ pub struct Config {
     /// nodes, until the restore is complete. Off by default.
     pub await_restore: bool,
     /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so it does not count in the
-    /// node's health and stop checks until enough nodes run it. Default none.
+    /// node's health and stop checks until it has data. Default none.
     pub adding: Vec<String>,
-    /// The services that the next upgrade removes. They still run, but do not count in the node's health and stop checks. Default none.
+    /// The services that the next upgrade removes, or brings back with their data. Where they run, they do not count in the node's
+    /// health and stop checks. Default none.
     pub removing: Vec<String>,
     /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
     pub node: Option<NodeId>,

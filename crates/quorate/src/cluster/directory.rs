@@ -1,6 +1,7 @@
 //! A node's directory: its log, its ID, and the files of its services.
 //!
-//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that data.
+//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that data. Until
+//! then, `NAME.pending` records that the service was allowed to start empty.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -81,12 +82,19 @@ impl Directory {
         markers(&self.path)
     }
 
+    pub(super) fn is_pending(&self, service: &str) -> bool {
+        self.path.join(format!("{service}{PENDING}")).exists()
+    }
+
+    pub(super) fn set_pending(&self, service: &str) -> io::Result<()> {
+        fs::write(self.path.join(format!("{service}{PENDING}")), "")
+    }
+
     /// Records that a service has data. That also confirms the node's ID.
     pub(super) fn mark(&self, service: &str, kind: Kind) -> io::Result<()> {
-        File::options()
-            .append(true)
-            .create(true)
-            .open(self.path.join(format!("{service}.{}{JOINED}", kind.name)))?;
+        let joined = self.path.join(format!("{service}.{}{JOINED}", kind.name));
+        fs::rename(self.path.join(format!("{service}{PENDING}")), &joined)
+            .or_else(|_| fs::write(joined, ""))?;
         if self.path.join(ID_FILE).exists() { Ok(()) } else { write_id(&self.path, self.node) }
     }
 
@@ -94,7 +102,10 @@ impl Directory {
         let is_own = |name: &String| {
             let rest = name.strip_prefix(service).filter(|rest| rest.starts_with('.'));
             rest.is_some_and(|rest| {
-                rest.starts_with(".redb") || rest.starts_with(".quorum.") || rest.ends_with(JOINED)
+                rest.starts_with(".redb")
+                    || rest.starts_with(".quorum.")
+                    || rest.ends_with(JOINED)
+                    || rest == PENDING
             })
         };
         let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
@@ -172,6 +183,7 @@ fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
 }
 
 const JOINED: &str = ".joined";
+const PENDING: &str = ".pending";
 const SHARDED_METADATA: u64 = 1 << 48;
 const ID_FILE: &str = "node-id";
 const ID_HEADER: &str = "quorate node 1\n";

@@ -14,7 +14,6 @@ use super::config::group_of;
 use super::directory::Kind;
 use super::error::BoxError;
 use super::node::blocking;
-use super::registry::Progress;
 use super::{Cluster, Error, Handle};
 
 impl Cluster {
@@ -99,9 +98,7 @@ impl Cluster {
             return Err(error);
         }
         let node = self.node_id();
-        let progress =
-            move |store: &Store| Progress { has_data: store.view().is_member(node), is_active: true };
-        slot.fill(store.clone(), None, progress).await.map(|()| store)
+        slot.fill(store.clone(), None, move |store| store.view().is_member(node)).await.map(|()| store)
     }
 }
 

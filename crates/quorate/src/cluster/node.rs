@@ -244,7 +244,7 @@ async fn supervise(
 
 /// A marker is only a safeguard, so the node runs on without it, and the next start tries again.
 async fn mark_filled(registry: &Registry, resources: &Arc<Resources>) {
-    for (service, kind) in registry.advance() {
+    for (service, kind) in registry.take_filled() {
         let (resources, name) = (Arc::clone(resources), service.clone());
         if let Ok(Err(error)) = blocking(move || resources.directory.mark(&name, kind)).await {
             tracing::warn!(service, %error, "cannot record in the directory that the service has data");

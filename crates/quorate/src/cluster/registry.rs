@@ -41,30 +41,23 @@ pub enum Event {
     HealthChanged(ServiceStatus),
 }
 
-/// How far a service has come on this node.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Progress {
-    pub(super) has_data: bool,
-    /// Whether enough peers run it, or it has a fault of its own.
-    pub(super) is_active: bool,
-}
-
 /// A running service.
 trait Service: Send + Sync {
     fn health(&self) -> Result<(), Unhealthy>;
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, Stop>;
-    fn progress(&self) -> Progress;
+    /// Whether it has formed or joined on this node.
+    fn has_data(&self) -> bool;
 }
 
 struct Running<H, F> {
     handle: H,
-    progress: F,
+    has_data: F,
     /// It serves the clients or the operator, unless the handle does.
     _server: Option<Server>,
 }
 
-impl<H: Replicated, F: Fn(&H) -> Progress + Send + Sync> Service for Running<H, F> {
+impl<H: Replicated, F: Fn(&H) -> bool + Send + Sync> Service for Running<H, F> {
     fn health(&self) -> Result<(), Unhealthy> {
         self.handle.health()
     }
@@ -77,8 +70,8 @@ impl<H: Replicated, F: Fn(&H) -> Progress + Send + Sync> Service for Running<H, 
         self.handle.shutdown().boxed()
     }
 
-    fn progress(&self) -> Progress {
-        (self.progress)(&self.handle)
+    fn has_data(&self) -> bool {
+        (self.has_data)(&self.handle)
     }
 }
 
@@ -96,7 +89,6 @@ struct Entry {
     /// `None` while it starts.
     service: Option<Arc<dyn Service>>,
     terms: Terms,
-    was_active: bool,
     /// Whether the directory has been told that it has data.
     is_marked: bool,
 }
@@ -112,19 +104,19 @@ pub(super) struct Terms {
 }
 
 impl Entry {
-    fn progress(&self) -> Progress {
-        self.service.as_ref().map(|it| it.progress()).unwrap_or_default()
+    fn has_data(&self) -> bool {
+        self.is_marked || self.service.as_ref().is_some_and(|it| it.has_data())
     }
 
     /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes it, too few nodes run it.
     fn counts(&self) -> bool {
-        !self.terms.is_removed && (!self.terms.is_added || self.was_active || self.progress().is_active)
+        !self.terms.is_removed && (!self.terms.is_added || self.has_data())
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
         let health = self.service.as_ref().map_or(Err(Unhealthy::new("it is starting")), |it| it.health());
         match (health, self.terms.doubt) {
-            (Err(why), Some(doubt)) if !why.is_stopped() && !self.progress().has_data => {
+            (Err(why), Some(doubt)) if !why.is_stopped() && !self.has_data() => {
                 Err(Unhealthy::new(format!("{why} ({doubt})")))
             }
             (health, _) => health,
@@ -149,9 +141,7 @@ impl Registry {
         let (hash, mut state) = (group_of(name)?, self.lock());
         let is_free = state.entries.keys().all(|other| group_of(other) != Ok(hash));
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
-        state
-            .entries
-            .insert(name.to_owned(), Entry { service: None, terms, was_active: false, is_marked: false });
+        state.entries.insert(name.to_owned(), Entry { service: None, terms, is_marked: false });
         Ok(Slot { registry: self, name })
     }
 
@@ -159,13 +149,12 @@ impl Registry {
         self.lock().entries.iter().map(|(name, entry)| (name.clone(), entry.terms.kind)).collect()
     }
 
-    /// Notes each service's progress, and returns those that have data for the first time in this process.
-    pub(super) fn advance(&self) -> Vec<(String, Kind)> {
+    /// The services that have data for the first time in this process.
+    pub(super) fn take_filled(&self) -> Vec<(String, Kind)> {
         let mut filled = Vec::new();
         for (name, entry) in &mut self.lock().entries {
-            let progress = entry.progress();
-            entry.was_active |= progress.is_active;
-            if progress.has_data && !std::mem::replace(&mut entry.is_marked, true) {
+            if !entry.is_marked && entry.has_data() {
+                entry.is_marked = true;
                 filled.push((name.clone(), entry.terms.kind));
             }
         }
@@ -248,9 +237,9 @@ impl Slot<'_> {
         self,
         handle: H,
         server: Option<Server>,
-        progress: impl Fn(&H) -> Progress + Send + Sync + 'static,
+        has_data: impl Fn(&H) -> bool + Send + Sync + 'static,
     ) -> Result<(), Error> {
-        let service: Arc<dyn Service> = Arc::new(Running { handle, progress, _server: server });
+        let service: Arc<dyn Service> = Arc::new(Running { handle, has_data, _server: server });
         {
             let State { entries, is_closed } = &mut *self.registry.lock();
             if let Some(entry) = entries.get_mut(self.name).filter(|_| !*is_closed) {

@@ -4,13 +4,12 @@ use std::sync::Arc;
 
 use quorate_core::{InvalidConfig, Schema};
 use quorate_raft::client::{Server, ServerConfig, Service};
-use quorate_raft::status::Availability;
 use quorate_raft::{Node, StateMachine};
 
 use super::config::group_of;
 use super::directory::Kind;
 use super::node::{Resources, blocking};
-use super::registry::{Progress, Slot, Terms};
+use super::registry::{Slot, Terms};
 use super::{Cluster, Error};
 
 /// Each method starts this node's part of a service. All nodes must start the same services under the same names.
@@ -36,7 +35,7 @@ impl Cluster {
         let (log, server) = (shared.directory.log.group(config.group), ServerConfig::default().with_admin());
         let member = Member::start_with(config, log, Arc::clone(&shared.transport), store, server).await;
         let member = member.map_err(|error| slot.failed(error))?;
-        slot.fill(member.clone(), None, |member| progress(member.node())).await.map(|()| member)
+        slot.fill(member.clone(), None, |member| has_data(member.node())).await.map(|()| member)
     }
 
     /// Starts a Raft node with your state machine, which must have a [strict schema](Schema::strict), and serves its clients.
@@ -52,7 +51,7 @@ impl Cluster {
         let node = node.map_err(|error| slot.failed(error))?;
         let server =
             Server::start(&node, ServerConfig::default().with_admin()).map_err(|error| slot.failed(error))?;
-        slot.fill(node.clone(), Some(server), progress).await.map(|()| node)
+        slot.fill(node.clone(), Some(server), has_data).await.map(|()| node)
     }
 
     /// Starts the node's sharded service, whose schema must be strict. Each range has three replicas, or `size` if that is less.
@@ -110,11 +109,10 @@ impl Cluster {
         .await;
         let server = server.map_err(|error| slot.failed(error))?;
         let client = server.client();
-        let progress = move |server: &quorate_sharded::Server<S>| Progress {
-            has_data: stored > 1 || !super::Handle::status(server).ranges.is_empty(),
-            is_active: super::Handle::health(server).is_ok(),
+        let has_data = move |server: &quorate_sharded::Server<S>| {
+            stored > 1 || !super::Handle::status(server).ranges.is_empty()
         };
-        slot.fill(server, None, progress).await.map(|()| client)
+        slot.fill(server, None, has_data).await.map(|()| client)
     }
 
     /// Starts the node's replica of a service registry.
@@ -133,7 +131,7 @@ impl Cluster {
         let server = server.map_err(|error| slot.failed(error))?;
         let admin = Server::admin_only(server.raft()).map_err(|error| slot.failed(error))?;
         let discovery = Discovery::new(server.client());
-        slot.fill(server, Some(admin), |server| progress(server.raft())).await.map(|()| discovery)
+        slot.fill(server, Some(admin), |server| has_data(server.raft())).await.map(|()| discovery)
     }
 
     /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
@@ -170,13 +168,8 @@ impl Cluster {
     }
 }
 
-fn progress(node: &Node<impl StateMachine>) -> Progress {
-    let status = node.status();
-    let is_damaged = status.has_damaged_log || status.availability == Availability::Quarantined;
-    Progress {
-        has_data: status.durable > 0,
-        is_active: is_damaged || (status.durable > 0 && status.leader.is_some()),
-    }
+fn has_data(node: &Node<impl StateMachine>) -> bool {
+    node.status().durable > 0
 }
 
 fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
