@@ -95,12 +95,12 @@ async fn a_service_is_added_by_a_rolling_upgrade_and_can_be_deleted_again() {
 
     // It is removed, added again with its data, and no step makes a node unready.
     for services in [added, rolled_back, added] {
-        for number in 0..3 {
-            nodes[number].cluster.until_safe_to_stop(MINUTE).await.unwrap();
-            deployment.stop(&nodes[number]).await;
+        for (number, node) in nodes.iter_mut().enumerate() {
+            node.cluster.until_safe_to_stop(MINUTE).await.unwrap();
+            deployment.stop(node).await;
             let mut config = deployment.config(number);
             config.removing = vec!["shards".to_owned(), "b".to_owned()];
-            nodes[number] = deployment.node(config, services).await;
+            *node = deployment.node(config, services).await;
         }
     }
     assert_eq!(deployment.client(4).raft::<Counter>("b").unwrap().propose(1).await.unwrap(), 2);
