@@ -1,5 +1,6 @@
 //! A node applies the value that it has decoded to check a proposal, and that must be the value of its log.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,20 +10,25 @@ use quorate_raft::state_machine::Schema;
 use quorate_raft::storage::Memory;
 use quorate_raft::{ApplyContext, Config, Node, ProposeError, SerdeStateMachine};
 use quorate_transport::MemoryNetwork;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 static DECODED: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Serialize, Deserialize)]
 struct Push {
-    #[serde(deserialize_with = "counted")]
-    number: u64,
+    #[serde(serialize_with = "taken", deserialize_with = "counted")]
+    number: Cell<u64>,
     #[serde(skip)]
     unsent: u64,
 }
 
-fn counted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    u64::deserialize(deserializer).inspect(|_| _ = DECODED.fetch_add(1, Ordering::Relaxed))
+/// Changes the value, as a serializer that consumes an iterator does.
+fn taken<S: Serializer>(number: &Cell<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+    number.take().serialize(serializer)
+}
+
+fn counted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cell<u64>, D::Error> {
+    Cell::deserialize(deserializer).inspect(|_| _ = DECODED.fetch_add(1, Ordering::Relaxed))
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -35,8 +41,8 @@ impl SerdeStateMachine for List {
     type Response = u64;
 
     fn apply(&mut self, push: Push, _: &ApplyContext) -> u64 {
-        self.numbers.push(push.number + push.unsent);
-        push.number
+        self.numbers.push(push.number.get() + push.unsent);
+        push.number.get()
     }
 }
 
@@ -61,7 +67,7 @@ async fn each_node_decodes_a_command_once_and_all_apply_the_same() {
         node.wait(|status| status.format_revision > 0).await.unwrap();
     }
     DECODED.store(0, Ordering::Relaxed);
-    let push = |number| Push { number, unsent: 1000 };
+    let push = |number| Push { number: Cell::new(number), unsent: 1000 };
     let propose = async |node: usize, first: u64| {
         // The client's session puts entries without a command between the others.
         let client = Client::local(&nodes[node]);
@@ -78,7 +84,8 @@ async fn each_node_decodes_a_command_once_and_all_apply_the_same() {
     }
     assert!(lists.iter().all(|list| *list == lists[0]), "{lists:?}");
     lists[0].sort_unstable();
-    assert_eq!((&lists[0], DECODED.load(Ordering::Relaxed)), (&Vec::from_iter(0..9), 27));
+    // A server also decodes its client's request.
+    assert_eq!((&lists[0], DECODED.load(Ordering::Relaxed)), (&Vec::from_iter(0..9), 3 * 9 + 3));
 }
 
 /// An `Add` decodes as a `Put`.

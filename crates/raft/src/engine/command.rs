@@ -87,10 +87,10 @@ impl EncodedCommand {
         Self { bytes: proposal(self.bytes).encode(), ..self }
     }
 
-    /// Its bytes, unless the log may get another encoding.
+    /// Whether the log can get no other encoding.
     #[cfg(feature = "driver")]
-    pub(crate) fn final_bytes(&self) -> Option<&[u8]> {
-        self.conditions.is_none().then_some(&self.bytes)
+    pub(crate) fn is_final(&self) -> bool {
+        self.conditions.is_none()
     }
 
     /// The size that counts against `command_bytes_max`.

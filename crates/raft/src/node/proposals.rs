@@ -103,15 +103,12 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Decodes a client's command. A field that the type lacks is refused or logged, as the schema says.
     #[cfg(feature = "typed")]
-    pub(crate) fn decode(&self, bytes: &bytes::Bytes) -> Result<S::Command, ProposeError> {
-        let (command, dropped) = crate::engine::command::decode::<S>(bytes, self.0.schema)?;
-        dropped.enforce::<S::Command>().map_err(crate::types::state_machine::CommandError)?;
-        Ok(command)
+    pub(crate) fn schema(&self) -> quorate_core::Schema {
+        self.0.schema
     }
 
-    /// `source` is what the command was decoded from.
+    /// `source` is what the command was decoded from. The command itself is never applied, because encoding may have changed it.
     pub(crate) fn encode(
         &self,
         command: S::Command,
@@ -124,8 +121,7 @@ impl<S: StateMachine> Node<S> {
                 command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
         }
         // A type that is not `Typed` may keep the buffer that it was decoded from.
-        let bytes = encoded.final_bytes().filter(|_| S::Command::IS_BINCODE.is_some());
-        let decoded = bytes.and_then(|bytes| decoded.or((source == Some(bytes)).then_some(command)));
+        let decoded = decoded.filter(|_| encoded.is_final() && S::Command::IS_BINCODE.is_some());
         Ok((encoded, decoded))
     }
 

@@ -10,7 +10,7 @@ use crate::types::state_machine::{Command, CommandError, ResponseCodec};
 ///
 /// A node stores it with the names of its fields and variants, so the type may gain both later; see
 /// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value that
-/// does not decode from its own encoding, or that is nested more than 512 levels deep. Serializing a value must not change it.
+/// does not decode from its own encoding, or that is nested more than 512 levels deep.
 ///
 /// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. A strict schema refuses such a
 /// command only if a field with data is lost.

@@ -19,6 +19,7 @@ use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, Reply, Request};
 use crate::client::{Consistency, Service};
+use crate::engine::command::decode;
 use crate::engine::status::Availability;
 use crate::engine::{Status, panic_text};
 use crate::node::Node;
@@ -161,7 +162,8 @@ impl<S: StateMachine> Calls<S> {
         if required > current {
             return Err(ProposeError::VersionRequired { required, current }.into());
         }
-        let command = self.node.decode(&bytes)?;
+        let (command, dropped) = decode::<S>(&bytes, self.node.schema()).map_err(ProposeError::Encode)?;
+        dropped.enforce::<S::Command>().map_err(|cause| ProposeError::Encode(CommandError(cause)))?;
         if S::is_administrative(&command) {
             caller.require(Access::Administer)?;
         }
