@@ -1,0 +1,190 @@
+//! Creates an engine from recovered state, and attaches its state machine.
+
+use super::admin::Admin;
+use super::applying::Applying;
+use super::compat::format_1;
+use super::election::Election;
+use super::handshake::Handshake;
+use super::membership::Membership;
+use super::proposals::Proposals;
+use super::readiness::Readiness;
+use super::reads::Reads;
+use super::replication::Replication;
+use super::sleep::Sleep;
+use super::snapshots::Snapshotting;
+use super::state::{Attachment, State};
+use super::stop_checks::StopChecks;
+use super::tasks::Task;
+use super::verification::Verification;
+use super::{Applier, BootId, Engine, Event, Snapshots, Time, versions};
+use crate::storage::{Recovered, Storage};
+use crate::types::config::Config;
+use crate::types::error::{ConfigError, Misconfiguration, StartError};
+use crate::types::identity::Identity;
+use crate::types::state_machine::{Command, StateMachine};
+
+impl Engine {
+    /// Creates a node from its recovered state.
+    ///
+    /// `boot` must be new at each start. `seed` randomizes the timeouts and must differ between nodes.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::Config`] for an invalid config or inconsistent state, and [`StartError::Misconfigured`]
+    /// for state that belongs to another node or to a fenced cluster.
+    pub fn new(
+        config: Config,
+        recovered: Recovered,
+        boot: BootId,
+        seed: u64,
+        now: Time,
+    ) -> Result<Self, StartError> {
+        let is_owner = Identity::check_owner(&recovered, config.node)?;
+        let is_empty = recovered.latest_membership().is_none();
+        let mut engine = Self::unmanaged(config, recovered, boot, seed, now)?;
+        let state = &mut engine.state;
+        if state.identity().fenced {
+            return Err(match state.is_newly_recovered() {
+                true => Misconfiguration::RecoveryAbandoned.into(),
+                false => Misconfiguration::Fenced.into(),
+            });
+        }
+        if is_empty && state.identity().restored {
+            return Err(Misconfiguration::RestoreInterrupted.into());
+        }
+        state.managed = true;
+        if is_owner && Identity::read(state.hard()).is_none() {
+            let mut identity = state.identity();
+            // A storage may come back empty under its old ID, so an empty one always becomes a new store.
+            if is_empty && state.config.format_version >= 2 {
+                identity.salt = state.unique();
+            }
+            state.write_identity(identity);
+        }
+        state.publish_addresses();
+        for (node, address) in state.config.addresses.clone() {
+            state.set_address(node, 0, &address);
+        }
+        Ok(engine)
+    }
+
+    pub(crate) fn unmanaged(
+        config: Config,
+        recovered: Recovered,
+        boot: BootId,
+        seed: u64,
+        now: Time,
+    ) -> Result<Self, ConfigError> {
+        config.validate()?;
+        let has_log = recovered.last > 0;
+        let mut state = State::new(config, recovered, boot, seed, now)?;
+        if state.config.format_version == 1 {
+            format_1::form_cluster(&mut state);
+        }
+        Ok(Self {
+            election: Election::new(&mut state),
+            replication: Replication::default(),
+            membership: Membership::default(),
+            snapshots: Snapshotting::default(),
+            applying: Applying::new(state.log.snapshot().index),
+            proposals: Proposals::default(),
+            reads: Reads::default(),
+            admin: Admin::default(),
+            stop_checks: StopChecks::default(),
+            handshake: Handshake::new(&state, has_log),
+            readiness: Readiness::default(),
+            verification: Verification::default(),
+            sleep: Sleep::default(),
+            rollback: format_1::Rollback::default(),
+            repairs: None,
+            state,
+        })
+    }
+
+    /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
+    ///
+    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state machine's
+    /// outputs with `applier`, and [`EngineOutput::Snapshot`](super::EngineOutput::Snapshot) with the returned value.
+    ///
+    /// # Errors
+    ///
+    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state machine's
+    /// application version is older than the log's.
+    pub fn attach<S: StateMachine>(
+        &mut self,
+        applier: &mut Applier<S>,
+        storage: &dyn Storage,
+    ) -> Result<Snapshots, Misconfiguration> {
+        let (state, files) = (&mut self.state, storage.snapshot_files());
+        state.attachment = Attachment {
+            application_version: Some(applier.application_version),
+            replaying: Some(state.log.last()).filter(|end| *end > 0),
+            has_snapshot_files: files.is_some(),
+            is_on_disk: applier.on_disk,
+            has_digest: applier.has_digest,
+            has_type_layout: applier.type_layout.is_some(),
+            is_bincode: S::Command::IS_BINCODE,
+            ..Attachment::default()
+        };
+        if applier.machine().uses_time() {
+            state.clocks.enable();
+        }
+        versions::check_own(state)?;
+        self.verification.start(state);
+        self.resume(applier)?;
+        applier.keep_files_in(files.clone());
+        Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
+    }
+
+    /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.
+    fn resume<S: StateMachine>(&mut self, applier: &mut Applier<S>) -> Result<(), Misconfiguration> {
+        let (applied, lineage) = (applier.applied(), self.lineage());
+        let (state, snapshot) = (&mut self.state, self.applying.dispatched());
+        let has_data = applied.index > 0 || applier.damage.is_some();
+        let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
+        if is_from_backup && has_data && applier.instance() != state.identity().instance {
+            return Err(Misconfiguration::RestoreOverStateMachine);
+        }
+        if applier.on_disk && !has_data && snapshot == 0 && state.log.last() > 0 {
+            // A new database replays the whole log. An empty log stays in quarantine, which binds it to its cluster.
+            state.record_quarantine(false);
+        }
+        let is_behind = applied.index < snapshot;
+        let is_related = applier.instance().is_none_or(|instance| lineage.contains(&instance));
+        let fits_log = is_behind || state.log.contains(applied) || state.identity().quarantined;
+        if !is_related || !applier.bind(state.disk()) || !fits_log {
+            return Err(Misconfiguration::ForeignStateMachine { applied, last: state.log.last_id() });
+        }
+        match applier.damage.clone() {
+            Some(damage) if !state.config.quarantine => {
+                return Err(Misconfiguration::Unrepairable {
+                    damage: format!("`quarantine` is off; {damage}"),
+                });
+            }
+            cause if state.identity().quarantined => {
+                // The other cause of a recorded quarantine is a replaced log.
+                let is_replaced = state.configuration().is_replaced(state.node(), state.store());
+                if has_data && cause.is_none() && state.log.contains(applied) && !is_replaced {
+                    state.outbox.push(Task::KeepState);
+                }
+                self.quarantine(
+                    cause.unwrap_or_else(|| "its state was not rebuilt before it stopped".to_owned()),
+                );
+                self.repairs.get_or_insert_default().database = applied.index;
+            }
+            // If the stored snapshot has no data, its restore leads to the quarantine.
+            Some(cause) if snapshot > 0 => state.event(Event::Damaged { cause }),
+            Some(cause) => self.quarantine(cause),
+            None if is_behind => {}
+            None => {
+                state.outbox.cancel_restore();
+                state.log.set_commit(applied.index);
+                self.applying.resume(applied.index);
+                if applied.index > snapshot {
+                    self.snapshots.resume(state);
+                }
+            }
+        }
+        Ok(())
+    }
+}
