@@ -69,7 +69,7 @@ impl Registry {
         let address = own.ok_or_else(|| format!("--id {id} is not in the list of servers"))?.1;
         let transport = Arc::new(Endpoint::builder(CLUSTER, id.into()).bind(&address.to_string()).await?);
         let config = registry::Config::new(id).members(servers);
-        let server = registry::Server::start(config, Log::open(data)?, transport).await?;
+        let server = registry::Server::start(config, Log::open_healing(data)?, transport).await?;
         println!("listening on {address}");
         server.raft().wait(|status| status.leader.is_some()).await?;
         println!("the registry has a leader");
