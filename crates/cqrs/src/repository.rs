@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorate_core::schema::Dropped;
 use quorate_core::{Backoff, Jitter, Rng, Schema};
-use quorate_messaging::internal::decode_json;
+use quorate_messaging::internal::{decode_json, encode_json};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use crate::command_index::{CommandIndex, RECENT_IDS, digest, has_key};
 use crate::commit::StoredCheckpoint;
@@ -104,7 +104,8 @@ impl<A: Aggregate> Repository<A> {
     ///
     /// Change `schema_version` whenever the state's fields or [`Aggregate::apply`] change. A snapshot is only a cache:
     /// it is ignored if it has another schema version, cannot be read, or has a field that `A` lacks.
-    /// A failure to save one is logged as a warning.
+    /// A failure to save one is logged as a warning, as is a state that JSON would change, such as `Some(f64::NAN)`.
+    /// A snapshot lacks the fields that serde skips, so `decide` and `apply` must not depend on those.
     #[must_use]
     pub fn with_snapshots(self, interval: u64, schema_version: u32) -> Self
     where
@@ -115,7 +116,8 @@ impl<A: Aggregate> Repository<A> {
             let state = decode_json(json.as_bytes(), &mut dropped)?;
             dropped.enforce::<A>().map(|()| state).map_err(serde_json::Error::custom)
         };
-        Self { snapshots: Some(Snapshots { interval, schema_version, encode: to_raw_value, decode }), ..self }
+        let encode = |state: &A| RawValue::from_string(encode_json(state)?);
+        Self { snapshots: Some(Snapshots { interval, schema_version, encode, decode }), ..self }
     }
 
     /// For `quorate-postgres`: the same settings on another store.

@@ -104,6 +104,31 @@ async fn a_command_and_its_snapshot_see_events_as_they_were_stored() {
     assert_eq!(states.map(|readings| readings.state.0), [0; 3]);
 }
 
+#[tokio::test]
+async fn a_state_that_json_would_change_gets_no_snapshot() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Inverse(Option<f64>);
+
+    impl quorate_cqrs::Aggregate for Inverse {
+        const NAME: &str = "inverse";
+        type Command = f64;
+        type Event = Measured;
+        type Error = ();
+
+        fn decide(&self, &value: &f64) -> Result<Vec<Measured>, ()> {
+            Ok(vec![Measured(value)])
+        }
+
+        fn apply(&mut self, Measured(value): &Measured) {
+            self.0 = Some(value.recip());
+        }
+    }
+
+    let repository = Repository::<Inverse>::new(&EventStore::memory()).with_snapshots(1, 1);
+    repository.execute("a", 0.0).await.unwrap();
+    assert_eq!(repository.load("a").await.unwrap().state.0, Some(f64::INFINITY));
+}
+
 #[test]
 fn the_commit_format_is_stable() {
     let commit = Commit::from_bytes(9, STORED.as_bytes()).unwrap();

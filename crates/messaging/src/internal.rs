@@ -5,7 +5,7 @@ use tokio::task::{AbortHandle, JoinError};
 use tracing::Instrument;
 
 use crate::error::Result;
-pub use crate::json::decode_json;
+pub use crate::json::{decode_json, encode_json};
 use crate::stored::{StoredGroup, StoredTopic};
 pub use crate::worker::current::{current_receipt, note_acknowledgement};
 use crate::{DeadLetter, Error, GroupConfig, TopicConfig, error, subject};

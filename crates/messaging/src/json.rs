@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-pub(crate) use self::encode::encode_json;
+pub use self::encode::encode_json;
 
 /// Adds the fields that `T` drops to `dropped`.
 pub fn decode_json<T: Serialize + DeserializeOwned>(

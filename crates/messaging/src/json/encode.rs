@@ -6,7 +6,8 @@ use serde_json::{Error, Result};
 
 use super::Expected;
 
-pub(crate) fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String> {
+/// Refuses a value that does not decode from its JSON, or whose `null` decodes as another value.
+pub fn encode_json<T: Serialize + DeserializeOwned>(value: &T) -> Result<String> {
     let json = serde_json::to_string(value)?;
     let decoded: T = serde_json::from_str(&json)
         .map_err(|error| Error::custom(format!("the value does not decode from its own JSON: {error}")))?;
