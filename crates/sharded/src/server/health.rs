@@ -18,9 +18,8 @@ impl<S: Shard> Shared<S> {
         if view.is_drained(self.id) {
             return Err(Unhealthy::new("this node is drained and can be stopped"));
         }
-        if self.metadata.status().has_damaged_log
-            && let Some((range, _)) = self.without_vote(&view).find(|(it, _)| !view.has_majority(it))
-        {
+        let without_majority = || self.without_vote(&view).find(|(it, _)| !view.has_majority(it));
+        if let Some((range, _)) = self.metadata.status().has_damaged_log.then(without_majority).flatten() {
             return Err(Unhealthy::new(format!(
                 "the corrupt log cannot heal until {range} has a majority or is recovered"
             )));
