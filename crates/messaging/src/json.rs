@@ -24,23 +24,29 @@ pub fn decode_json<T: Serialize + DeserializeOwned>(
     json: &[u8],
     dropped: &mut Dropped,
 ) -> serde_json::Result<T> {
-    let (value, mut expected) = (serde_json::from_slice(json)?, Expected(json));
-    if serde_json::to_writer(&mut expected, &value).is_err() || !expected.0.is_empty() {
-        let encoded = serde_json::to_vec(&value).unwrap_or_default();
-        if is_permutation(&encoded, json) {
-            return Ok(value);
-        }
-        // Sets may change their order, and generated defaults their value, so it compares only the amount of structure.
-        let structure = |json: &[u8]| json.iter().filter(|byte| b"{[,:".contains(byte)).count();
-        let is_equivalent = |other: &Value| {
-            let again = catch_unwind(|| serde_json::to_vec(&T::deserialize(other)?));
-            matches!(again, Ok(Ok(again)) if structure(&again) == structure(&encoded))
-        };
-        if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), serde_json::from_slice(&encoded)) {
-            compare(&stored, &kept, &is_equivalent, dropped);
-        }
+    note_dropped(&serde_json::from_slice::<T>(json)?, json, dropped);
+    // Serializing may have changed that value.
+    serde_json::from_slice(json)
+}
+
+fn note_dropped<T: Serialize + DeserializeOwned>(value: &T, json: &[u8], dropped: &mut Dropped) {
+    let mut expected = Expected(json);
+    if serde_json::to_writer(&mut expected, value).is_ok() && expected.0.is_empty() {
+        return;
     }
-    Ok(value)
+    let encoded = serde_json::to_vec(value).unwrap_or_default();
+    if is_permutation(&encoded, json) {
+        return;
+    }
+    // Sets may change their order, and generated defaults their value, so it compares only the amount of structure.
+    let structure = |json: &[u8]| json.iter().filter(|byte| b"{[,:".contains(byte)).count();
+    let is_equivalent = |other: &Value| {
+        let again = catch_unwind(|| serde_json::to_vec(&T::deserialize(other)?));
+        matches!(again, Ok(Ok(again)) if structure(&again) == structure(&encoded))
+    };
+    if let (Ok(stored), Ok(kept)) = (serde_json::from_slice(json), serde_json::from_slice(&encoded)) {
+        compare(&stored, &kept, &is_equivalent, dropped);
+    }
 }
 
 struct Suspect<'a> {

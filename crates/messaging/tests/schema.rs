@@ -1,5 +1,7 @@
 //! Messages that do not fit the consumer's type, or JSON.
 
+use std::cell::Cell;
+
 use proptest::prelude::*;
 use quorate_messaging::{Bytes, Embedded, GroupConfig, Payload, Schema};
 use serde::{Deserialize, Serialize};
@@ -105,6 +107,18 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
             "copy"
         );
     }
+}
+
+#[test]
+fn the_check_does_not_return_a_value_that_it_has_serialized() {
+    #[derive(Serialize, Deserialize)]
+    struct Once(#[serde(serialize_with = "taken")] Cell<u64>);
+    fn taken<S: serde::Serializer>(number: &Cell<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+        number.take().serialize(serializer)
+    }
+
+    let body = Once(Cell::new(7)).encode().unwrap();
+    assert_eq!(Once::decode_checked(&body, Schema::strict()).unwrap().0.get(), 7);
 }
 
 proptest! {

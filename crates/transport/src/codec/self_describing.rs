@@ -111,7 +111,7 @@ impl SelfDescribing {
     }
 
     /// Like [`decode_stored`](Self::decode_stored), but applies `schema` to stored fields that `T` lacks. A lenient one logs a
-    /// warning, once for each type and field. A value with such a field, `flatten`, `tag` or `untagged` is encoded again for the check.
+    /// warning, once for each type and field. A value with such a field, `flatten`, `tag` or `untagged` is encoded and decoded again for the check.
     ///
     /// # Errors
     ///
@@ -135,14 +135,20 @@ impl SelfDescribing {
     ) -> Result<T, CodecError> {
         self.or_bincode(bytes, || {
             let (value, is_doubtful) = self.decode_once(bytes, dropped)?;
-            let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
-            match (is_doubtful || dropped.is_upgrade).then(|| encoder::with_skipped(&value, self.depth_max)) {
-                Some(Ok((kept, _))) if is_permutation(&kept, bytes) => dropped.fields.clear(),
-                Some(Ok((kept, skipped))) => losses::find(bytes, (&kept, &skipped), &decodes, dropped)
-                    .map_err(|error| error.into_codec(CodecError::Decode))?,
-                _ => {}
+            if !is_doubtful && !dropped.is_upgrade {
+                return Ok(value);
             }
-            Ok(value)
+            let encoded = encoder::with_skipped(&value, self.depth_max);
+            // Serializing may have changed it, so the caller gets a new one.
+            drop(value);
+            let decodes = |edited: &[u8]| catch_unwind(|| self.decode::<T>(edited).is_ok()).unwrap_or(false);
+            match encoded {
+                Ok((kept, _)) if is_permutation(&kept, bytes) => dropped.fields.clear(),
+                Ok((kept, skipped)) => losses::find(bytes, (&kept, &skipped), &decodes, dropped)
+                    .map_err(|error| error.into_codec(CodecError::Decode))?,
+                Err(_) => {}
+            }
+            self.decode(bytes)
         })
     }
 

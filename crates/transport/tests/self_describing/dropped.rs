@@ -1,5 +1,6 @@
 //! Fields that a type lacks, newtypes that gain fields, and the hash of a type's layout.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
@@ -290,4 +291,24 @@ fn an_upgrade_with_an_alias_or_a_marked_newtype_drops_nothing() {
     let old = [Bare { id: 0 }, Bare { id: 1 }];
     assert!(upgrade::<Vec<Aliased>>(&old) && upgrade::<Vec<Marked<Bare>>>(&old));
     assert!(upgrade::<Marked<BTreeMap<String, u8>>>(&BTreeMap::from([("a", 1)])));
+}
+
+#[test]
+fn the_check_does_not_return_a_value_that_it_has_serialized() {
+    #[derive(Serialize, Deserialize)]
+    struct Once {
+        #[serde(serialize_with = "taken")]
+        number: Cell<u64>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        once: Once,
+    }
+    fn taken<S: serde::Serializer>(number: &Cell<u64>, serializer: S) -> Result<S::Ok, S::Error> {
+        number.take().serialize(serializer)
+    }
+
+    let bytes = encode(&Flat { once: Once { number: Cell::new(7) } });
+    assert_eq!(CODEC.decode_checked::<Flat>(&bytes, Schema::strict()).unwrap().once.number.get(), 7);
 }
