@@ -195,8 +195,11 @@ impl Builder {
     }
 
     /// Declares that a keyspace's merge function reads both encodings of typed values, as
-    /// [`SelfDescribing::decode_stored`](quorate_transport::SelfDescribing::decode_stored) does. Otherwise a keyspace
+    /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise a keyspace
     /// with a merge function stays in bincode. Deploy that function to all nodes first.
+    ///
+    /// A handle's schema does not cover the function. It should decode with a strict schema and panic on an error, so that the
+    /// node keeps the siblings.
     #[cfg(feature = "typed")]
     #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
     #[must_use]
