@@ -51,6 +51,7 @@ async fn compare(url: &str) -> Result {
             for work in [Work::Queue, Work::Topic, Work::Events] {
                 let mut turns = Vec::new();
                 for _ in 0..setting("TURNS", 5) {
+                    #[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
                     let start = Instant::now();
                     turn(work, &processes).await?;
                     turns.push((CLIENTS * CALLS) as f64 / start.elapsed().as_secs_f64());
