@@ -131,7 +131,9 @@ impl Options {
             "register" => REGISTER,
             _ => CONSENSUS,
         };
-        let is_prompt = swarm.chance("short_horizon", 500_000);
+        // A long change puts only weak writes at risk, and a short horizon would excuse their loss.
+        let long_change = procedures && swarm.chance("long_change", 200_000);
+        let is_prompt = !long_change && swarm.chance("short_horizon", 500_000);
         let chaos = ms(swarm.pick("chaos_ms", &[3_000, 6_000, 12_000]));
         let operations = swarm.pick("operations", &[40, 80, 160]);
         let clients = swarm.pick("clients", &[2, 4, 6]);
@@ -154,7 +156,7 @@ impl Options {
         let is_large = bytes_per_second > 1_000_000 && keyspace != CARTS && !sessions;
         Self {
             procedures,
-            long_change: procedures && swarm.chance("long_change", 200_000),
+            long_change,
             old_volumes: procedures && swarm.chance("old_volumes", 500_000),
             restores: procedures && swarm.chance("restores", 500_000),
             wrong_clocks: procedures && swarm.chance("wrong_clocks", 300_000),
@@ -162,7 +164,7 @@ impl Options {
             offset_clocks: keyspace != LATEST && !sessions && swarm.chance("offset_clocks", 250_000),
             cap_max: swarm.pick("cap_max", &[1, 2, usize::MAX, usize::MAX]),
             aborts: changes && swarm.chance("aborts", 300_000),
-            weak_writes: (evicts || swarm.chance("weak_writes", 500_000)) && !sessions,
+            weak_writes: (evicts || long_change || swarm.chance("weak_writes", 500_000)) && !sessions,
             bytes_per_second,
             value_bytes: if is_large && swarm.chance("large_values", 500_000) { 17_000 } else { 0 },
             nodes,
