@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{BackendState, Balance, Balancer, Client, Policy};
-use quorate_example_clients::{Order, OrdersClient};
+use quorate_client_tests::{Order, OrdersClient};
 use quorate_resilience::http_middleware::ClientLayer;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, body::Body};

@@ -14,7 +14,7 @@ use hyper_util::client::legacy;
 use hyper_util::rt::TokioExecutor;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{Balance, Balancer, Client, Config};
-use quorate_example_clients::{Order, OrdersClient};
+use quorate_client_tests::{Order, OrdersClient};
 use quorate_example_gateway::Gateway;
 use quorate_resilience::http_middleware::{ByStatus, Classifier, ClientLayer};
 use quorate_resilience::{

@@ -7,7 +7,7 @@ use http::Request;
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use quorate_balance::{Balance, Balancer, Policy};
-use quorate_example_clients::recipes;
+use quorate_client_tests::recipes;
 use quorate_resilience::Outcome;
 use quorate_resilience::http_middleware::ClientLayer;
 use tower::{BoxError, Layer, ServiceExt, service_fn};

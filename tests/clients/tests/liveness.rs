@@ -10,7 +10,7 @@ use http::{Method, Request};
 use http_body_util::BodyExt;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{Balance, Balancer, Client, Policy};
-use quorate_example_clients::{Order, OrdersClient};
+use quorate_client_tests::{Order, OrdersClient};
 use quorate_resilience::http_middleware::{ClientLayer, ReplayLayer};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};

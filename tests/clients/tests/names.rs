@@ -6,7 +6,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use quorate_balance::Client;
-use quorate_example_clients::recipes;
+use quorate_client_tests::recipes;
 use quorate_resilience::Outcome;
 
 use crate::scripted::{Script, scripted};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use quorate_balance::client::ClientError;
 use quorate_balance::{BackendState, Balance, Balancer, Client, Handle, NoBackend, Policy};
-use quorate_example_clients::health_server::{Health, HealthServer};
-use quorate_example_clients::orders_server::{Orders, OrdersServer};
-use quorate_example_clients::{HealthRequest, HealthResponse, Order, OrdersClient, recipes};
+use quorate_client_tests::health_server::{Health, HealthServer};
+use quorate_client_tests::orders_server::{Orders, OrdersServer};
+use quorate_client_tests::{HealthRequest, HealthResponse, Order, OrdersClient, recipes};
 use quorate_resilience::http_middleware::ClientLayer;
 use quorate_resilience::{
     Breaker, BreakerConfig, BudgetConfig, Clock, Outcome, Pipeline, Rejected, RetryBudget, RetryConfig,
