@@ -1,7 +1,6 @@
-//! What the tests of several crates share: clusters for the simulator, and the client histories they leave.
+//! The Raft simulation: its hosts, clients and operator, and the invariants that it checks.
 #![forbid(unsafe_code)]
 
-#[path = "../invariants/mod.rs"]
 pub mod invariants;
 pub mod raft;
 
