@@ -125,7 +125,7 @@ impl<S: Service> Client<S> {
 
     /// Creates a client that calls a node of this process directly, and keeps it running.
     pub fn local(node: &Node<S>) -> Self {
-        let group = node.endpoint().map_or(0, |(_, group)| group);
+        let group = node.any.endpoint().map_or(0, |(_, group)| group);
         // No transport limits its subscriptions.
         let config = ClientConfig { group, subscriptions_max: 1 << 16, ..ClientConfig::default() };
         Self::new(Link::new(Route::Local(server::local(node)), config))
@@ -148,9 +148,8 @@ impl<S: Service> Client<S> {
     ///
     /// [`ClientError`]. After [`ClientError::Indeterminate`], proposing again makes a new command.
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
-        let (command, sessions) = (encode::<S>(command.into())?, Arc::clone(&self.sessions));
-        let call = |attempts| async move { sessions.propose(&mut None, command, false, attempts).await };
-        self.response(self.link().admit(call).await?)
+        let command = encode::<S>(command.into())?;
+        self.response(self.sessions.propose_in_turn(command).await?)
     }
 
     /// Replicates a small, idempotent command ahead of this client's other calls, such as the renewal of a lease.
@@ -238,14 +237,7 @@ impl<S: Service> Client<S> {
         query: S::Query,
     ) -> Result<(S::Answer, ReadToken), ClientError> {
         let query = typed::encode(&query).map_err(|error| ClientError::Codec(error.0))?;
-        let request = Request::Query { consistency, token: self.read_token(), query };
-        let Answer { bytes, token, .. } =
-            self.link().call(request, Effect::None).await.inspect_err(|error| {
-                if *error == ClientError::ForeignToken {
-                    self.link().forget_token();
-                }
-            })?;
-        self.adopt_token(token);
+        let Answer { bytes, token, .. } = self.link().query(consistency, query).await?;
         Ok((
             typed::decode(&bytes).map_err(|error| ClientError::Codec(format!("the answer: {}", error.0)))?,
             token,

@@ -47,9 +47,10 @@ use quorate_core::Fingerprint;
 #[doc(no_inline)]
 pub use quorate_core::{BootId, Core, Time};
 
+pub(crate) use self::applier::AnyApplier;
 pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
-pub(crate) use self::applier::{panic_text, recorded_poison};
+pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};

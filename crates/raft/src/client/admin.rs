@@ -304,7 +304,7 @@ impl Admin {
         let reply = match &self.0.route {
             Route::Remote(servers) => self.0.call_node(servers.transport(), node, &request, limit).await,
             Route::Local(responder) if responder.id() == node => {
-                Ok(responder.respond(Caller::local(node), request).await)
+                Ok(Box::pin(responder.respond(Caller::local(node), request)).await)
             }
             Route::Local(responder) => match responder.transport().filter(|_| is_question) {
                 Some(transport) => self.0.call_node(&transport, node, &request, limit).await,

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::{Either, join_all, select};
 use quorate_core::{NodeId, Rng};
 use quorate_transport::{AddressError, Refusal, Transport};
@@ -19,7 +20,7 @@ use super::polls::Polls;
 use super::protocol::{Code, Failure, Reply, Request};
 use super::server::{Caller, Responder};
 use super::servers::{Choice, Servers};
-use super::{ClientConfig, ClientError, in_task};
+use super::{ClientConfig, ClientError, Consistency, in_task};
 use crate::types::read_token::ReadToken;
 
 pub(crate) struct Link {
@@ -38,7 +39,7 @@ pub(crate) struct Link {
 }
 
 pub(super) enum Route {
-    Local(Arc<dyn Responder>),
+    Local(Arc<Responder>),
     Remote(Box<Servers>),
 }
 
@@ -178,6 +179,22 @@ impl Link {
         self.admit(move |attempts| async move { link.send_now(&request, effect, attempts).await }).await
     }
 
+    /// Runs an encoded query, and advances the client's token to the state that answered it.
+    pub(super) async fn query(
+        self: &Arc<Self>,
+        consistency: Consistency,
+        query: Bytes,
+    ) -> Result<Answer, ClientError> {
+        let request = Request::Query { consistency, token: self.token(), query };
+        let result = self.call(request, Effect::None).await;
+        match &result {
+            Ok(answer) => self.advance(answer.token),
+            Err(ClientError::ForeignToken) => self.forget_token(),
+            Err(_) => {}
+        }
+        result
+    }
+
     /// Takes no place among the calls in flight.
     pub(super) async fn send_now(
         self: &Arc<Self>,
@@ -240,11 +257,9 @@ impl Link {
     ) -> Result<Answer, Failure> {
         let servers = match &self.route {
             Route::Local(responder) => {
-                let reply = timeout_at(
-                    Instant::now() + limit,
-                    responder.respond(Caller::local(responder.id()), request.clone()),
-                )
-                .await;
+                // Boxed, to keep the future of a remote call small.
+                let reply = responder.respond(Caller::local(responder.id()), request.clone()).boxed();
+                let reply = timeout_at(Instant::now() + limit, reply).await;
                 let Reply { token, result, .. } =
                     reply.map_err(|_| Code::InDoubt.because("the call timed out"))?;
                 return result.map(|bytes| Answer { bytes, token, server: responder.id() });

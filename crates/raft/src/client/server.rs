@@ -1,6 +1,7 @@
 //! Registers a node's service with its transport, and limits each client.
 
 mod administration;
+mod application;
 mod backup;
 mod calls;
 mod handle;
@@ -9,18 +10,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
-use futures_util::future::BoxFuture;
 use quorate_core::{Checkable, NodeId};
 use quorate_driver::network::Network;
 use quorate_transport::{Access, Body, Incoming, Lane, Status, StatusCode, Transport};
 
-use self::calls::Calls;
-use self::handle::AnyNode;
-use super::protocol::{
-    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, REPLY_HEAD_BYTES, Reply, Request,
-};
+use self::application::Application;
+pub(super) use self::calls::Responder;
+use super::protocol::{CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, REPLY_HEAD_BYTES, Request};
 use super::{ServerConfig, Service};
-use crate::node::Node;
+use crate::node::{AnyNode, Node};
 use crate::types::error::StartError;
 use crate::types::state_machine::StateMachine;
 use crate::types::wire::WireError;
@@ -33,17 +31,7 @@ pub struct Server {
     shared: Arc<Shared>,
     group: u64,
     served: Arc<Served>,
-    node: Box<dyn AnyNode>,
-}
-
-/// A node with its type erased.
-pub(super) trait Responder: Send + Sync {
-    fn respond(&self, caller: Caller, request: Request) -> BoxFuture<'_, Reply>;
-    /// Handles a request that needs no reply.
-    fn notify(&self, request: Request);
-    fn id(&self) -> NodeId;
-    fn transport(&self) -> Option<Arc<dyn Transport>>;
-    fn is_stopping(&self) -> bool;
+    node: Arc<AnyNode>,
 }
 
 #[derive(Clone, Copy)]
@@ -73,7 +61,7 @@ struct Shared {
 type Groups = Arc<RwLock<BTreeMap<u64, Arc<Served>>>>;
 
 struct Served {
-    responder: Box<dyn Responder>,
+    responder: Responder,
     config: ServerConfig,
     body_max: usize,
     loads: Mutex<BTreeMap<NodeId, Load>>,
@@ -116,7 +104,8 @@ impl Server {
     /// [`StartError::Server`] for an invalid setting. [`StartError::Transport`] if the node has no running transport, or
     /// its group is already served.
     pub fn start<S: Service>(node: &Node<S>, config: ServerConfig) -> Result<Self, StartError> {
-        Self::register(node, Calls::new(node, config.admin).with_application(), config)
+        let responder = Responder::new(&node.any, Some(Application::of::<S>()), config.admin);
+        Self::register(&node.any, responder, config)
     }
 
     /// Allows administration and nothing else, for any state machine.
@@ -125,19 +114,15 @@ impl Server {
     ///
     /// As for [`start`](Self::start).
     pub fn admin_only<S: StateMachine>(node: &Node<S>) -> Result<Self, StartError> {
-        Self::register(node, Calls::new(node, true), ServerConfig::default())
+        Self::register(&node.any, Responder::new(&node.any, None, true), ServerConfig::default())
     }
 
-    fn register<S: StateMachine>(
-        node: &Node<S>,
-        calls: Calls<S>,
-        config: ServerConfig,
-    ) -> Result<Self, StartError> {
+    fn register(node: &Arc<AnyNode>, responder: Responder, config: ServerConfig) -> Result<Self, StartError> {
         config.check().map_err(StartError::Server)?;
         let (transport, group) = node.endpoint().ok_or_else(|| {
             StartError::Transport("serving clients needs a node that runs on a `Transport`".to_owned())
         })?;
-        let (body_max, responder) = (transport.body_max(), Box::new(calls));
+        let body_max = transport.body_max();
         let served = Arc::new(Served { responder, config, body_max, loads: Mutex::default() });
         let shared = Shared::of(transport)?;
         let mut groups = shared.groups.write().unwrap_or_else(PoisonError::into_inner);
@@ -148,7 +133,7 @@ impl Server {
         }
         let replaced = groups.insert(group, Arc::clone(&served));
         drop((groups, replaced));
-        Ok(Self { shared, group, served, node: Box::new(node.clone()) })
+        Ok(Self { shared, group, served, node: Arc::clone(node) })
     }
 }
 
@@ -201,8 +186,8 @@ impl Shared {
     }
 }
 
-pub(super) fn local<S: Service>(node: &Node<S>) -> Arc<dyn Responder> {
-    Arc::new(Calls::new(node, true).with_application())
+pub(super) fn local<S: Service>(node: &Node<S>) -> Arc<Responder> {
+    Arc::new(Responder::new(&node.any, Some(Application::of::<S>()), true))
 }
 
 fn decode(

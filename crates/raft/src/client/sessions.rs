@@ -42,6 +42,17 @@ impl Sessions {
         Arc::new(Self { openings: Semaphore::new(link.config.calls_max), link, idle: Mutex::default() })
     }
 
+    /// Proposes a command in any free session, once the call has a place among those in flight.
+    pub(super) async fn propose_in_turn(
+        self: &Arc<Self>,
+        command: (u32, Bytes),
+    ) -> Result<Answer, ClientError> {
+        let sessions = Arc::clone(self);
+        self.link
+            .admit(|attempts| async move { sessions.propose(&mut None, command, false, attempts).await })
+            .await
+    }
+
     /// Uses the session in `slot`, or puts one there.
     pub(super) async fn propose(
         self: &Arc<Self>,

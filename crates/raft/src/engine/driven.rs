@@ -2,22 +2,21 @@
 
 use quorate_transport::Transport;
 
-use super::{Applier, Engine, trial};
+use super::{AnyApplier, Engine, trial};
 use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
-use crate::types::state_machine::StateMachine;
 
 impl Engine {
     /// Turns on what gives a driver more outputs than it gets by default. An idle follower asks a new leader how far
     /// behind it is, for `Status::availability`, entries leave the cache early, and a migration is tried first.
-    pub(crate) fn run_in_node<S: StateMachine>(&mut self, applier: &mut Applier<S>, heals: bool) {
+    pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, heals: bool) {
         let (program, state) = (applier.program(), &mut self.state);
         if program.is_some() && state.log.last() == 0 && Identity::read(state.hard()).is_some() {
             state.set_identity(Identity { program: Identity::ANY_PROGRAM, ..state.identity() });
         }
         let recorded = state.identity().program;
-        applier.drops.has_read_data = program == Some(recorded) || recorded == Identity::ANY_PROGRAM;
+        applier.state.drops.has_read_data = program == Some(recorded) || recorded == Identity::ANY_PROGRAM;
         let attachment = &mut self.state.attachment;
         attachment.unrecorded_program = program.filter(|program| *program != recorded);
         (attachment.heals, attachment.tries_migrations) = (heals, true);

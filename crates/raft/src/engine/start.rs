@@ -16,12 +16,12 @@ use super::state::{Attachment, State};
 use super::stop_checks::StopChecks;
 use super::tasks::Task;
 use super::verification::Verification;
-use super::{Applier, BootId, Engine, Event, Snapshots, Time, versions};
+use super::{AnyApplier, Applier, BootId, Engine, Event, Snapshots, Time, versions};
 use crate::storage::{Recovered, Storage};
 use crate::types::config::Config;
 use crate::types::error::{ConfigError, Misconfiguration, StartError};
 use crate::types::identity::Identity;
-use crate::types::state_machine::{Command, StateMachine};
+use crate::types::state_machine::StateMachine;
 
 impl Engine {
     /// Creates a node from its recovered state.
@@ -115,18 +115,27 @@ impl Engine {
         applier: &mut Applier<S>,
         storage: &dyn Storage,
     ) -> Result<Snapshots, Misconfiguration> {
+        self.attach_any(applier.as_any(), storage)
+    }
+
+    pub(crate) fn attach_any(
+        &mut self,
+        applier: &mut AnyApplier,
+        storage: &dyn Storage,
+    ) -> Result<Snapshots, Misconfiguration> {
+        let facts = &applier.state.facts;
         let (state, files) = (&mut self.state, storage.snapshot_files());
         state.attachment = Attachment {
-            application_version: Some(applier.application_version),
+            application_version: Some(facts.application_version),
             replaying: Some(state.log.last()).filter(|end| *end > 0),
             has_snapshot_files: files.is_some(),
-            is_on_disk: applier.on_disk,
-            has_digest: applier.has_digest,
-            has_type_layout: applier.type_layout.is_some(),
-            is_bincode: S::Command::IS_BINCODE,
+            is_on_disk: facts.is_on_disk,
+            has_digest: applier.state.has_digest,
+            has_type_layout: facts.type_layout.is_some(),
+            is_bincode: facts.is_bincode,
             ..Attachment::default()
         };
-        if applier.machine().uses_time() {
+        if applier.uses_time() {
             state.clocks.enable();
         }
         versions::check_own(state)?;
@@ -137,25 +146,25 @@ impl Engine {
     }
 
     /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.
-    fn resume<S: StateMachine>(&mut self, applier: &mut Applier<S>) -> Result<(), Misconfiguration> {
+    fn resume(&mut self, applier: &mut AnyApplier) -> Result<(), Misconfiguration> {
         let (applied, lineage) = (applier.applied(), self.lineage());
         let (state, snapshot) = (&mut self.state, self.applying.dispatched());
-        let has_data = applied.index > 0 || applier.damage.is_some();
+        let has_data = applied.index > 0 || applier.state.damage.is_some();
         let is_from_backup = state.is_newly_recovered() && snapshot == state.log.last();
-        if is_from_backup && has_data && applier.instance() != state.identity().instance {
+        if is_from_backup && has_data && applier.state.instance() != state.identity().instance {
             return Err(Misconfiguration::RestoreOverStateMachine);
         }
-        if applier.on_disk && !has_data && snapshot == 0 && state.log.last() > 0 {
+        if applier.is_on_disk() && !has_data && snapshot == 0 && state.log.last() > 0 {
             // A new database replays the whole log. An empty log stays in quarantine, which binds it to its cluster.
             state.record_quarantine(false);
         }
         let is_behind = applied.index < snapshot;
-        let is_related = applier.instance().is_none_or(|instance| lineage.contains(&instance));
+        let is_related = applier.state.instance().is_none_or(|instance| lineage.contains(&instance));
         let fits_log = is_behind || state.log.contains(applied) || state.identity().quarantined;
         if !is_related || !applier.bind(state.disk()) || !fits_log {
             return Err(Misconfiguration::ForeignStateMachine { applied, last: state.log.last_id() });
         }
-        match applier.damage.clone() {
+        match applier.state.damage.clone() {
             Some(damage) if !state.config.quarantine => {
                 return Err(Misconfiguration::Unrepairable {
                     damage: format!("`quarantine` is off; {damage}"),

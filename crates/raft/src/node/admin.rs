@@ -4,7 +4,7 @@ use quorate_core::{NodeId, Outcome};
 use quorate_driver::Error as DriverError;
 use tokio::sync::{broadcast, oneshot};
 
-use super::Node;
+use super::{AnyNode, Node};
 use crate::engine::{AdminRequest, Event, Proposal};
 use crate::node::driver::Request;
 use crate::types::entry::EntryId;
@@ -38,7 +38,7 @@ impl<S: StateMachine> Node<S> {
     /// [`AdminError`]. After [`AdminError::TimedOut`] a new voter stays a learner until it catches up, and
     /// the change then completes. To cancel the change, remove that node.
     pub async fn change_members(&self, change: Change) -> Result<Members, AdminError> {
-        self.admin(AdminRequest::Change(change)).await
+        self.any.change_members(change).await
     }
 
     /// Removes this node from its cluster, for a process that will not return. Shut it down afterwards.
@@ -55,35 +55,7 @@ impl<S: StateMachine> Node<S> {
     /// As for [`change_members`](Self::change_members). It can be repeated, also after the node was removed.
     #[doc(alias("decommission"))]
     pub async fn leave(&self) -> Result<(), AdminError> {
-        let seeding = self.0.seeding.as_ref();
-        let was_leaving = seeding.is_some_and(|seeding| seeding.set_leaving(true));
-        let result = match self.hand_over().await {
-            Err(
-                AdminError::UnknownMember(_) | AdminError::Misconfigured(Misconfiguration::NotMember { .. }),
-            ) => Ok(()),
-            result => result.map(drop),
-        };
-        if let Some(seeding) =
-            seeding.filter(|_| result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone))
-        {
-            seeding.set_leaving(was_leaving);
-        }
-        result
-    }
-
-    async fn hand_over(&self) -> Result<Members, AdminError> {
-        let change = Change::new().remove(self.id());
-        if !self.0.seeding.as_ref().is_some_and(|seeding| seeding.has_autopilot) || !self.status().voter {
-            return self.change_members(change).await;
-        }
-        let members = self.members().await?;
-        let learners = members
-            .nodes
-            .iter()
-            .filter(|it| it.role == MemberRole::Learner && !it.changing && it.id != self.id());
-        let heir = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min();
-        let change = heir.into_iter().fold(change, |change, (_, heir)| change.add_voter(heir, ""));
-        self.change_members(change.if_version(members.version)).await
+        self.any.leave().await
     }
 
     /// Fetches the committed member list from the leader, with each member's role and lag.
@@ -96,7 +68,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// [`AdminError::NoLeader`] without a leader; [`local_members`](Node::local_members) still works then.
     pub async fn members(&self) -> Result<Members, AdminError> {
-        self.admin(AdminRequest::Members).await
+        self.any.members().await
     }
 
     /// Returns the member list as this node knows it, which may be stale. It needs no leader.
@@ -105,7 +77,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// [`AdminError`] if the node is overloaded or has stopped.
     pub async fn local_members(&self) -> Result<Members, AdminError> {
-        self.ask(Request::LocalMembers).await
+        self.any.local_members().await
     }
 
     /// Makes a voter the leader, and returns once it leads. Call it on any member.
@@ -123,7 +95,7 @@ impl<S: StateMachine> Node<S> {
     /// `proposal_timeout`.
     #[doc(alias("TimeoutNow", "move leader"))]
     pub async fn transfer_leadership(&self, to: impl Into<NodeId>) -> Result<(), AdminError> {
-        self.admin(AdminRequest::TransferLeadership(to.into())).await.map(drop)
+        self.any.transfer_leadership(to.into()).await
     }
 
     /// Takes a snapshot that holds every command acknowledged before the call, and discards that part of this node's log.
@@ -139,9 +111,7 @@ impl<S: StateMachine> Node<S> {
     /// [`AdminError::TimedOut`] after `change_timeout`.
     #[doc(alias("compact", "trigger snapshot"))]
     pub async fn snapshot(&self) -> Result<EntryId, AdminError> {
-        self.read(|_| ()).await.map_err(|error| AdminError::SnapshotFailed(error.to_string()))?;
-        let taken = tokio::time::timeout(self.0.change_timeout, self.admin(AdminRequest::Snapshot)).await;
-        taken.unwrap_or(Err(AdminError::TimedOut)).map(|_| self.status().snapshot)
+        self.any.snapshot().await
     }
 
     /// Commits a new application version under [`manual_version_commit`](crate::Config::manual_version_commit), after which no
@@ -157,7 +127,7 @@ impl<S: StateMachine> Node<S> {
     /// the call is safe.
     #[doc(alias("finalize upgrade"))]
     pub async fn commit_version(&self, version: u32) -> Result<(), AdminError> {
-        self.admin(AdminRequest::CommitVersion(version)).await.map(drop)
+        self.any.commit_version(version).await
     }
 
     /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is earlier. Call
@@ -171,14 +141,78 @@ impl<S: StateMachine> Node<S> {
     ///
     /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] before format 2.1.
     pub async fn reset_time(&self) -> Result<(), ProposeError> {
-        self.submit(Proposal::ResetTime).await.map(drop)
+        self.any.propose_without_command(Proposal::ResetTime).await
     }
 
     /// Subscribes to this node's events from now on, except [`Event::Committed`].
     ///
     /// A receiver that falls 64 events behind loses the oldest. The channel closes when the node stops.
     pub fn events(&self) -> broadcast::Receiver<Event> {
-        self.0.published.subscribe(64)
+        self.any.events()
+    }
+}
+
+impl AnyNode {
+    pub(crate) async fn change_members(&self, change: Change) -> Result<Members, AdminError> {
+        self.admin(AdminRequest::Change(change)).await
+    }
+
+    pub(crate) async fn leave(&self) -> Result<(), AdminError> {
+        let seeding = self.seeding.as_ref();
+        let was_leaving = seeding.is_some_and(|seeding| seeding.set_leaving(true));
+        let result = match self.hand_over().await {
+            Err(
+                AdminError::UnknownMember(_) | AdminError::Misconfigured(Misconfiguration::NotMember { .. }),
+            ) => Ok(()),
+            result => result.map(drop),
+        };
+        if let Some(seeding) =
+            seeding.filter(|_| result.as_ref().is_err_and(|error| error.outcome() == Outcome::NotDone))
+        {
+            seeding.set_leaving(was_leaving);
+        }
+        result
+    }
+
+    async fn hand_over(&self) -> Result<Members, AdminError> {
+        let change = Change::new().remove(self.id());
+        if !self.seeding.as_ref().is_some_and(|seeding| seeding.has_autopilot) || !self.status().voter {
+            return self.change_members(change).await;
+        }
+        let members = self.members().await?;
+        let learners = members
+            .nodes
+            .iter()
+            .filter(|it| it.role == MemberRole::Learner && !it.changing && it.id != self.id());
+        let heir = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min();
+        let change = heir.into_iter().fold(change, |change, (_, heir)| change.add_voter(heir, ""));
+        self.change_members(change.if_version(members.version)).await
+    }
+
+    pub(crate) async fn members(&self) -> Result<Members, AdminError> {
+        self.admin(AdminRequest::Members).await
+    }
+
+    pub(crate) async fn local_members(&self) -> Result<Members, AdminError> {
+        self.ask(Request::LocalMembers).await
+    }
+
+    pub(crate) async fn transfer_leadership(&self, to: NodeId) -> Result<(), AdminError> {
+        self.admin(AdminRequest::TransferLeadership(to)).await.map(drop)
+    }
+
+    pub(crate) async fn snapshot(&self) -> Result<EntryId, AdminError> {
+        self.read_barrier().await.map_err(|error| AdminError::SnapshotFailed(error.to_string()))?;
+        let taken = tokio::time::timeout(self.change_timeout, self.admin(AdminRequest::Snapshot)).await;
+        taken.unwrap_or(Err(AdminError::TimedOut)).map(|_| self.status().snapshot)
+    }
+
+    pub(crate) async fn commit_version(&self, version: u32) -> Result<(), AdminError> {
+        self.admin(AdminRequest::CommitVersion(version)).await.map(drop)
+    }
+
+    pub(crate) fn events(&self) -> broadcast::Receiver<Event> {
+        self.published.subscribe(64)
     }
 
     pub(super) async fn admin(&self, request: AdminRequest) -> Result<Members, AdminError> {
@@ -187,9 +221,9 @@ impl<S: StateMachine> Node<S> {
 
     pub(crate) async fn ask<T>(
         &self,
-        request: impl FnOnce(oneshot::Sender<T>) -> Request<S>,
+        request: impl FnOnce(oneshot::Sender<T>) -> Request,
     ) -> Result<T, AdminError> {
-        self.0.driver.call(request).await.map_err(|error| match error {
+        self.driver.call(request).await.map_err(|error| match error {
             DriverError::Full { .. } => AdminError::Overloaded,
             DriverError::NotRunning => AdminError::NotRunning,
             _ => AdminError::Stopped,

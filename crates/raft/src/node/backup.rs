@@ -1,11 +1,11 @@
 //! Backups of a running [`Node`].
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::{AnyNode, Node};
 use crate::engine::SnapshotView;
 use crate::node::driver::Request;
 use crate::node::recovery::{Backup, BackupError, write_file};
@@ -30,18 +30,7 @@ impl<S: StateMachine> Node<S> {
     /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or panics. The
     /// node runs on.
     pub async fn backup(&self) -> Result<Backup, ReadError> {
-        let taken = self.with_view(|lineage, view, _| {
-            let data =
-                view.writer.into_bytes().map_err(|error| BackupError::Unencodable(error.to_string()))?;
-            Ok(Backup { last: view.last, lineage, data })
-        });
-        taken.await.map_err(|error| match error {
-            BackupError::Read(error) => error,
-            error => {
-                tracing::error!(node = %self.id(), "{error}");
-                ReadError::Unencodable
-            }
-        })
+        self.any.backup().await
     }
 
     /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
@@ -59,6 +48,27 @@ impl<S: StateMachine> Node<S> {
     /// [`BackupError`]. No file is overwritten, and the node runs on.
     pub async fn backup_to(&self, path: impl AsRef<Path>) -> Result<EntryId, BackupError> {
         let path = path.as_ref().to_owned();
+        self.any.backup_to(path).await
+    }
+}
+
+impl AnyNode {
+    async fn backup(&self) -> Result<Backup, ReadError> {
+        let taken = self.with_view(|lineage, view, _| {
+            let data =
+                view.writer.into_bytes().map_err(|error| BackupError::Unencodable(error.to_string()))?;
+            Ok(Backup { last: view.last, lineage, data })
+        });
+        taken.await.map_err(|error| match error {
+            BackupError::Read(error) => error,
+            error => {
+                tracing::error!(node = %self.id(), "{error}");
+                ReadError::Unencodable
+            }
+        })
+    }
+
+    async fn backup_to(&self, path: PathBuf) -> Result<EntryId, BackupError> {
         self.with_view(move |lineage, view, is_wanted| write_file(&path, &lineage, view, is_wanted)).await
     }
 
@@ -70,9 +80,9 @@ impl<S: StateMachine> Node<S> {
         + Send
         + 'static,
     ) -> Result<T, BackupError> {
-        self.read(|_| ()).await?;
-        let permit = self.0.reads.acquire().ok_or(ReadError::Overloaded)?;
-        let status = self.0.published.receiver().clone();
+        self.read_barrier().await?;
+        let permit = self.reads.acquire().ok_or(ReadError::Overloaded)?;
+        let status = self.published.receiver().clone();
         let request = |reply: oneshot::Sender<_>| {
             let job = move |lineage, view: Result<SnapshotView, StopReason>| {
                 let is_wanted = || !reply.is_closed() && status.has_changed().is_ok();
@@ -82,7 +92,7 @@ impl<S: StateMachine> Node<S> {
             };
             Request::Backup(Box::new(job))
         };
-        self.0.driver.call(request).await.map_err(|error| match error {
+        self.driver.call(request).await.map_err(|error| match error {
             DriverError::Full { .. } => ReadError::Overloaded,
             _ => ReadError::Stopped,
         })?

@@ -38,7 +38,7 @@ use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
 use crate::engine::{
-    AdminRequest, Applier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
+    AdminRequest, AnyApplier, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output,
     Snapshots, Status, deferral,
 };
 use crate::node::feed::buffer::Buffer;
@@ -49,21 +49,20 @@ use crate::types::config::Config;
 use crate::types::entry::EntryPayload;
 use crate::types::error::{AdminError, ProposeError, ReadError, StartError};
 use crate::types::read_token::ReadToken;
-use crate::types::state_machine::StateMachine;
 
 /// Executes the engine's outputs, and holds the calls that wait for them.
-pub(crate) struct RaftHost<S: StateMachine> {
+pub(crate) struct RaftHost {
     links: Arc<dyn Links>,
     /// Whether the storage's thread sends a follower's acknowledgements.
     disk_acknowledges: bool,
     applier: JoinHandle<()>,
     /// The task of a node with a seed.
     seeding: Option<JoinHandle<()>>,
-    jobs: queue::Sender<Job<S>>,
-    proposals: Waiting<Reply<S>>,
+    jobs: queue::Sender<Job>,
+    proposals: Waiting<Reply>,
     quota: Arc<Quota>,
     feed: Closing,
-    reads: Waiting<(ReadJob<S>, Time)>,
+    reads: Waiting<(ReadJob, Time)>,
     /// `None` stands for the leadership transfer before a shutdown.
     admin: Waiting<Option<AdminReply>>,
     observer: Observer,
@@ -78,8 +77,8 @@ pub(crate) struct RaftHost<S: StateMachine> {
 }
 
 /// A started node, and the channels through which handles observe it.
-pub(crate) struct Running<S: StateMachine> {
-    pub(crate) driver: Driver<RaftHost<S>>,
+pub(crate) struct Running {
+    pub(crate) driver: Driver<RaftHost>,
     pub(crate) published: handle::Observer<Status, Event>,
     pub(crate) token: Arc<Mutex<ReadToken>>,
     pub(crate) was_ready: Arc<AtomicBool>,
@@ -97,14 +96,14 @@ pub(crate) struct Opened {
 }
 
 /// Starts the links and the tasks of a node on the current runtime.
-pub(crate) fn start<S: StateMachine>(
+pub(crate) fn start(
     config: &Config,
     mut core: Engine,
     Opened { storage, check, damage }: Opened,
-    mut applier: Applier<S>,
+    mut applier: Box<AnyApplier>,
     links: Arc<dyn Links>,
-) -> Result<Running<S>, StartError> {
-    let snapshots = core.attach(&mut applier, storage.as_ref())?;
+) -> Result<Running, StartError> {
+    let snapshots = core.attach_any(&mut applier, storage.as_ref())?;
     let healer = check.as_ref().and_then(HealthCheck::healer);
     core.run_in_node(&mut applier, healer.is_some());
     links.transport_links().map_or(Ok(()), |links| core.bind_cluster(&**links.transport()))?;
@@ -140,17 +139,17 @@ pub(crate) fn start<S: StateMachine>(
             && (!applier.is_on_disk() || simulation::is_active()),
         policy: Policy {
             quarantines: config.quarantine,
-            has_known_path: applier.damage.is_some() || applier.has_known_path(),
+            has_known_path: applier.state.damage.is_some() || applier.has_known_path(),
         },
         scrub: applier.is_on_disk().then(|| Box::new(ScrubTimer::new(config.scrub_interval))),
-        is_damaged: applier.damage.is_some(),
+        is_damaged: applier.state.damage.is_some(),
         start: Instant::now(),
         check_interval: config.proposal_timeout.min(config.read_timeout) / 16,
     };
     let host = RaftHost {
         links: Arc::clone(&links),
         disk_acknowledges: storage.blocks() && !simulation::is_active() && links.sends_from_any_thread(),
-        applier: tokio::spawn(worker.run(Box::new(applier))),
+        applier: tokio::spawn(worker.run(applier)),
         seeding: None,
         jobs,
         proposals: Waiting::new(),
@@ -179,9 +178,9 @@ pub(crate) fn start<S: StateMachine>(
     })
 }
 
-impl<S: StateMachine> Host for RaftHost<S> {
+impl Host for RaftHost {
     type Core = Engine;
-    type Request = Request<S>;
+    type Request = Request;
     type Job = DiskJob;
     type Error = StopReason;
 
@@ -189,7 +188,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
         Input::Deadline.into()
     }
 
-    fn request(&mut self, request: Request<S>, cx: &mut Context<'_, Self>) {
+    fn request(&mut self, request: Request, cx: &mut Context<'_, Self>) {
         if matches!(request, Request::Admin(..) | Request::LocalMembers(_)) {
             // A sleeping group has not polled since its last turn.
             self.poll_duplicates(cx);
@@ -309,7 +308,7 @@ impl<S: StateMachine> Host for RaftHost<S> {
         cx.handle(EngineInput::Admin { id: self.admin.insert(None), request: AdminRequest::StepDown });
     }
 
-    fn reject(request: Request<S>) {
+    fn reject(request: Request) {
         match request {
             Request::Propose(_, reply) => reply.send(Err(ProposeError::NotRunning)),
             Request::ProposeBatch(batch) => {
@@ -344,8 +343,8 @@ impl<S: StateMachine> Host for RaftHost<S> {
     }
 }
 
-impl<S: StateMachine> RaftHost<S> {
-    fn propose(&mut self, command: EncodedCommand, mut reply: Reply<S>, cx: &mut Context<'_, Self>) {
+impl RaftHost {
+    fn propose(&mut self, command: EncodedCommand, mut reply: Reply, cx: &mut Context<'_, Self>) {
         reply.deadline = cx.now() + self.proposal_timeout;
         #[cfg(feature = "metrics")]
         self.observer.metrics.proposals.increment(1);
@@ -427,7 +426,7 @@ impl<S: StateMachine> RaftHost<S> {
         }
     }
 
-    fn replies(&mut self, batch: &[Committed]) -> Replies<S> {
+    fn replies(&mut self, batch: &[Committed]) -> Replies {
         if batch.iter().all(|entry| entry.proposal.is_none()) {
             return Vec::new();
         }
@@ -439,7 +438,7 @@ impl<S: StateMachine> RaftHost<S> {
 
     /// Queues a job for the state machine. If its task has ended, the node is already stopping, and dropping
     /// the job wakes its callers.
-    fn ask(&self, job: Job<S>) {
+    fn ask(&self, job: Job) {
         self.jobs.send(job);
     }
 }

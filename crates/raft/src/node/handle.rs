@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
-use super::Node;
+use super::{AnyNode, Node};
 use crate::engine::status::Availability;
 use crate::engine::{AdminRequest, Event, Status};
 use crate::types::error::AdminError;
@@ -19,16 +19,16 @@ impl<S: StateMachine> Handle for Node<S> {
     type Event = Event;
 
     fn status(&self) -> Status {
-        Node::status(self)
+        self.any.status()
     }
 
     fn watch(&self) -> Watch<Status> {
-        self.0.driver.watch(Node::watch(self))
+        Handle::watch(&*self.any)
     }
 
     /// Yields the same events as [`Node::events`]. A reader may fall 64 events behind before it misses any.
     fn events(&self) -> Events<Event> {
-        self.0.driver.events(Node::events(self).into())
+        Handle::events(&*self.any)
     }
 
     /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log, no
@@ -39,8 +39,46 @@ impl<S: StateMachine> Handle for Node<S> {
     /// one, or is a stable spare beside a full set of voters. With a [`Seed`](crate::Seed), a member that has moved waits until
     /// its new address is recorded.
     fn health(&self) -> Result<(), Unhealthy> {
-        self.0.driver.health()?;
-        let status = Node::status(self);
+        self.any.health()
+    }
+
+    async fn shutdown(&self) -> Stop {
+        Handle::shutdown(&*self.any).await
+    }
+
+    async fn stopped(&self) -> Stop {
+        Handle::stopped(&*self.any).await
+    }
+}
+
+/// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A check costs each
+/// of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may stop unless it is being promoted.
+/// A node with a reservation gives up the leadership, and a membership change that needs it waits.
+impl<S: StateMachine> Replicated for Node<S> {
+    async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
+        self.any.reserve_stop(time).await
+    }
+}
+
+impl Handle for AnyNode {
+    type Status = Status;
+    type Event = Event;
+
+    fn status(&self) -> Status {
+        AnyNode::status(self)
+    }
+
+    fn watch(&self) -> Watch<Status> {
+        self.driver.watch(AnyNode::watch(self))
+    }
+
+    fn events(&self) -> Events<Event> {
+        self.driver.events(AnyNode::events(self).into())
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.driver.health()?;
+        let status = self.status();
         if status.has_damaged_log {
             return Err(Unhealthy::new(
                 "this node's log is corrupt and may not open again, so back the node up if it still serves; with \
@@ -60,7 +98,7 @@ impl<S: StateMachine> Handle for Node<S> {
         if status.has_failed_migration {
             return Err(Unhealthy::new(format!(
                 "the trial of this program's migration failed ({}); go back to the older program, or fix `migrate` or the data and restart",
-                self.0.findings.lock().migration_failure
+                self.findings.lock().migration_failure
             )));
         }
         if let Some(doubt) = self
@@ -70,8 +108,7 @@ impl<S: StateMachine> Handle for Node<S> {
             return Err(Unhealthy::new(doubt.to_string()));
         }
         Err(Unhealthy::new(match status.availability {
-            Availability::Ready => match self.0.seeding.as_ref().and_then(|seeding| seeding.pending(&status))
-            {
+            Availability::Ready => match self.seeding.as_ref().and_then(|seeding| seeding.pending(&status)) {
                 Some(step) => step,
                 None => return Ok(()),
             },
@@ -97,18 +134,15 @@ impl<S: StateMachine> Handle for Node<S> {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.0.driver.handle_shutdown().await
+        self.driver.handle_shutdown().await
     }
 
     async fn stopped(&self) -> Stop {
-        self.0.driver.handle_stopped().await
+        self.driver.handle_stopped().await
     }
 }
 
-/// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A check costs each
-/// of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may stop unless it is being promoted.
-/// A node with a reservation gives up the leadership, and a membership change that needs it waits.
-impl<S: StateMachine> Replicated for Node<S> {
+impl Replicated for AnyNode {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         match self.admin(AdminRequest::ReserveStop(time)).await {
             Ok(_) | Err(AdminError::NotRunning | AdminError::Stopped) => Ok(()),

@@ -1,17 +1,19 @@
 //! Proposing commands.
 
 use quorate_driver::Error as DriverError;
-use tokio::sync::oneshot;
 
-use super::Node;
-use crate::engine::{Answer, EncodedCommand, Proposal};
+use super::{AnyNode, Node};
+use crate::engine::{Answer, EncodedCommand, Proposal, Slot};
 use crate::node::driver::{Pending, Reply, Request};
 use crate::types::error::ProposeError;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::{Command, StateMachine};
 
-/// An encoded command, and the value that its bytes decode to, which saves this node decoding them again.
-pub(crate) type Prepared<S> = (EncodedCommand, Option<<S as StateMachine>::Command>);
+/// An encoded command, and the slot for its response.
+pub(crate) struct Prepared {
+    pub(super) command: EncodedCommand,
+    pub(super) slot: Slot,
+}
 
 impl<S: StateMachine> Node<S> {
     /// Replicates a command, and returns its response once it is committed and applied on this node.
@@ -29,7 +31,8 @@ impl<S: StateMachine> Node<S> {
     /// unknown. A [`session`](Node::session) makes all retries safe.
     #[doc(alias("write", "client_write"))]
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        self.propose_encoded(self.encode(command.into(), None)?, None).await
+        let proposed = self.any.propose(prepare::<S>(&self.any, command.into(), None)?, None);
+        proposed.await.map(response::<S>)
     }
 
     /// Proposes several commands at once, and returns one result for each, in the same order.
@@ -52,124 +55,127 @@ impl<S: StateMachine> Node<S> {
         commands: impl IntoIterator<Item: Into<S::Command>>,
     ) -> Vec<Result<S::Response, ProposeError>> {
         // The caller's code runs first, so that a panic in it leaves nothing counted.
-        let commands = commands.into_iter().map(|command| {
-            let (encoded, decoded) = self.encode(command.into(), None)?;
-            Ok((self.wrap(encoded, None), decoded))
-        });
-        let commands: Vec<Result<_, ProposeError>> = commands.collect();
-        let (mut batch, mut bytes) = (Vec::with_capacity(commands.len()), 0);
-        let mut pending = Vec::from_iter(commands.into_iter().map(|command| {
-            let (command, decoded) = command?;
-            let (reply, answer) = self.admit(&command, decoded)?;
-            bytes += command.len();
-            batch.push((command, reply));
-            Ok(answer)
-        }));
-        if let Err(error) = self.send(batch.len(), bytes, Request::ProposeBatch(batch)) {
-            pending
-                .iter_mut()
-                .filter(|answer| answer.is_ok())
-                .for_each(|answer| *answer = Err(error.clone()));
-        }
+        let commands = commands.into_iter().map(|command| prepare::<S>(&self.any, command.into(), None));
+        let pending = self.any.enqueue_batch(commands.collect());
         // The last answer usually comes last, so waiting for it first wakes this task only once.
         let mut results = Vec::with_capacity(pending.len());
-        for answer in pending.into_iter().rev() {
-            results.push(match answer {
-                Ok(answer) => {
-                    received(answer.await).and_then(|response| response.ok_or(ProposeError::ResponseLost))
-                }
-                Err(error) => Err(error),
-            });
+        for pending in pending.into_iter().rev() {
+            results.push(filled_slot(pending).await.map(response::<S>));
         }
         results.reverse();
         results
     }
+}
 
-    /// `once` is the command's session and its number in that.
-    pub(crate) fn propose_encoded(
+/// Encodes a command for a node that runs an `S`.
+///
+/// `source` is what the command was decoded from. The command itself is never applied, because encoding may have changed it.
+pub(crate) fn prepare<S: StateMachine>(
+    node: &AnyNode,
+    command: S::Command,
+    source: Option<&[u8]>,
+) -> Result<Prepared, ProposeError> {
+    let (mut encoded, decoded) =
+        EncodedCommand::with_status::<S>(&command, source, node.schema, || node.status())?;
+    let is_typed = S::Command::IS_BINCODE.is_some();
+    if is_typed && encoded.len() > node.command_bytes_max / 2 {
+        if let Ok(bincode) = command.encode() {
+            encoded.growth = encoded.len().saturating_sub(bincode.len());
+        }
+    }
+    // The decoded command saves this node decoding it again. A type that is not `Typed` may keep the buffer that it was
+    // decoded from.
+    let decoded = if is_typed && encoded.is_final() { decoded } else { None };
+    Ok(Prepared { command: encoded, slot: Slot::new::<S::Command, S::Response>(decoded) })
+}
+
+/// The response in a slot that an `S` has filled.
+pub(crate) fn response<S: StateMachine>(slot: Slot) -> S::Response {
+    slot.into_response::<S::Command, S::Response>()
+}
+
+impl AnyNode {
+    /// Proposes a command now, and returns a future of its filled slot. `once` is the command's session and its number in that.
+    pub(crate) fn propose(
         &self,
-        (command, decoded): Prepared<S>,
+        Prepared { command, slot }: Prepared,
         once: Option<(SessionId, u64)>,
-    ) -> impl Future<Output = Result<S::Response, ProposeError>> + use<S> {
-        let pending = self.enqueue(self.wrap(command, once), decoded);
-        async { received(pending?.await)?.ok_or(ProposeError::ResponseLost) }
+    ) -> impl Future<Output = Result<Slot, ProposeError>> + use<> {
+        filled_slot(self.enqueue(self.wrap(command, once), Some(slot)))
+    }
+
+    /// Proposes a change of the sessions or the time.
+    pub(super) async fn propose_without_command(&self, proposal: Proposal) -> Result<(), ProposeError> {
+        answer(self.enqueue(proposal.into(), None)).await.map(drop)
     }
 
     fn wrap(&self, command: EncodedCommand, once: Option<(SessionId, u64)>) -> EncodedCommand {
         command.wrap(|command| match once {
             Some((session, sequence)) => Proposal::Once { session, sequence, command },
-            None if self.0.uses_time => Proposal::Stamped(command),
+            None if self.uses_time => Proposal::Stamped(command),
             None => Proposal::Command(command),
         })
-    }
-
-    #[cfg(feature = "typed")]
-    pub(crate) fn schema(&self) -> quorate_core::Schema {
-        self.0.schema
-    }
-
-    /// `source` is what the command was decoded from. The command itself is never applied, because encoding may have changed it.
-    pub(crate) fn encode(
-        &self,
-        command: S::Command,
-        source: Option<&[u8]>,
-    ) -> Result<Prepared<S>, ProposeError> {
-        let (mut encoded, decoded) =
-            EncodedCommand::with_status::<S>(&command, source, self.0.schema, || self.status())?;
-        if S::Command::IS_BINCODE.is_some() && encoded.len() > self.0.command_bytes_max / 2 {
-            encoded.growth =
-                command.encode().map_or(0, |bincode| encoded.len().saturating_sub(bincode.len()));
-        }
-        // A type that is not `Typed` may keep the buffer that it was decoded from.
-        let decoded = decoded.filter(|_| encoded.is_final() && S::Command::IS_BINCODE.is_some());
-        Ok((encoded, decoded))
-    }
-
-    pub(super) async fn submit(&self, command: impl Into<EncodedCommand>) -> Answer<S::Response> {
-        received(self.enqueue(command.into(), None)?.await)
     }
 
     pub(super) fn enqueue(
         &self,
         command: EncodedCommand,
-        decoded: Option<S::Command>,
-    ) -> Result<Pending<S>, ProposeError> {
-        let (reply, answer) = self.admit(&command, decoded)?;
+        slot: Option<Slot>,
+    ) -> Result<Pending, ProposeError> {
+        let (reply, answer) = self.admit(&command, slot)?;
         self.send(1, command.len(), Request::Propose(command, reply))?;
         Ok(answer)
     }
 
-    fn admit(
+    fn enqueue_batch(
         &self,
-        command: &EncodedCommand,
-        decoded: Option<S::Command>,
-    ) -> Result<(Reply<S>, Pending<S>), ProposeError> {
-        let (len, max) = (command.len(), self.0.command_bytes_max);
+        commands: Vec<Result<Prepared, ProposeError>>,
+    ) -> Vec<Result<Pending, ProposeError>> {
+        let mut batch = Vec::with_capacity(commands.len());
+        let mut bytes = 0;
+        let mut pending = Vec::from_iter(commands.into_iter().map(|prepared| {
+            let Prepared { command, slot } = prepared?;
+            let command = self.wrap(command, None);
+            let (reply, answer) = self.admit(&command, Some(slot))?;
+            bytes += command.len();
+            batch.push((command, reply));
+            Ok(answer)
+        }));
+        if let Err(error) = self.send(batch.len(), bytes, Request::ProposeBatch(batch)) {
+            for answer in pending.iter_mut().filter(|answer| answer.is_ok()) {
+                *answer = Err(error.clone());
+            }
+        }
+        pending
+    }
+
+    fn admit(&self, command: &EncodedCommand, slot: Option<Slot>) -> Result<(Reply, Pending), ProposeError> {
+        let (len, max) = (command.len(), self.command_bytes_max);
         if len > max {
             return Err(ProposeError::TooLarge { len, max });
         }
         let refusal = |limit| {
             if self.is_stopping() { ProposeError::NotRunning } else { ProposeError::Overloaded(limit) }
         };
-        self.0.quota.admit(len, decoded).map_err(refusal)
+        self.quota.admit(len, slot).map_err(refusal)
     }
 
     /// Sends `count` admitted proposals of `bytes` in all to the engine's task.
-    fn send(&self, count: usize, bytes: usize, request: Request<S>) -> Result<(), ProposeError> {
-        self.0.driver.send(request).map_err(|error| {
-            self.0.quota.subtract(count, bytes);
+    fn send(&self, count: usize, bytes: usize, request: Request) -> Result<(), ProposeError> {
+        self.driver.send(request).map_err(|error| {
+            self.quota.subtract(count, bytes);
             match error {
                 DriverError::Full { .. } => ProposeError::Overloaded("proposals_max"),
                 _ => ProposeError::NotRunning,
             }
         })
     }
-
-    pub(crate) fn is_stopping(&self) -> bool {
-        !self.0.driver.inbox().is_running()
-    }
 }
 
-fn received<T>(answer: Result<Answer<T>, oneshot::error::RecvError>) -> Answer<T> {
-    answer.unwrap_or(Err(ProposeError::Stopped))
+async fn answer(pending: Result<Pending, ProposeError>) -> Answer<Slot> {
+    pending?.await.unwrap_or(Err(ProposeError::Stopped))
+}
+
+async fn filled_slot(pending: Result<Pending, ProposeError>) -> Result<Slot, ProposeError> {
+    answer(pending).await?.ok_or(ProposeError::ResponseLost)
 }

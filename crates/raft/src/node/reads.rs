@@ -1,12 +1,13 @@
 //! The read levels of a [`Node`].
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::PoisonError;
 
 use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::{AnyNode, Node};
 use crate::engine::ReadLevel;
 use crate::node::driver::{ReadJob, Request};
 use crate::types::error::ReadError;
@@ -32,7 +33,7 @@ impl<S: StateMachine> Node<S> {
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
-        self.look(|job| Request::Read(ReadLevel::Linearizable, job), read).await
+        self.any.read(Some(ReadLevel::Linearizable), erased(read)).await
     }
 
     /// Runs a lease read: linearizable while each clock keeps to its
@@ -53,7 +54,7 @@ impl<S: StateMachine> Node<S> {
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
-        self.look(|job| Request::Read(ReadLevel::Lease, job), read).await
+        self.any.read(Some(ReadLevel::Lease), erased(read)).await
     }
 
     /// Runs a sequentially consistent read: the closure sees all that `token` covers. On success the token
@@ -94,7 +95,7 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
         let level = ReadLevel::Sequential(*token);
-        let seen = self.look(|job| Request::Read(level, job), read).await?;
+        let seen = self.any.read(Some(level), erased(read)).await?;
         *token = self.read_token();
         Ok(seen)
     }
@@ -103,7 +104,7 @@ impl<S: StateMachine> Node<S> {
     /// a write, for [`sequential_read`](Node::sequential_read) on any node. It does not wait, and works after
     /// the node has stopped.
     pub fn read_token(&self) -> ReadToken {
-        *self.0.token.lock().unwrap_or_else(PoisonError::into_inner)
+        self.any.read_token()
     }
 
     /// Reads this node's state, which may be arbitrarily stale. It sends no message and needs no leader.
@@ -120,38 +121,84 @@ impl<S: StateMachine> Node<S> {
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<R, ReadError> {
-        self.look(Request::Local, read).await
+        self.any.read(None, erased(read)).await
+    }
+}
+
+impl AnyNode {
+    pub(crate) fn read_token(&self) -> ReadToken {
+        *self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn look<R: Send + 'static>(
+    /// Waits until this node has applied each command that was acknowledged before the call.
+    pub(super) async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.read(Some(ReadLevel::Linearizable), |_| ()).await
+    }
+
+    /// Runs `read` on the state machine's task. Without a `level`, the state may be arbitrarily stale.
+    pub(crate) fn read<R: Send + 'static, F: FnOnce(&dyn Any) -> R + Send + 'static>(
         &self,
-        request: impl FnOnce(ReadJob<S>) -> Request<S>,
-        read: impl FnOnce(&S) -> R + Send + 'static,
-    ) -> Result<R, ReadError> {
-        let permit = self.0.reads.acquire().ok_or(ReadError::Overloaded)?;
-        let (sender, answer) = oneshot::channel();
-        let job: ReadJob<S> = Box::new(move |state| {
-            let seen = match state {
-                Ok(state) => Ok(catch_unwind(AssertUnwindSafe(|| read(state)))),
-                Err(error) => {
-                    let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
-                    Err(error)
-                }
-            };
-            drop(permit);
-            // If the caller is gone, the result is dropped here. A panic in its destructor must not stop the
-            // node.
-            let _ = catch_unwind(AssertUnwindSafe(|| sender.send(seen)));
+        level: Option<ReadLevel>,
+        read: F,
+    ) -> impl Future<Output = Result<R, ReadError>> + use<R, F> {
+        let answer = self.reads.acquire().ok_or(ReadError::Overloaded).and_then(|permit| {
+            let (sender, answer) = oneshot::channel();
+            let job: ReadJob = Box::new(move |state| {
+                let seen = match state {
+                    Ok(state) => Ok(catch_unwind(AssertUnwindSafe(|| read(state)))),
+                    Err(error) => {
+                        discard(Box::new(read));
+                        Err(error)
+                    }
+                };
+                drop(permit);
+                deliver(sender, seen);
+            });
+            self.send_read(level, job)?;
+            Ok(answer)
         });
-        self.0.driver.send(request(job)).map_err(|error| match error {
+        receive(answer)
+    }
+
+    fn send_read(&self, level: Option<ReadLevel>, job: ReadJob) -> Result<(), ReadError> {
+        let request = match level {
+            Some(level) => Request::Read(level, job),
+            None => Request::Local(job),
+        };
+        self.driver.send(request).map_err(|error| match error {
             DriverError::Full { .. } => ReadError::Overloaded,
             _ => ReadError::Stopped,
-        })?;
-        match answer.await {
-            Ok(Ok(Ok(seen))) => Ok(seen),
-            Ok(Ok(Err(panic))) => resume_unwind(panic),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(ReadError::Stopped),
-        }
+        })
+    }
+}
+
+/// The result of a read's closure, or its panic, or why it did not run.
+type Seen<R> = Result<std::thread::Result<R>, ReadError>;
+
+/// The state machine behind the argument of a read.
+pub(crate) fn downcast<S: StateMachine>(state: &dyn Any) -> &S {
+    state.downcast_ref().expect("a `Node<S>` runs an `S`")
+}
+
+fn erased<S: StateMachine, R>(read: impl FnOnce(&S) -> R) -> impl FnOnce(&dyn Any) -> R {
+    |state| read(downcast(state))
+}
+
+/// Drops a closure that did not run. A panic in its destructor must not stop the node.
+fn discard(read: Box<dyn Send>) {
+    let _ = catch_unwind(AssertUnwindSafe(|| drop(read)));
+}
+
+/// If the caller is gone, the result is dropped here. A panic in its destructor must not stop the node.
+fn deliver<R>(sender: oneshot::Sender<Seen<R>>, seen: Seen<R>) {
+    let _ = catch_unwind(AssertUnwindSafe(|| drop(sender.send(seen))));
+}
+
+async fn receive<R>(answer: Result<oneshot::Receiver<Seen<R>>, ReadError>) -> Result<R, ReadError> {
+    match answer?.await {
+        Ok(Ok(Ok(seen))) => Ok(seen),
+        Ok(Ok(Err(panic))) => resume_unwind(panic),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(ReadError::Stopped),
     }
 }

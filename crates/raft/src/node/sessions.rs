@@ -1,14 +1,17 @@
 //! Exactly-once proposals.
 
 use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_core::Outcome;
 use tokio::time::{Instant, sleep};
 
-use super::Node;
-use crate::engine::{EncodedCommand, Proposal};
+use super::proposals::{Prepared, prepare, response};
+use super::{AnyNode, Node};
+use crate::engine::{EncodedCommand, Proposal, Slot};
 use crate::types::error::ProposeError;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::StateMachine;
@@ -25,17 +28,8 @@ impl<S: StateMachine> Node<S> {
     /// As for [`open_session`](Node::open_session), after retrying as [`Session::propose`] does.
     #[doc(alias("exactly once", "idempotent", "deduplication"))]
     pub async fn session(&self) -> Result<Session<S>, ProposeError> {
-        let mut retries = Retries::new(self.0.proposal_timeout);
-        loop {
-            match self.open_session().await {
-                Ok(id) => {
-                    let renewed = Instant::now();
-                    return Ok(Session { node: self.clone(), id, sequence: 0, renewed, unanswered: None });
-                }
-                Err(error) if retries.wait(&error).await => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let any = AnySession::open(&self.any).await?;
+        Ok(Session { any, machine: PhantomData })
     }
 
     /// Opens a session for [`propose_once`](Node::propose_once), for a client in another process.
@@ -51,20 +45,7 @@ impl<S: StateMachine> Node<S> {
     /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] in format 1, or without a
     /// [`response_codec`](StateMachine::response_codec).
     pub async fn open_session(&self) -> Result<SessionId, ProposeError> {
-        self.open_marked_session(0).await
-    }
-
-    /// `mark` is zero or [`SessionId::EVICTABLE`].
-    pub(crate) async fn open_marked_session(&self, mark: u128) -> Result<SessionId, ProposeError> {
-        let shared = &self.0.sessions;
-        if !shared.has_codec {
-            return Err(ProposeError::Unsupported("sessions need `StateMachine::response_codec`"));
-        }
-        // Relaxed: the counter only has to be unique.
-        let number = shared.opened.fetch_add(1, Ordering::Relaxed);
-        let session = SessionId::from(u128::from(shared.prefix) << 64 | mark | u128::from(number));
-        let open = Proposal::OpenSession { session, timeout: shared.timeout, sessions_max: shared.max };
-        self.submit(open).await.map(|_| session)
+        self.any.open_session(0).await
     }
 
     /// Proposes a command that is applied at most once. A call with the same `session` and `sequence`, on any node,
@@ -87,7 +68,9 @@ impl<S: StateMachine> Node<S> {
         sequence: u64,
         command: impl Into<S::Command>,
     ) -> Result<S::Response, ProposeError> {
-        self.propose_encoded(self.encode(command.into(), None)?, Some((session, sequence))).await
+        let proposed =
+            self.any.propose(prepare::<S>(&self.any, command.into(), None)?, Some((session, sequence)));
+        proposed.await.map(response::<S>)
     }
 
     /// Closes a session before it expires, which frees its place. Closing an unknown session succeeds.
@@ -100,7 +83,26 @@ impl<S: StateMachine> Node<S> {
     ///
     /// [`ProposeError`]. Retrying is safe.
     pub async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
-        self.submit(Proposal::CloseSession(session)).await.map(drop)
+        self.any.close_session(session).await
+    }
+}
+
+impl AnyNode {
+    /// `mark` is zero or [`SessionId::EVICTABLE`].
+    pub(crate) async fn open_session(&self, mark: u128) -> Result<SessionId, ProposeError> {
+        let shared = &self.sessions;
+        if !shared.has_codec {
+            return Err(ProposeError::Unsupported("sessions need `StateMachine::response_codec`"));
+        }
+        // Relaxed: the counter only has to be unique.
+        let number = shared.opened.fetch_add(1, Ordering::Relaxed);
+        let session = SessionId::from(u128::from(shared.prefix) << 64 | mark | u128::from(number));
+        let open = Proposal::OpenSession { session, timeout: shared.timeout, sessions_max: shared.max };
+        self.propose_without_command(open).await.map(|()| session)
+    }
+
+    pub(crate) async fn close_session(&self, session: SessionId) -> Result<(), ProposeError> {
+        self.propose_without_command(Proposal::CloseSession(session)).await
     }
 
     /// Closes a session without waiting. If that fails, the session expires.
@@ -163,7 +165,13 @@ pub(super) struct Sessions {
 /// The [manual](crate::manual::sessions) has an example.
 #[doc(alias("exactly once", "client session"))]
 pub struct Session<S: StateMachine> {
-    node: Node<S>,
+    any: AnySession,
+    machine: PhantomData<fn() -> S>,
+}
+
+/// A [`Session`] without the type of its state machine.
+struct AnySession {
+    node: Arc<AnyNode>,
     id: SessionId,
     sequence: u64,
     /// When the cluster last confirmed the session.
@@ -186,9 +194,9 @@ impl<S: StateMachine> Session<S> {
     /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
     /// command.
     pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
-        let (command, _) = self.node.encode(command.into(), None)?;
-        self.sequence += 1;
-        self.send(command, None).await
+        let command = prepare::<S>(&self.any.node, command.into(), None)?.command;
+        self.any.sequence += 1;
+        self.any.send(command, None, empty_slot::<S>).await.map(response::<S>)
     }
 
     /// Repeats the latest command through `node`, which may be any member, and returns the command's first response.
@@ -202,9 +210,30 @@ impl<S: StateMachine> Session<S> {
     ///
     /// As for [`propose`](Session::propose). After [`ProposeError::SessionExpired`] the outcome stays unknown.
     pub async fn retry(&mut self, node: &Node<S>) -> Result<Option<S::Response>, ProposeError> {
-        self.node = node.clone();
-        let Some(command) = self.unanswered.clone() else { return Ok(None) };
-        self.send(command, Some(ProposeError::TimedOut)).await.map(Some)
+        self.any.node = Arc::clone(&node.any);
+        let Some(command) = self.any.unanswered.clone() else { return Ok(None) };
+        let slot = self.any.send(command, Some(ProposeError::TimedOut), empty_slot::<S>).await?;
+        Ok(Some(response::<S>(slot)))
+    }
+}
+
+fn empty_slot<S: StateMachine>() -> Slot {
+    Slot::new::<S::Command, S::Response>(None)
+}
+
+impl AnySession {
+    async fn open(node: &Arc<AnyNode>) -> Result<Self, ProposeError> {
+        let mut retries = Retries::new(node.proposal_timeout);
+        loop {
+            match node.open_session(0).await {
+                Ok(id) => {
+                    let node = Arc::clone(node);
+                    return Ok(Self { node, id, sequence: 0, renewed: Instant::now(), unanswered: None });
+                }
+                Err(error) if retries.wait(&error).await => {}
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// `doubt` is the error of an earlier attempt that may have taken effect.
@@ -212,11 +241,12 @@ impl<S: StateMachine> Session<S> {
         &mut self,
         command: EncodedCommand,
         mut doubt: Option<ProposeError>,
-    ) -> Result<S::Response, ProposeError> {
-        let (mut retries, mut is_reopened) = (Retries::new(self.node.0.proposal_timeout), false);
+        empty_slot: fn() -> Slot,
+    ) -> Result<Slot, ProposeError> {
+        let (mut retries, mut is_reopened) = (Retries::new(self.node.proposal_timeout), false);
         self.unanswered = Some(command.clone());
         // If the session expired between two attempts, the outcome would stay unknown.
-        let mut must_reopen = doubt.is_none() && self.renewed.elapsed() >= self.node.0.sessions.timeout / 2;
+        let mut must_reopen = doubt.is_none() && self.renewed.elapsed() >= self.node.sessions.timeout / 2;
         let result = loop {
             if must_reopen {
                 match self.reopen().await {
@@ -226,12 +256,12 @@ impl<S: StateMachine> Session<S> {
                     Err(_) => break Err(ProposeError::NoLeader),
                 }
             }
-            let (session, sequence) = (self.id, self.sequence);
-            let once = command.clone().wrap(|command| Proposal::Once { session, sequence, command });
-            let error = match self.node.submit(once).await {
-                Ok(response) => {
+            let prepared = Prepared { command: command.clone(), slot: empty_slot() };
+            let proposed = self.node.propose(prepared, Some((self.id, self.sequence)));
+            let error = match proposed.await {
+                Ok(slot) => {
                     self.renewed = Instant::now();
-                    break response.ok_or(ProposeError::ResponseLost);
+                    break Ok(slot);
                 }
                 // No attempt can have been applied, so a new session may take the command.
                 Err(ProposeError::SessionExpired) if doubt.is_none() && !is_reopened => {
@@ -252,13 +282,13 @@ impl<S: StateMachine> Session<S> {
     /// Closes the old session first, so that a delayed command of it cannot follow one of the new session.
     async fn reopen(&mut self) -> Result<(), ProposeError> {
         self.node.close_session(self.id).await?;
-        self.id = self.node.open_session().await?;
+        self.id = self.node.open_session(0).await?;
         self.renewed = Instant::now();
         Ok(())
     }
 }
 
-impl<S: StateMachine> Drop for Session<S> {
+impl Drop for AnySession {
     fn drop(&mut self) {
         self.node.forget_session(self.id);
     }
@@ -267,8 +297,8 @@ impl<S: StateMachine> Drop for Session<S> {
 impl<S: StateMachine> fmt::Debug for Session<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session")
-            .field("id", &self.id)
-            .field("sequence", &self.sequence)
+            .field("id", &self.any.id)
+            .field("sequence", &self.any.sequence)
             .finish_non_exhaustive()
     }
 }

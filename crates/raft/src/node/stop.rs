@@ -3,7 +3,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::engine::{ApplyError, panic_text};
 use crate::storage::StorageError;
-use crate::types::error::Misconfiguration;
+use crate::types::error::{Misconfiguration, StartError};
 
 /// Why a node has stopped.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -44,6 +44,16 @@ impl From<ApplyError> for StopReason {
 pub(crate) type Stop = quorate_driver::StopReason<StopReason>;
 
 impl StopReason {
+    /// For `quorate-kv` only. The error of a start that this stop has ended.
+    #[doc(hidden)]
+    pub fn into_start_error(self) -> StartError {
+        match self {
+            Self::Storage(error) => StartError::Storage(error),
+            Self::Misconfigured(problem) => problem.into(),
+            reason => StartError::Restore(reason.to_string()),
+        }
+    }
+
     pub(crate) fn of(stop: Stop) -> Self {
         match stop {
             Stop::Shutdown => Self::Shutdown,

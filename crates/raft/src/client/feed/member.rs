@@ -15,7 +15,11 @@ impl<S: StateMachine + Source> Node<S> {
     /// Follows this node's [change feed](crate::manual::change_feed) from a log index, inclusive.
     #[doc(alias("watch", "change feed"))]
     pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
-        Subscription::new(Streams::new(Origin::Member(Arc::clone(self.feed()))), from, ReadToken::default())
+        Subscription::new(
+            Streams::new(Origin::Member(Arc::clone(self.any.feed()))),
+            from,
+            ReadToken::default(),
+        )
     }
 
     /// Runs a linearizable [`read`](Node::read), and subscribes to exactly the events that follow the state that it
@@ -33,7 +37,7 @@ impl<S: StateMachine + Source> Node<S> {
         &self,
         read: impl FnOnce(&S) -> R + Send + 'static,
     ) -> Result<(R, Subscription<S::Event>), ReadError> {
-        let feed = Arc::clone(self.feed());
+        let feed = Arc::clone(self.any.feed());
         let (seen, applied) = self.read(move |state| (read(state), feed.applied())).await?;
         Ok((seen, self.subscribe(applied + 1)))
     }

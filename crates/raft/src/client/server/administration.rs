@@ -14,9 +14,8 @@ use super::calls::ready;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
 use crate::client::protocol::{Code, Failure};
 use crate::engine::RoleKind;
-use crate::node::Node;
+use crate::node::AnyNode;
 use crate::types::error::AdminError;
-use crate::types::state_machine::StateMachine;
 
 pub(super) struct Administration {
     downloads: Downloads,
@@ -31,9 +30,9 @@ impl Default for Administration {
 }
 
 impl Administration {
-    pub(super) async fn run<S: StateMachine>(
+    pub(super) async fn run(
         &self,
-        node: &Node<S>,
+        node: &AnyNode,
         caller: Caller,
         request: AdminRequest,
     ) -> Result<Bytes, Failure> {
@@ -51,7 +50,7 @@ impl Administration {
             AdminRequest::Change(steps) => {
                 encode(&MemberList::from(node.change_members(steps.into()).await?))
             }
-            AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to).await?),
+            AdminRequest::Transfer(to) => encode(&node.transfer_leadership(to.into()).await?),
             AdminRequest::Snapshot => node.snapshot().await.map(|last| encode(&(last.term, last.index)))?,
             AdminRequest::CommitVersion(version) => encode(&node.commit_version(version).await?),
             AdminRequest::Health => health(node),
@@ -71,7 +70,7 @@ impl Administration {
     }
 }
 
-fn health<S: StateMachine>(node: &Node<S>) -> Result<Bytes, Failure> {
+fn health(node: &AnyNode) -> Result<Bytes, Failure> {
     let (status, problem) = (node.status(), node.health().err().map(|why| why.to_string()));
     let is_leader = status.role == RoleKind::Leader;
     encode(&Health {

@@ -9,11 +9,10 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use crate::client::protocol::{Code, Failure};
-use crate::node::Node;
+use crate::node::AnyNode;
 use crate::node::recovery::{Backup, BackupError};
 use crate::node::stop::guarded;
 use crate::types::entry::EntryId;
-use crate::types::state_machine::StateMachine;
 
 /// A server has at most one download at a time, because each holds a view of the state and a thread.
 #[derive(Default)]
@@ -23,7 +22,7 @@ pub(super) struct Downloads(Mutex<(u64, Weak<SyncSender<Wanted>>)>);
 type Wanted = oneshot::Sender<Result<Bytes, String>>;
 
 impl Downloads {
-    pub(super) async fn start<S: StateMachine>(&self, node: &Node<S>) -> Result<(u64, EntryId), Failure> {
+    pub(super) async fn start(&self, node: &AnyNode) -> Result<(u64, EntryId), Failure> {
         let (sender, calls) = sync_channel(1);
         let running = Arc::new(sender);
         let download = match &mut *self.lock() {

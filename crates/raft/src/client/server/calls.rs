@@ -1,64 +1,74 @@
 //! Carries out clients' requests on a node.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::try_join_all;
 use quorate_core::{NodeId, Outcome};
 use quorate_driver::Handle;
-use quorate_transport::{Access, Transport};
+use quorate_transport::Transport;
 use tokio::time::timeout;
 
 use super::administration::Administration;
-use super::{Caller, Responder};
+use super::{Application, Caller};
+use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, Reply, Request};
-use crate::client::{Consistency, Service};
-use crate::engine::command::decode;
 use crate::engine::status::Availability;
-use crate::engine::{Status, panic_text};
-use crate::node::Node;
+use crate::engine::{ReadLevel, Status, panic_text};
+use crate::node::AnyNode;
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
-use crate::types::state_machine::{CommandError, StateMachine, nanos};
-use crate::types::typed;
+use crate::types::state_machine::nanos;
 
-pub(super) struct Calls<S: StateMachine> {
-    node: Node<S>,
-    application: Option<Application<S>>,
+/// Answers the requests of remote clients and of clients in this process.
+pub(in crate::client) struct Responder {
+    node: Arc<AnyNode>,
+    /// `None` if the server allows only administration.
+    application: Option<Application>,
     administration: Option<Administration>,
 }
 
-/// What needs the bounds of [`Service`].
-struct Application<S: StateMachine> {
-    encode: fn(&S::Response) -> Result<Bytes, CommandError>,
-    query: fn(&S, &[u8]) -> Result<Bytes, Failure>,
-}
-
-impl<S: Service> Calls<S> {
-    pub(super) fn with_application(self) -> Self {
-        let query = |state: &S, query: &[u8]| {
-            let invalid = |what, error: CommandError| Code::Codec.because(format!("the {what}: {}", error.0));
-            let answer = state.query(typed::decode(query).map_err(|error| invalid("query", error))?);
-            typed::encode(&answer).map_err(|error| invalid("answer", error))
-        };
-        Self { application: Some(Application { encode: typed::encode, query }), ..self }
-    }
-}
-
-impl<S: StateMachine> Calls<S> {
-    pub(super) fn new(node: &Node<S>, allows_admin: bool) -> Self {
+impl Responder {
+    pub(super) fn new(node: &Arc<AnyNode>, application: Option<Application>, allows_admin: bool) -> Self {
         Self {
-            node: node.clone(),
-            application: None,
+            node: Arc::clone(node),
+            application,
             administration: allows_admin.then(Administration::default),
         }
+    }
+
+    pub(in crate::client) async fn respond(&self, caller: Caller, request: Request) -> Reply {
+        let mut position = None;
+        let result = self.run(caller, request, &mut position).await;
+        let token = self.node.read_token();
+        let token = ReadToken { index: position.unwrap_or(token.index), ..token };
+        Reply { leader: self.node.status().leader, token, result }
+    }
+
+    /// Handles a request that needs no reply.
+    pub(in crate::client) fn notify(&self, request: Request) {
+        if let (Request::Close(sessions), Some(_)) = (request, &self.application) {
+            sessions.into_iter().take(CLOSED_MAX).for_each(|session| self.node.forget_session(session));
+        }
+    }
+
+    pub(in crate::client) fn id(&self) -> NodeId {
+        self.node.id()
+    }
+
+    pub(in crate::client) fn transport(&self) -> Option<Arc<dyn Transport>> {
+        self.node.endpoint().map(|(transport, _)| transport)
+    }
+
+    pub(in crate::client) fn is_stopping(&self) -> bool {
+        self.node.is_stopping()
     }
 
     /// `position` is set to the index that a query has read.
@@ -68,7 +78,7 @@ impl<S: StateMachine> Calls<S> {
         request: Request,
         position: &mut Option<u64>,
     ) -> Result<Bytes, Failure> {
-        let node = &self.node;
+        let node = &*self.node;
         if let Some(expected) = caller.expected.filter(|it| !it.accepts(node.read_token().instance)) {
             Box::pin(node.check_lineage(expected)).await?;
         }
@@ -85,7 +95,7 @@ impl<S: StateMachine> Calls<S> {
             Request::Open => {
                 application()?;
                 ready(node).await?;
-                let id = u128::from(Box::pin(node.open_marked_session(SessionId::EVICTABLE)).await?);
+                let id = u128::from(Box::pin(node.open_session(SessionId::EVICTABLE)).await?);
                 Ok([&id.to_le_bytes()[..], &nanos(node.session_timeout()).to_le_bytes()].concat().into())
             }
             Request::Close(sessions) => {
@@ -97,24 +107,23 @@ impl<S: StateMachine> Calls<S> {
                 Ok(Bytes::new())
             }
             Request::Propose { once, version, command, .. } => {
-                let encode = application()?.encode;
-                let response = self.propose(caller, once, version, command).await?;
-                encode(&response).map_err(|error| Code::ResponseLost.because(error.0))
+                self.propose(application()?, caller, once, version, command).await
             }
-            Request::Query { consistency, mut token, query } => {
+            Request::Query { consistency, token, query } => {
                 let (answer, feed) = (application()?.query, Arc::clone(node.feed()));
-                let read = move |state: &S| {
+                let read = move |state: &dyn Any| {
                     (catch_unwind(AssertUnwindSafe(|| answer(state, &query))), feed.applied())
                 };
                 if !answers_without_leader(node, consistency) {
                     ready(node).await?;
                 }
-                let (answer, applied) = match consistency {
-                    Consistency::Linearizable => node.read(read).await,
-                    Consistency::Lease => node.lease_read(read).await,
-                    Consistency::Sequential => node.sequential_read(&mut token, read).await,
-                    Consistency::Local => node.local(read).await,
-                }?;
+                let level = match consistency {
+                    Consistency::Linearizable => Some(ReadLevel::Linearizable),
+                    Consistency::Lease => Some(ReadLevel::Lease),
+                    Consistency::Sequential => Some(ReadLevel::Sequential(token)),
+                    Consistency::Local => None,
+                };
+                let (answer, applied) = node.read(level, read).await?;
                 *position = Some(applied);
                 answer.map_err(|panic| {
                     Code::Refused.because(format!("the query panicked: {}", panic_text(&*panic)))
@@ -152,61 +161,27 @@ impl<S: StateMachine> Calls<S> {
 
     async fn propose(
         &self,
+        application: &Application,
         caller: Caller,
         once: Option<(SessionId, u64)>,
         required: u32,
         bytes: Bytes,
-    ) -> Result<S::Response, Failure> {
+    ) -> Result<Bytes, Failure> {
         // An older server would not decode such a command, or would drop its new fields.
         let current = ready(&self.node).await?.application_version;
         if required > current {
             return Err(ProposeError::VersionRequired { required, current }.into());
         }
-        let (command, dropped) = decode::<S>(&bytes, self.node.schema()).map_err(ProposeError::Encode)?;
-        dropped.enforce::<S::Command>().map_err(|cause| ProposeError::Encode(CommandError(cause)))?;
-        if S::is_administrative(&command) {
-            caller.require(Access::Administer)?;
-        }
-        let encoded = self.node.encode(command, Some(&bytes))?;
+        let prepared = (application.prepare)(&self.node, caller, &bytes)?;
         // A slice keeps the transport's whole buffer.
         drop(bytes);
-        Ok(self.node.propose_encoded(encoded, once).await?)
-    }
-}
-
-impl<S: StateMachine> Responder for Calls<S> {
-    fn respond(&self, caller: Caller, request: Request) -> BoxFuture<'_, Reply> {
-        async move {
-            let mut position = None;
-            let result = self.run(caller, request, &mut position).await;
-            let token = self.node.read_token();
-            let token = ReadToken { index: position.unwrap_or(token.index), ..token };
-            Reply { leader: self.node.status().leader, token, result }
-        }
-        .boxed()
-    }
-
-    fn notify(&self, request: Request) {
-        if let (Request::Close(sessions), Some(_)) = (request, &self.application) {
-            sessions.into_iter().take(CLOSED_MAX).for_each(|session| self.node.forget_session(session));
-        }
-    }
-
-    fn id(&self) -> NodeId {
-        self.node.id()
-    }
-
-    fn transport(&self) -> Option<Arc<dyn Transport>> {
-        self.node.endpoint().map(|(transport, _)| transport)
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.node.is_stopping()
+        let slot = self.node.propose(prepared, once).await?;
+        (application.encode_response)(slot).map_err(|error| Code::ResponseLost.because(error.0))
     }
 }
 
 /// A process that is no member, or has yet to replay its log, would give an empty or an ancient state.
-fn answers_without_leader<S: StateMachine>(node: &Node<S>, consistency: Consistency) -> bool {
+fn answers_without_leader(node: &AnyNode, consistency: Consistency) -> bool {
     let is_member = |status: Status| status.applied > 0 && status.availability != Availability::NotMember;
     let has_replayed = |status: Status| status.voter && status.applied >= status.last.index;
     match consistency {
@@ -219,7 +194,7 @@ fn answers_without_leader<S: StateMachine>(node: &Node<S>, consistency: Consiste
 }
 
 /// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout would not.
-pub(super) async fn ready<S: StateMachine>(node: &Node<S>) -> Result<Status, Failure> {
+pub(super) async fn ready(node: &AnyNode) -> Result<Status, Failure> {
     // If nothing commits, no other node would do better, and reads and the member list still work.
     let is_ready =
         |status: &Status| matches!(status.availability, Availability::Ready | Availability::CommitStalled);

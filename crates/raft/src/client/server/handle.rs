@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
 
@@ -20,11 +19,11 @@ impl Handle for Server {
     }
 
     fn watch(&self) -> Watch<Status> {
-        self.node.watch()
+        Handle::watch(&*self.node)
     }
 
     fn events(&self) -> Events<Event> {
-        self.node.events()
+        Handle::events(&*self.node)
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
@@ -32,52 +31,11 @@ impl Handle for Server {
     }
 
     async fn shutdown(&self) -> Stop {
-        self.node.shutdown().await
+        Handle::shutdown(&*self.node).await
     }
 
     async fn stopped(&self) -> Stop {
-        self.node.stopped().await
-    }
-}
-
-/// A node's [`Handle`], without the type of its state machine.
-pub(super) trait AnyNode: Send + Sync {
-    fn status(&self) -> Status;
-    fn watch(&self) -> Watch<Status>;
-    fn events(&self) -> Events<Event>;
-    fn health(&self) -> Result<(), Unhealthy>;
-    fn shutdown(&self) -> BoxFuture<'_, Stop>;
-    fn stopped(&self) -> BoxFuture<'_, Stop>;
-    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
-}
-
-impl<H: Replicated<Status = Status, Event = Event>> AnyNode for H {
-    fn status(&self) -> Status {
-        Handle::status(self)
-    }
-
-    fn watch(&self) -> Watch<Status> {
-        Handle::watch(self)
-    }
-
-    fn events(&self) -> Events<Event> {
-        Handle::events(self)
-    }
-
-    fn health(&self) -> Result<(), Unhealthy> {
-        Handle::health(self)
-    }
-
-    fn shutdown(&self) -> BoxFuture<'_, Stop> {
-        Box::pin(Handle::shutdown(self))
-    }
-
-    fn stopped(&self) -> BoxFuture<'_, Stop> {
-        Box::pin(Handle::stopped(self))
-    }
-
-    fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {
-        Box::pin(Replicated::reserve_stop(self, time))
+        Handle::stopped(&*self.node).await
     }
 }
 

@@ -17,8 +17,8 @@ use super::Servers;
 use super::search::{RESOLVE_MAX, resolve};
 use crate::client::exchange::other_cluster;
 use crate::client::protocol::{Code, Expected, Failure};
-use crate::node::Node;
 use crate::node::driver::Request;
+use crate::node::{AnyNode, Node};
 use crate::types::identity::Instance;
 use crate::types::state_machine::StateMachine;
 use crate::types::wire::reader::Reader;
@@ -166,9 +166,9 @@ impl<S: StateMachine> Node<S> {
             return answer(request).await.map(Body::from);
         };
         let is_own = expected.accepts(self.read_token().instance);
-        let (kind, body) = match if is_own { Ok(()) } else { self.check_lineage(expected).await } {
+        let (kind, body) = match if is_own { Ok(()) } else { self.any.check_lineage(expected).await } {
             Err(Failure { code: Code::OtherCluster, .. }) => {
-                let has_formed = self.ask(Request::Lineage).await.is_ok_and(|(_, has_formed)| has_formed);
+                let has_formed = self.any.ask(Request::Lineage).await.is_ok_and(|(_, has_formed)| has_formed);
                 (OTHER_CLUSTER, vec![has_formed.into()].into())
             }
             Err(Failure { code: Code::Successor, text }) => (SUCCESSOR, text.into()),
@@ -189,7 +189,9 @@ impl<S: StateMachine> Node<S> {
             body,
         ))
     }
+}
 
+impl AnyNode {
     /// Accepts the client of a cluster from which this one was restored or recovered, if it has given that one up.
     pub(in crate::client) async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
         let (lineage, _) = self.ask(Request::Lineage).await?;

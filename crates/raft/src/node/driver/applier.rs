@@ -21,23 +21,22 @@ use super::work::{Job, Quota, ReadJob, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
 use crate::engine::streams::Pace;
-use crate::engine::{Answer, Applier, ApplyError, Event, Input, Snapshots, Status};
+use crate::engine::{Answers, AnyApplier, ApplyError, Event, Input, Snapshots, Status};
 use crate::node::feed::buffer::{self, Buffer};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
 use crate::storage::{Damage, StorageError};
 use crate::types::entry::Index;
 use crate::types::error::{ProposeError, ReadError};
-use crate::types::state_machine::StateMachine;
 
 /// Runs applies, reads, snapshots and restores in the engine's order.
 ///
 /// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
 /// reach their deadline.
-pub(super) struct Worker<S: StateMachine> {
-    pub(super) jobs: queue::Receiver<Job<S>>,
+pub(super) struct Worker {
+    pub(super) jobs: queue::Receiver<Job>,
     /// Jobs that were taken from the queue to look at their deadlines.
-    pub(super) backlog: VecDeque<Job<S>>,
-    pub(super) inbox: Inbox<RaftHost<S>>,
+    pub(super) backlog: VecDeque<Job>,
+    pub(super) inbox: Inbox<RaftHost>,
     /// Weak, so that a stuck state machine does not keep the watchers of a stopped node waiting.
     pub(super) publisher: Weak<Publisher<Status, Event>>,
     pub(super) quota: Arc<Quota>,
@@ -59,9 +58,9 @@ pub(super) struct Worker<S: StateMachine> {
     pub(super) is_damaged: bool,
 }
 
-impl<S: StateMachine> Worker<S> {
+impl Worker {
     /// Ends when the queue is closed and drained, or when the state machine fails.
-    pub(super) async fn run(mut self, applier: Box<Applier<S>>) {
+    pub(super) async fn run(mut self, applier: Box<AnyApplier>) {
         let served = {
             let mut served = pin!(self.serve(applier));
             // Application destructors run in many places. An uncaught panic in one would end this task silently
@@ -79,7 +78,7 @@ impl<S: StateMachine> Worker<S> {
         while self.writers.join_next().await.is_some() {}
     }
 
-    async fn serve(&mut self, mut applier: Box<Applier<S>>) -> Result<(), StopReason> {
+    async fn serve(&mut self, mut applier: Box<AnyApplier>) -> Result<(), StopReason> {
         let inbox = self.inbox.clone();
         let watchdog = Watchdog::new(move || inbox.wake());
         let mut woke_engine = false;
@@ -110,10 +109,8 @@ impl<S: StateMachine> Worker<S> {
                 Some(job) if self.is_damaged && !matches!(job, Job::Restore(_)) => self.refuse(job),
                 Some(Job::Apply(batch, mut replies)) => {
                     let outcome;
-                    let decoded =
-                        Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.decoded.take()));
-                    let apply =
-                        |applier: &mut Applier<S>| buffer::collect(|| applier.apply_decoded(batch, decoded));
+                    let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
+                    let apply = |applier: &mut AnyApplier| buffer::collect(|| applier.apply(batch, slots));
                     if on_pool {
                         (applier, outcome) = Box::pin(self.aside(applier, &mut replies, apply)).await?;
                     } else {
@@ -126,7 +123,9 @@ impl<S: StateMachine> Worker<S> {
                     };
                     let applied = applier.applied().index;
                     if let Some(report) = applier
-                        .take_dropped_fields()
+                        .state
+                        .drops
+                        .take_fields()
                         .and_then(|fields| self.findings.dropped(fields, applied, None))
                     {
                         self.inbox.complete(report);
@@ -149,7 +148,7 @@ impl<S: StateMachine> Worker<S> {
         }
     }
 
-    fn refuse(&self, job: Job<S>) {
+    fn refuse(&self, job: Job) {
         match job {
             Job::Apply(_, replies) => replies
                 .into_iter()
@@ -169,7 +168,7 @@ impl<S: StateMachine> Worker<S> {
         result.map_err(|cause| self.inbox.complete(Damage::State(cause).into())).ok()
     }
 
-    async fn scrub(&mut self, mut applier: Box<Applier<S>>) -> Result<Box<Applier<S>>, StopReason> {
+    async fn scrub(&mut self, mut applier: Box<AnyApplier>) -> Result<Box<AnyApplier>, StopReason> {
         let (checked, mut has_ended) = (guarded(|| self.policy.contain(applier.check_damage()))?, None);
         if self.unless_damaged(checked).is_some()
             && self.scrub.as_ref().is_some_and(|scrub| scrub.is_in_pass())
@@ -194,9 +193,9 @@ impl<S: StateMachine> Worker<S> {
 
     async fn run_slow(
         &mut self,
-        mut applier: Box<Applier<S>>,
-        job: Job<S>,
-    ) -> Result<Box<Applier<S>>, StopReason> {
+        mut applier: Box<AnyApplier>,
+        job: Job,
+    ) -> Result<Box<AnyApplier>, StopReason> {
         let (inbox, none) = (self.inbox.clone(), &mut Vec::new());
         Ok(match job {
             Job::Apply(..) => applier,
@@ -214,11 +213,11 @@ impl<S: StateMachine> Worker<S> {
                 applier
             }
             Job::NoteDataRead => {
-                applier.drops.has_read_data = true;
+                applier.state.drops.has_read_data = true;
                 applier
             }
             Job::TryMigration => {
-                let (applier, tried) = self.aside(applier, none, Applier::try_migration).await?;
+                let (applier, tried) = self.aside(applier, none, AnyApplier::try_migration).await?;
                 tried.into_iter().for_each(|result| inbox.complete(self.findings.tried(result)));
                 applier
             }
@@ -228,24 +227,24 @@ impl<S: StateMachine> Worker<S> {
             }
             Job::Read(read, _) => {
                 let reads = self.reads_behind(read);
-                let work = |applier: &mut Applier<S>| {
+                let work = |applier: &mut AnyApplier| {
                     reads.into_iter().for_each(|read| read(Ok(applier.machine())));
                     applier.check_damage()
                 };
                 self.aside(applier, none, work).await?.0
             }
             Job::Sync => {
-                let (applier, synced) = self.aside(applier, none, Applier::sync).await?;
+                let (applier, synced) = self.aside(applier, none, AnyApplier::sync).await?;
                 synced.into_iter().for_each(|synced| inbox.complete(synced));
                 applier
             }
             Job::Digest => {
-                let (applier, digest) = self.aside(applier, none, Applier::digest).await?;
+                let (applier, digest) = self.aside(applier, none, AnyApplier::digest).await?;
                 digest.into_iter().for_each(|digest| inbox.complete(digest));
                 applier
             }
             Job::TakeSnapshot => {
-                let (applier, view) = self.aside(applier, none, Applier::view).await?;
+                let (applier, view) = self.aside(applier, none, AnyApplier::view).await?;
                 let Some(view) = view else { return Ok(applier) };
                 let snapshots = self.snapshots.clone();
                 if snapshots.is_ready(&view) {
@@ -279,7 +278,7 @@ impl<S: StateMachine> Worker<S> {
                 };
                 let (findings, snapshots) = (Arc::clone(&self.findings), self.snapshots.clone());
                 let restore =
-                    move |applier: &mut Applier<S>| findings.restore(applier, snapshot?, &snapshots);
+                    move |applier: &mut AnyApplier| findings.restore(applier, snapshot?, &snapshots);
                 let (applier, restored) = self.aside(applier, none, restore).await?;
                 if let Some(report) = restored {
                     report.into_iter().for_each(|report| inbox.complete(report));
@@ -292,7 +291,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// A read and those queued directly behind it, which can share a trip to the blocking pool.
-    fn reads_behind(&mut self, first: ReadJob<S>) -> Vec<ReadJob<S>> {
+    fn reads_behind(&mut self, first: ReadJob) -> Vec<ReadJob> {
         self.fill_backlog();
         let count = self.backlog.iter().take(63).take_while(|job| matches!(job, Job::Read(..))).count();
         let rest = self.backlog.drain(..count).filter_map(|job| match job {
@@ -320,10 +319,10 @@ impl<S: StateMachine> Worker<S> {
     /// there is no result.
     async fn aside<R: Send + 'static>(
         &mut self,
-        mut applier: Box<Applier<S>>,
-        replies: &mut Replies<S>,
-        work: impl FnOnce(&mut Applier<S>) -> Result<R, ApplyError> + Send + 'static,
-    ) -> Result<(Box<Applier<S>>, Option<R>), StopReason> {
+        mut applier: Box<AnyApplier>,
+        replies: &mut Replies,
+        work: impl FnOnce(&mut AnyApplier) -> Result<R, ApplyError> + Send + 'static,
+    ) -> Result<(Box<AnyApplier>, Option<R>), StopReason> {
         let policy = self.policy;
         let work = move || guarded(|| policy.contain(work(&mut applier))).map(|result| (applier, result));
         let ended = if self.inline { Ok(work()) } else { self.expiring(spawn_blocking(work), replies).await };
@@ -335,7 +334,7 @@ impl<S: StateMachine> Worker<S> {
     }
 
     /// Waits for `work`, and meanwhile fails the calls whose deadline passes.
-    async fn expiring<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies<S>) -> F::Output {
+    async fn expiring<F: Future + Unpin>(&mut self, mut work: F, replies: &mut Replies) -> F::Output {
         loop {
             if let Ok(output) = timeout(self.check_interval, &mut work).await {
                 return output;
@@ -370,26 +369,26 @@ fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Re
     Ok(())
 }
 
-fn expire<S: StateMachine>(quota: &Quota, replies: &mut [Option<super::Reply<S>>], now: Time) {
+fn expire(quota: &Quota, replies: &mut [Option<super::Reply>], now: Time) {
     for reply in replies.iter_mut().filter_map(|reply| reply.take_if(|reply| reply.deadline <= now)) {
         quota.fail(reply, ProposeError::TimedOut);
     }
 }
 
-fn answer<S: StateMachine>(replies: Replies<S>, answers: Vec<Answer<S::Response>>) -> Result<(), StopReason> {
-    let (mut replies, mut answered) = (replies.into_iter(), Ok(()));
-    for answer in answers {
-        let reply = replies.next().flatten();
-        // Unwanted responses are dropped here, one at a time, because a double panic would abort the process.
+fn answer(replies: Replies, Answers { answers, panic }: Answers) -> Result<(), StopReason> {
+    debug_assert_eq!(replies.len(), answers.len());
+    let mut failure = panic.map(StopReason::StateMachine);
+    for (reply, answer) in replies.into_iter().zip(answers) {
+        // A response whose caller has left is dropped here, one at a time, because a double panic would abort the process.
         let send = || match reply {
             Some(reply) => reply.send(answer),
             None => drop(answer),
         };
         if let Err(payload) = catch_unwind(AssertUnwindSafe(send)) {
-            answered = answered.and(Err(panicked(payload.as_ref())));
+            failure.get_or_insert_with(|| panicked(payload.as_ref()));
         }
     }
-    answered
+    failure.map_or(Ok(()), Err)
 }
 
 const PAUSE_MAX: Duration = Duration::from_millis(250);

@@ -14,7 +14,6 @@ use crate::node::stop::StopReason;
 use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
 use crate::types::entry::Entry;
 use crate::types::envelope::Envelope;
-use crate::types::state_machine::StateMachine;
 
 /// A storage operation.
 pub(crate) enum DiskJob {
@@ -121,7 +120,7 @@ impl Disk {
     }
 }
 
-impl<S: StateMachine> quorate_driver::Storage<RaftHost<S>> for Disk {
+impl quorate_driver::Storage<RaftHost> for Disk {
     /// Runs the jobs in order. If any was a write, syncs once and reports the newest.
     fn run(
         &mut self,

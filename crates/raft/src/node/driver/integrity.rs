@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::engine::{Applier, ApplyError};
+use crate::engine::{AnyApplier, ApplyError};
 use crate::node::recovery::write_file;
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Instance;
-use crate::types::state_machine::StateMachine;
 
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
@@ -38,10 +37,7 @@ impl Policy {
 }
 
 /// Backs up a state that a majority contradicts, unless an earlier process has done so.
-pub(super) fn keep_state<S: StateMachine>(
-    applier: &mut Applier<S>,
-    lineage: &[Instance],
-) -> Result<(), ApplyError> {
+pub(super) fn keep_state(applier: &mut AnyApplier, lineage: &[Instance]) -> Result<(), ApplyError> {
     // A restart then finds the same state, and so the same path.
     applier.sync()?;
     let Some(path) = applier.diverged_backup_path()?.filter(|path| !path.exists()) else { return Ok(()) };

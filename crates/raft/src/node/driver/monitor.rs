@@ -10,7 +10,6 @@ use super::RaftHost;
 use crate::node::stop::Stop;
 use crate::storage::{Damage, HealthCheck, Listener, StorageError, TICK};
 use crate::types::entry::Index;
-use crate::types::state_machine::StateMachine;
 
 /// Ends the task when it is dropped.
 pub(super) struct Monitor {
@@ -19,10 +18,10 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn start<S: StateMachine>(
+    pub(super) fn start(
         check: HealthCheck,
         scrub_interval: Option<Duration>,
-        inbox: &Inbox<RaftHost<S>>,
+        inbox: &Inbox<RaftHost>,
     ) -> Self {
         let (inbox, listening) = (inbox.clone(), inbox.clone());
         let listener: Arc<Listener> = Arc::new(move |damage| listening.complete(damage.into()));

@@ -27,7 +27,6 @@ use crate::node::links::{Links, TransportLinks};
 use crate::types::config::Config;
 use crate::types::error::StartError;
 use crate::types::seed::{Doubt, Seed};
-use crate::types::state_machine::StateMachine;
 
 /// What the task asks of the engine's task.
 pub(crate) enum SeedRequest {
@@ -73,10 +72,10 @@ struct Board {
     reported_unsettled: bool,
 }
 
-struct Task<S: StateMachine> {
+struct Task {
     config: Config,
     seed: Seed,
-    driver: Arc<Driver<RaftHost<S>>>,
+    driver: Arc<Driver<RaftHost>>,
     transport: Arc<dyn Transport>,
     shared: Seeding,
 }
@@ -94,9 +93,9 @@ pub(crate) fn check(config: &Config, links: &dyn Links) -> Result<Option<Transpo
 }
 
 impl Seeding {
-    pub(crate) fn start<S: StateMachine>(
+    pub(crate) fn start(
         config: &Config,
-        driver: Arc<Driver<RaftHost<S>>>,
+        driver: Arc<Driver<RaftHost>>,
         links: &TransportLinks,
     ) -> Option<Self> {
         let (seed, transport) = (config.seed.clone()?, Arc::clone(links.transport()));
@@ -189,7 +188,7 @@ impl Board {
     }
 }
 
-impl<S: StateMachine> Task<S> {
+impl Task {
     /// Asks the engine, and updates this node's introduction. It waits while the engine is overloaded.
     async fn overview(&self) -> Option<Overview> {
         let overview = loop {

@@ -5,12 +5,11 @@ use std::io::Read;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::engine::tasks::{Completion, SnapshotDone};
-use crate::engine::{Applier, ApplyError, EngineInput, Event, SnapshotReader, Snapshots};
+use crate::engine::{AnyApplier, ApplyError, EngineInput, Event, SnapshotReader, Snapshots};
 use crate::node::recovery::Backup;
 use crate::storage::StorageError;
 use crate::types::entry::Index;
 use crate::types::membership::Configuration;
-use crate::types::state_machine::StateMachine;
 
 /// Outlasts the events, some of which come before a caller can subscribe.
 #[derive(Debug)]
@@ -54,15 +53,15 @@ impl Findings {
     }
 
     /// Restores a snapshot. If that drops a field, even a declared one, it keeps a backup before the node can take another.
-    pub(super) fn restore<S: StateMachine>(
+    pub(super) fn restore(
         &self,
-        applier: &mut Applier<S>,
+        applier: &mut AnyApplier,
         snapshot: SnapshotReader,
         snapshots: &Snapshots,
     ) -> Result<Option<EngineInput>, ApplyError> {
         let again = snapshot.duplicate();
         applier.restore(snapshot)?;
-        let (Some(dropped), index) = (applier.drops.take(), applier.applied().index) else {
+        let (Some(dropped), index) = (applier.state.drops.take(), applier.applied().index) else {
             return Ok(None);
         };
         let fields = Vec::from_iter(dropped.fields);

@@ -1,3 +1,6 @@
+//! The calls that wait in the driver, and the limits on them.
+
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,30 +10,29 @@ use tokio::sync::oneshot;
 use super::seed::SeedRequest;
 use crate::engine::io::Committed;
 use crate::engine::{
-    AdminRequest, Answer, ApplyError, EncodedCommand, ReadLevel, SnapshotReader, SnapshotView,
+    AdminRequest, Answer, ApplyError, EncodedCommand, ReadLevel, Slot, SnapshotReader, SnapshotView,
 };
 use crate::node::stop::StopReason;
 use crate::types::config::Config;
 use crate::types::error::{AdminError, ProposeError, ReadError};
 use crate::types::identity::Instance;
 use crate::types::membership::Members;
-use crate::types::state_machine::StateMachine;
 
-pub(crate) type Pending<S> = oneshot::Receiver<Answer<<S as StateMachine>::Response>>;
+pub(crate) type Pending = oneshot::Receiver<Answer<Slot>>;
 
 /// A proposal's reply channel. Dropping it tells the caller that the node has stopped.
-pub(crate) struct Reply<S: StateMachine> {
-    sender: oneshot::Sender<Answer<S::Response>>,
-    /// The command, if its caller has decoded it from the proposed bytes.
-    pub(super) decoded: Option<S::Command>,
+pub(crate) struct Reply {
+    sender: oneshot::Sender<Answer<Slot>>,
+    /// `None` for a proposal that has no response, and once the state machine has taken the slot.
+    pub(super) slot: Option<Slot>,
     /// Set when the engine's task takes the proposal.
     pub(super) deadline: Time,
     bytes: usize,
 }
 
-impl<S: StateMachine> Reply<S> {
+impl Reply {
     /// Sends the result, if the caller is still waiting. The proposal must have been [released](Quota::release).
-    pub(super) fn send(self, result: Answer<S::Response>) {
+    pub(super) fn send(self, result: Answer<Slot>) {
         let _ = self.sender.send(result);
     }
 }
@@ -54,11 +56,7 @@ impl Quota {
     }
 
     /// Counts a proposal, or names the limit that it exceeds. Any size fits if no other bytes are pending.
-    pub(crate) fn admit<S: StateMachine>(
-        &self,
-        bytes: usize,
-        decoded: Option<S::Command>,
-    ) -> Result<(Reply<S>, Pending<S>), &'static str> {
+    pub(crate) fn admit(&self, bytes: usize, slot: Option<Slot>) -> Result<(Reply, Pending), &'static str> {
         let (used, count) =
             (self.bytes.fetch_add(bytes, Ordering::Relaxed), self.count.fetch_add(1, Ordering::Relaxed));
         let is_too_large = used > 0 && used.saturating_add(bytes) > self.bytes_max;
@@ -67,16 +65,16 @@ impl Quota {
             return Err(if is_too_large { "uncommitted_bytes_max" } else { "proposals_max" });
         }
         let (sender, answer) = oneshot::channel();
-        Ok((Reply { sender, decoded, deadline: Time::ZERO, bytes }, answer))
+        Ok((Reply { sender, slot, deadline: Time::ZERO, bytes }, answer))
     }
 
-    pub(super) fn release<'a, S: StateMachine>(&self, replies: impl IntoIterator<Item = &'a Reply<S>>) {
+    pub(super) fn release<'a>(&self, replies: impl IntoIterator<Item = &'a Reply>) {
         let (count, bytes) =
             replies.into_iter().fold((0, 0), |(count, bytes), reply| (count + 1, bytes + reply.bytes));
         self.subtract(count, bytes);
     }
 
-    pub(super) fn fail<S: StateMachine>(&self, reply: Reply<S>, error: ProposeError) {
+    pub(super) fn fail(&self, reply: Reply, error: ProposeError) {
         self.release([&reply]);
         reply.send(Err(error));
     }
@@ -93,17 +91,17 @@ impl Quota {
     }
 }
 
-/// A pending read, called with the state or an error.
-pub(crate) type ReadJob<S> = Box<dyn FnOnce(Result<&S, ReadError>) + Send>;
+/// A pending read, called with the state machine or an error.
+pub(crate) type ReadJob = Box<dyn FnOnce(Result<&dyn Any, ReadError>) + Send>;
 
 /// An application request to the engine's task.
-pub(crate) enum Request<S: StateMachine> {
-    Propose(EncodedCommand, Reply<S>),
-    ProposeBatch(Vec<(EncodedCommand, Reply<S>)>),
+pub(crate) enum Request {
+    Propose(EncodedCommand, Reply),
+    ProposeBatch(Vec<(EncodedCommand, Reply)>),
     /// A read that the engine releases.
-    Read(ReadLevel, ReadJob<S>),
+    Read(ReadLevel, ReadJob),
     /// A possibly stale read.
-    Local(ReadJob<S>),
+    Local(ReadJob),
     Admin(AdminRequest, AdminReply),
     LocalMembers(oneshot::Sender<Members>),
     /// Also whether this process has formed the cluster.
@@ -122,13 +120,13 @@ pub(crate) type BackupJob = Box<dyn FnOnce(Vec<Instance>, Result<SnapshotView, S
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;
 
 /// For each command of a batch, the caller that waits on this node. Empty if there is none.
-pub(crate) type Replies<S> = Vec<Option<Reply<S>>>;
+pub(crate) type Replies = Vec<Option<Reply>>;
 
 /// Work for the state machine's task.
-pub(crate) enum Job<S: StateMachine> {
-    Apply(Vec<Committed>, Replies<S>),
+pub(crate) enum Job {
+    Apply(Vec<Committed>, Replies),
     /// A read and its deadline.
-    Read(ReadJob<S>, Time),
+    Read(ReadJob, Time),
     TakeSnapshot,
     Sync,
     Digest,

@@ -121,11 +121,14 @@ impl Backup {
     /// as removed, even a lenient one.
     #[doc(alias("dry run", "upgrade test"))]
     pub fn check<S: StateMachine>(&self, machine: S) -> Result<S, RecoveryError> {
-        guarded(|| Applier::new(machine)?.rehearse_upgrade(self.last.index, &self.data)).map_err(|reason| {
-            match reason {
-                StopReason::StateMachine(cause) => RecoveryError::Incompatible(cause),
-                reason => RecoveryError::Incompatible(reason.to_string()),
-            }
+        let rehearse = || {
+            let mut applier = Applier::new(machine)?;
+            applier.as_any().rehearse_upgrade(self.last.index, &self.data)?;
+            Ok(applier.into_machine())
+        };
+        guarded(rehearse).map_err(|reason| match reason {
+            StopReason::StateMachine(cause) => RecoveryError::Incompatible(cause),
+            reason => RecoveryError::Incompatible(reason.to_string()),
         })
     }
 

@@ -208,10 +208,10 @@ impl Ledger {
     }
 
     /// Converts the stored responses to another encoding.
-    pub(crate) fn convert_responses(&mut self, convert: impl Fn(Bytes) -> Option<Bytes>) {
+    pub(crate) fn convert_responses(&mut self, convert: &dyn Fn(Bytes) -> Option<Bytes>) {
         for (id, session) in &mut self.sessions {
             self.large.remove(*id, session);
-            session.response = session.response.take().and_then(&convert);
+            session.response = session.response.take().and_then(convert);
             self.large.add(*id, session);
         }
     }

@@ -22,9 +22,8 @@ use crate::engine::status::Availability;
 use crate::engine::{Event, Formation, Overview, Status};
 use crate::node::links::RAFT_PROTOCOL;
 use crate::types::seed::Doubt;
-use crate::types::state_machine::StateMachine;
 
-impl<S: StateMachine> Task<S> {
+impl Task {
     /// Reports to the leader, and searches behind the seed while that fails or the node is not ready.
     pub(super) async fn find_leader(&self, first: &Overview) -> Option<()> {
         // A node that may have voted has forgotten the addresses that it knew then.

@@ -12,9 +12,8 @@ use crate::engine::{Event, Formation, Overview};
 use crate::node::driver::Request;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::seed::Decision;
-use crate::types::state_machine::StateMachine;
 
-impl<S: StateMachine> Task<S> {
+impl Task {
     /// Keeps the transport's addresses current and, on a leader, carries out one decision after another.
     pub(super) async fn manage_members(&self) -> Option<()> {
         let (mut leader, mut contacts, mut foreign) = (Leader::default(), BTreeSet::new(), None);

@@ -1,0 +1,53 @@
+//! The steps of a client's call that need the types of the state machine.
+
+use std::any::Any;
+
+use bytes::Bytes;
+use quorate_transport::Access;
+
+use super::Caller;
+use crate::client::Service;
+use crate::client::protocol::{Code, Failure};
+use crate::engine::Slot;
+use crate::engine::command::decode;
+use crate::node::{self, AnyNode, Prepared};
+use crate::types::error::ProposeError;
+use crate::types::state_machine::CommandError;
+use crate::types::typed;
+
+/// The codecs and the query method of one [`Service`].
+pub(super) struct Application {
+    /// Decodes a client's command, checks that the caller may propose it, and encodes it for the log.
+    pub(super) prepare: fn(&AnyNode, Caller, &Bytes) -> Result<Prepared, Failure>,
+    pub(super) encode_response: fn(Slot) -> Result<Bytes, CommandError>,
+    pub(super) query: fn(&dyn Any, &[u8]) -> Result<Bytes, Failure>,
+}
+
+impl Application {
+    pub(super) fn of<S: Service>() -> Self {
+        Self { prepare: prepare::<S>, encode_response: encode_response::<S>, query: query::<S> }
+    }
+}
+
+fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<Prepared, Failure> {
+    let (command, dropped) = decode::<S>(bytes, node.schema()).map_err(ProposeError::Encode)?;
+    dropped.enforce::<S::Command>().map_err(|cause| ProposeError::Encode(CommandError(cause)))?;
+    if S::is_administrative(&command) {
+        caller.require(Access::Administer)?;
+    }
+    Ok(node::prepare::<S>(node, command, Some(bytes))?)
+}
+
+fn encode_response<S: Service>(slot: Slot) -> Result<Bytes, CommandError> {
+    typed::encode(&node::response::<S>(slot))
+}
+
+fn query<S: Service>(state: &dyn Any, query: &[u8]) -> Result<Bytes, Failure> {
+    let query = typed::decode(query).map_err(|error| invalid("query", &error))?;
+    let answer = node::downcast::<S>(state).query(query);
+    typed::encode(&answer).map_err(|error| invalid("answer", &error))
+}
+
+fn invalid(what: &str, error: &CommandError) -> Failure {
+    Code::Codec.because(format!("the {what}: {}", error.0))
+}

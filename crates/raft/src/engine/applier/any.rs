@@ -1,0 +1,173 @@
+//! The applier without the type of its state machine: snapshots, restores, digests and checks of the database.
+
+use std::io::Read;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use quorate_core::StoreId;
+use quorate_core::schema::Dropped;
+
+use super::machine::AnyMachine;
+use super::poison::Poison;
+use super::replicated::{ApplyState, configuration};
+#[cfg(feature = "driver")]
+use super::{Answers, Committed, Slot};
+use super::{ApplyError, SnapshotView, framing};
+use crate::engine::tasks::{Completion, SnapshotDone};
+use crate::engine::verification::digest_tag;
+use crate::engine::{EngineInput, SnapshotReader};
+use crate::storage::SnapshotFiles;
+use crate::types::entry::EntryId;
+#[cfg(feature = "driver")]
+use crate::types::identity::Identity;
+use crate::types::state_machine::{Checkpoint, RestoreError};
+
+/// An [`Applier`](super::Applier) of any state machine. A reference to one with a concrete `M` coerces to this type.
+pub(crate) struct AnyApplier<M: ?Sized = dyn AnyMachine> {
+    pub(crate) state: ApplyState,
+    pub(super) machine: M,
+}
+
+impl AnyApplier {
+    pub(crate) fn applied(&self) -> EntryId {
+        self.state.applied()
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.state.facts.is_on_disk
+    }
+
+    pub(crate) fn uses_time(&self) -> bool {
+        self.machine.uses_time()
+    }
+
+    pub(crate) fn keep_files_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
+        self.state.poison = Poison::load(files.clone());
+        let stores_each_checkpoint = self.is_on_disk() && !self.machine.buffers_commits();
+        self.state.session_file.files =
+            if stores_each_checkpoint { files.map(AssertUnwindSafe) } else { None };
+    }
+
+    /// Binds a database in format 1 to a log's storage. Returns false if it belongs to another.
+    pub(crate) fn bind(&mut self, store: StoreId) -> bool {
+        self.state.checkpoint.bind(store)
+    }
+
+    pub(crate) fn sync(&mut self) -> Result<EngineInput, ApplyError> {
+        self.commit_durably()?;
+        Ok(EngineInput::Snapshot(SnapshotDone(Completion::Synced(self.applied()))))
+    }
+
+    pub(super) fn commit_durably(&mut self) -> Result<(), ApplyError> {
+        self.state.commit(&mut self.machine, true)
+    }
+
+    pub(crate) fn digest(&mut self) -> Result<EngineInput, ApplyError> {
+        let digest = self.machine.digest().map_err(ApplyError::database)?;
+        let tag = digest_tag(self.state.facts.application_version, self.state.facts.type_layout);
+        let tagged = digest.map(|digest| (tag, digest));
+        Ok(EngineInput::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, tagged))))
+    }
+
+    pub(crate) fn view(&mut self) -> Result<SnapshotView, ApplyError> {
+        let format_2 = self.state.instance().is_some();
+        let ledger = &mut self.state.checkpoint.ledger;
+        self.state.session_file.load(ledger)?;
+        let state = self.machine.snapshot(ledger.application.is_some()).map_err(ApplyError::database)?;
+        let writer = if format_2 { framing::frame(ledger.clone(), state) } else { state };
+        Ok(SnapshotView { last: self.applied(), format_2, writer })
+    }
+
+    pub(crate) fn restore(&mut self, mut snapshot: SnapshotReader) -> Result<(), ApplyError> {
+        let checkpoint = &mut self.state.checkpoint;
+        *checkpoint = Checkpoint { log: checkpoint.log, ..Checkpoint::default() };
+        let configuration = configuration(&snapshot.meta.membership)?;
+        checkpoint.applied = snapshot.meta.last;
+        checkpoint.instance = configuration.instance;
+        let version = configuration.revision.map(|revision| revision.application);
+        let restored = self.read(&mut snapshot, configuration.instance.is_some(), version);
+        // A storage failure is the cause of the state machine's error, and must not pass if that ignored it.
+        snapshot.finish()?;
+        restored?;
+        self.machine.note_restored(self.applied().index);
+        self.commit_durably()
+    }
+
+    /// `version` is the application version in the snapshot's configuration.
+    pub(super) fn read(
+        &mut self,
+        snapshot: &mut dyn Read,
+        is_format_2: bool,
+        version: Option<u32>,
+    ) -> Result<(), ApplyError> {
+        let state = &mut self.state;
+        let ledger = &mut state.checkpoint.ledger;
+        let mut first = Vec::new();
+        if is_format_2 {
+            let header = framing::read_header(snapshot).map_err(RestoreError::from);
+            (*ledger, first) = header.map_err(ApplyError::machine)?;
+        }
+        // A snapshot may have no header.
+        ledger.application = ledger.application.max(version);
+        let is_upgrade = state.facts.application_version > ledger.application.unwrap_or(0);
+        state.check_version()?;
+        let mut dropped = Dropped { is_upgrade, ..Dropped::new(state.facts.schema) };
+        self.machine.restore(&mut first.as_slice().chain(snapshot), &mut dropped)?;
+        state.drops.admit(dropped).map_err(|error| ApplyError::machine(RestoreError(error)))
+    }
+}
+
+/// What only `Node` needs.
+#[cfg(feature = "driver")]
+impl AnyApplier {
+    /// The user's state machine, for reads.
+    pub(crate) fn machine(&self) -> &dyn std::any::Any {
+        self.machine.state()
+    }
+
+    /// `slots` has an item for each command, or is empty if no caller waits on this node.
+    pub(crate) fn apply(
+        &mut self,
+        batch: Vec<Committed>,
+        slots: Vec<Option<Slot>>,
+    ) -> Result<Answers, ApplyError> {
+        self.machine.apply(&mut self.state, batch, slots)
+    }
+
+    #[cfg(feature = "typed")]
+    pub(crate) fn stamped_term(&self) -> crate::types::entry::Term {
+        self.state.checkpoint.ledger.stamped.0
+    }
+
+    /// Under a strict schema: a nonzero hash of 24 bits that tells this program from its other versions.
+    pub(crate) fn program(&self) -> Option<u32> {
+        let facts = &self.state.facts;
+        if !facts.schema.is_strict() {
+            return None;
+        }
+        let types = facts.type_layout.unwrap_or(0) ^ self.machine.command_layout().rotate_left(32);
+        Some(((types as u32).wrapping_add(facts.application_version) % (Identity::ANY_PROGRAM - 1)) + 1)
+    }
+
+    pub(crate) fn scrub(&mut self, bytes: usize) -> Result<bool, ApplyError> {
+        self.machine.scrub(bytes).map_err(ApplyError::database)
+    }
+
+    pub(crate) fn check_damage(&mut self) -> Result<(), ApplyError> {
+        self.machine.check_damage().map_err(ApplyError::database)
+    }
+
+    pub(crate) fn diverged_backup_path(&mut self) -> Result<Option<std::path::PathBuf>, ApplyError> {
+        let index = self.applied().index;
+        self.machine.diverged_backup_path(index).map_err(ApplyError::database)
+    }
+
+    pub(crate) fn has_known_path(&mut self) -> bool {
+        self.machine.is_at_known_path()
+    }
+
+    /// Has the next commit write the file of idle sessions again, if there is one.
+    pub(crate) fn rewrite_sessions(&mut self) {
+        self.state.session_file.is_suspect = self.state.checkpoint.ledger.delta.is_some();
+    }
+}

@@ -1,0 +1,165 @@
+//! Applies one batch of committed entries. This loop handles each command, so it keeps the state machine's type.
+
+use bytes::Bytes;
+use quorate_core::schema::Dropped;
+
+use super::machine::Machine;
+use super::replicated::{ApplyState, Once, Step};
+use super::{Answer, ApplyError};
+use crate::engine::io::Committed;
+use crate::types::entry::{EntryId, EntryPayload};
+use crate::types::error::ProposeError;
+use crate::types::session_id::SessionId;
+use crate::types::state_machine::{ApplyContext, Command, StateMachine};
+
+/// Commands that are collected for one call of the state machine, and the answers so far.
+struct Pending<S: StateMachine> {
+    commands: Vec<S::Command>,
+    contexts: Vec<ApplyContext>,
+    /// The commands that belong to sessions, by position.
+    once: Vec<(usize, Once)>,
+    answers: Vec<Answer<S::Response>>,
+}
+
+impl<S: StateMachine> Machine<S> {
+    /// `decoded` has an item for each [`EntryPayload::Command`], or is empty. The commands that it lacks are decoded here.
+    pub(super) fn apply_batch(
+        &mut self,
+        state: &mut ApplyState,
+        batch: Vec<Committed>,
+        decoded: Vec<Option<S::Command>>,
+    ) -> Result<Vec<Answer<S::Response>>, ApplyError> {
+        state.session_file.load(&mut state.checkpoint.ledger)?;
+        let earlier_instance = state.instance();
+        let mut decoded = decoded.into_iter();
+        let mut pending = Pending::<S> {
+            commands: Vec::with_capacity(batch.len()),
+            contexts: Vec::with_capacity(batch.len()),
+            once: Vec::new(),
+            answers: Vec::with_capacity(batch.len()),
+        };
+        for Committed { id, payload, .. } in batch {
+            match payload {
+                EntryPayload::Command(bytes) => {
+                    let command = decoded.next().flatten();
+                    // Before any other answer, the collected commands run. The answers then stay in order, and a repeated
+                    // command finds its first response.
+                    match state.step(id, bytes)? {
+                        Step::Apply { payload, start, once } => {
+                            if let Some(once) = once {
+                                pending.once.push((pending.commands.len(), once));
+                            }
+                            pending.collect(state, id, &payload, start, command)?;
+                        }
+                        Step::Repeat(session) => {
+                            self.run(state, &mut pending)?;
+                            pending.answers.push(self.stored_response(state, session));
+                        }
+                        Step::Answer(result) => {
+                            self.run(state, &mut pending)?;
+                            pending.answers.push(result.map(|()| None));
+                        }
+                    }
+                }
+                EntryPayload::Membership(membership) => {
+                    self.run(state, &mut pending)?;
+                    state.configure(self, id, &membership)?;
+                }
+                EntryPayload::Blank => {}
+            }
+            if state.poison.ends_batch(id.index) {
+                self.run(state, &mut pending)?;
+            }
+            state.checkpoint.applied = id;
+        }
+        self.run(state, &mut pending)?;
+        state.end_batch(self, earlier_instance)?;
+        Ok(pending.answers)
+    }
+
+    /// Applies the collected commands, and records the responses of those in sessions.
+    fn run(&mut self, state: &mut ApplyState, pending: &mut Pending<S>) -> Result<(), ApplyError> {
+        let commands = std::mem::take(&mut pending.commands);
+        let count = commands.len();
+        if count == 0 {
+            return Ok(());
+        }
+        let contexts = &pending.contexts;
+        let apply = || match (self.inner.as_disk(), &*self.interceptor) {
+            (Some(disk), _) => disk.apply(commands, contexts).map_err(ApplyError::database),
+            (None, Some(interceptor)) => Ok(interceptor.apply(&mut self.inner, commands, contexts)),
+            (None, None) => Ok(self.inner.apply_with(commands, contexts)),
+        };
+        let responses = state.poison.guard((contexts[0].index, contexts[count - 1].index), apply)??;
+        if responses.len() != count {
+            return Err(wrong_count(responses.len(), count));
+        }
+        let ledger = &mut state.checkpoint.ledger;
+        let encode = match &self.codec {
+            Some(codec) if ledger.application.is_some() => {
+                Some(codec.encode_self_describing.unwrap_or(codec.encode))
+            }
+            Some(codec) => Some(codec.encode),
+            None => None,
+        };
+        for (position, Once { session, sequence }) in pending.once.drain(..) {
+            let index = pending.contexts[position].index;
+            let encoded = state.poison.guard((index, index), || encode?(&responses[position]).ok())?;
+            ledger.record(session, sequence, encoded);
+        }
+        ledger.limit_responses(state.session_bytes_max);
+        pending.contexts.clear();
+        for response in responses {
+            pending.answers.push(Ok(Some(response)));
+        }
+        Ok(())
+    }
+
+    fn stored_response(&self, state: &ApplyState, session: SessionId) -> Answer<S::Response> {
+        let (Some(codec), Some(bytes)) = (&self.codec, state.checkpoint.ledger.response(session)) else {
+            return Err(ProposeError::ResponseLost);
+        };
+        match (codec.decode)(bytes) {
+            Ok(response) => Ok(Some(response)),
+            Err(_) => Err(ProposeError::ResponseLost),
+        }
+    }
+}
+
+impl<S: StateMachine> Pending<S> {
+    /// Adds the command that `payload` has from `start` on. `decoded` is that command, if it is known.
+    fn collect(
+        &mut self,
+        state: &mut ApplyState,
+        id: EntryId,
+        payload: &Bytes,
+        start: usize,
+        decoded: Option<S::Command>,
+    ) -> Result<(), ApplyError> {
+        let bytes = &payload[start..];
+        let mut dropped = Dropped::new(state.facts.schema);
+        let command = match decoded {
+            Some(command) => Ok(command),
+            None if S::Command::IS_SHORT_LIVED => S::Command::decode(payload.slice(start..)),
+            None => S::Command::decode_noting(bytes, &mut dropped),
+        };
+        let command = match command {
+            Ok(command) => command,
+            Err(error) => return Err(ApplyError::at(id, error)),
+        };
+        let context = state.checkpoint.ledger.context(id.index);
+        if !dropped.is_empty() {
+            state.admit_dropped(id, dropped, context.application_version)?;
+        }
+        if S::required_version(&command) > context.application_version {
+            state.check_too_new(id, bytes)?;
+        }
+        self.commands.push(command);
+        self.contexts.push(context);
+        Ok(())
+    }
+}
+
+fn wrong_count(responses: usize, commands: usize) -> ApplyError {
+    ApplyError::machine(format!("apply returned {responses} responses for {commands} commands"))
+}

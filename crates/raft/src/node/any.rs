@@ -1,0 +1,131 @@
+//! A node without the type of its state machine.
+//!
+//! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node) only converts
+//! commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use quorate_core::{NodeId, Schema};
+use quorate_driver::handle::Observer;
+use quorate_driver::{Driver, simulation};
+use quorate_transport::Transport;
+use tokio::sync::watch;
+
+use super::driver::seed::Seeding;
+use super::driver::{Findings, Gauge, Quota, RaftHost};
+use super::feed::buffer::Buffer;
+use super::sessions::Sessions;
+use super::stop::{Stop, StopReason};
+use crate::engine::status::Availability;
+use crate::engine::{Event, Status};
+use crate::storage::StorageClaim;
+use crate::types::read_token::ReadToken;
+use crate::types::seed::Doubt;
+
+/// What the handles of one node share. The node stops when this is dropped.
+pub(crate) struct AnyNode {
+    pub(super) node: NodeId,
+    pub(super) driver: Arc<Driver<RaftHost>>,
+    pub(super) seeding: Option<Seeding>,
+    pub(super) published: Observer<Status, Event>,
+    pub(super) token: Arc<Mutex<ReadToken>>,
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    pub(super) was_ready: Arc<AtomicBool>,
+    pub(super) command_bytes_max: usize,
+    pub(super) proposal_timeout: Duration,
+    pub(super) change_timeout: Duration,
+    pub(super) uses_time: bool,
+    pub(super) schema: Schema,
+    #[cfg(feature = "typed")]
+    pub(super) term_at_start: Option<crate::types::entry::Term>,
+    pub(super) sessions: Sessions,
+    pub(super) quota: Arc<Quota>,
+    pub(super) reads: Gauge,
+    pub(super) findings: Arc<Findings>,
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    pub(super) feed: Arc<Buffer>,
+    /// The transport and the group, for a server. Weak, so that a stopped node releases the transport.
+    #[cfg_attr(not(feature = "typed"), allow(dead_code))]
+    pub(super) endpoint: AssertUnwindSafe<Option<(Weak<dyn Transport>, u64)>>,
+    pub(super) _claim: StorageClaim,
+}
+
+impl AnyNode {
+    pub(crate) fn id(&self) -> NodeId {
+        self.node
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        self.published.status()
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Status> {
+        let mut status = self.published.receiver().clone();
+        // Changes are signalled only while there is a subscriber.
+        status.mark_changed();
+        status
+    }
+
+    pub(crate) async fn wait(&self, until: impl FnMut(&Status) -> bool) -> Result<Status, StopReason> {
+        let mut status = self.published.receiver().clone();
+        if let Ok(status) = simulation::in_order(status.wait_for(until)).await {
+            return Ok(*status);
+        }
+        Err(self.stopped().await)
+    }
+
+    pub(super) async fn stopped(&self) -> StopReason {
+        StopReason::of(self.driver.stopped().await)
+    }
+
+    pub(super) async fn shutdown(&self) -> StopReason {
+        StopReason::of(self.driver.shutdown().await)
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        !self.driver.inbox().is_running()
+    }
+
+    pub(super) fn doubt(&self) -> Option<Doubt> {
+        let doubt = self.seeding.as_ref()?.doubt()?;
+        (self.status().availability != Availability::Ready).then_some(doubt)
+    }
+
+    pub(crate) fn dropped_fields(&self) -> Vec<String> {
+        self.findings.lock().dropped_fields.iter().cloned().collect()
+    }
+}
+
+/// What a server for clients needs.
+#[cfg(feature = "typed")]
+impl AnyNode {
+    pub(crate) fn feed(&self) -> &Arc<Buffer> {
+        &self.feed
+    }
+
+    pub(crate) fn schema(&self) -> Schema {
+        self.schema
+    }
+
+    pub(crate) fn endpoint(&self) -> Option<(Arc<dyn Transport>, u64)> {
+        self.endpoint.as_ref().and_then(|(transport, group)| Some((transport.upgrade()?, *group)))
+    }
+
+    pub(crate) fn session_timeout(&self) -> Duration {
+        self.sessions.timeout
+    }
+
+    pub(crate) fn was_ready(&self) -> bool {
+        self.was_ready.load(std::sync::atomic::Ordering::Relaxed)
+    }
+}
+
+impl Drop for AnyNode {
+    fn drop(&mut self) {
+        // Only an explicit shutdown waits for a leadership transfer.
+        self.driver.inbox().stop(Stop::Shutdown);
+    }
+}
