@@ -1,5 +1,8 @@
 //! The calls between clients and servers. The design page has the layout.
 
+#[cfg(test)]
+mod frozen;
+
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -23,6 +23,8 @@
 
 pub(crate) mod configuration;
 mod envelope;
+#[cfg(test)]
+pub(crate) mod frozen;
 pub(crate) mod reader;
 
 use bytes::{BufMut, Bytes, BytesMut};

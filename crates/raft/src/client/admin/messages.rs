@@ -1,6 +1,9 @@
 //! Administrative requests and their answers, in the self-describing encoding. Add fields with defaults, and rename
 //! nothing.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::Bytes;
 use quorate_core::NodeId;
 use serde::de::DeserializeOwned;

@@ -4,6 +4,9 @@
 //! server's instance, and the protocol's own reply or a reason. From another cluster, that is a byte which says whether the server's
 //! process has formed it. Release 0.1.2 rejects such a request, and gets the bare one.
 
+#[cfg(test)]
+mod frozen;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

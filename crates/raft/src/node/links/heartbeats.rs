@@ -4,6 +4,9 @@
 //! A batch is a tag byte and any number of records: a group (u64), a length (u32) and an envelope. An empty envelope
 //! says that the sender has stopped that group.
 
+#[cfg(test)]
+mod frozen;
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,6 +1,9 @@
 //! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends with the
 //! chunk's CRC-32C.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
 

@@ -1,5 +1,8 @@
 //! What two nodes with a seed tell each other in a call and its response. [Design](crate::manual::design) has the layout.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, Bytes};
 use quorate_core::NodeId;
 use quorate_core::wire::{Error, Reader};
