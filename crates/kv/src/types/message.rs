@@ -1,5 +1,8 @@
 //! Commands, queries, their replies and the change feed's events. The log stores commands, and sessions store replies.
 
+#[cfg(test)]
+mod frozen;
+
 use std::time::Duration;
 
 use bytes::Bytes;
