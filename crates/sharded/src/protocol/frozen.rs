@@ -1,5 +1,7 @@
 //! The calls and answers as release 0.1.2 sends them. `frozen.txt` has the escaped bytes of one on each line.
 
+mod release_0_1_3;
+
 use super::*;
 use crate::types::span::Span;
 
