@@ -2,6 +2,8 @@
 
 mod context;
 mod forgotten;
+#[cfg(test)]
+mod frozen;
 mod version;
 
 use bytes::{BufMut, Bytes, BytesMut};

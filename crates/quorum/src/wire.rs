@@ -13,6 +13,8 @@
 mod answer;
 mod ask;
 mod body;
+#[cfg(test)]
+pub(crate) mod frozen;
 mod writer;
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -149,3 +149,10 @@ impl Ctx {
 
 /// Keeps a message with all of them below 1 MiB in the largest cluster.
 const LOSSES_MAX: usize = 12;
+
+#[cfg(test)]
+impl Losses {
+    pub(crate) fn one(by: NodeId, epoch: u64, stores: Roster, forsaken: Vec<NodeId>) -> Self {
+        Self(vec![Loss { by, epoch, stores, forsaken }])
+    }
+}

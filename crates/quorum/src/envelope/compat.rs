@@ -4,6 +4,9 @@
 //! number that no coordinator uses. Release 0.1.0 rejects that write, which identifies its version. The record is a kind
 //! byte and little-endian fields. Later versions may append fields, and a hello's length shows its [`Version`].
 
+#[cfg(test)]
+pub(crate) mod frozen;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, StoreId, Time};
 use quorate_storage::error::WireError;

@@ -1,6 +1,9 @@
 //! The messages of membership changes. They are part of [`Version::V3`](crate::envelope::Version::V3), so releases
 //! up to 0.1.1 drop them.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, BytesMut};
 use quorate_core::NodeId;
 use quorate_storage::Key;

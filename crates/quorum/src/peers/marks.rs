@@ -255,3 +255,10 @@ const PACE: Duration = Duration::from_millis(5);
 const BURST: u32 = 64;
 const DOUBLINGS_MAX: u32 = 6;
 const HISTORY_MAX: usize = 64;
+
+#[cfg(test)]
+impl Mark {
+    pub(crate) fn new(store: StoreId, generation: u32, boot: BootId, counter: u64) -> Self {
+        Self { store, generation, boot, counter }
+    }
+}

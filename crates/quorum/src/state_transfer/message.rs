@@ -1,6 +1,9 @@
 //! The messages that move records between replicas and send each only once. They are part of
 //! [`Version::V4`](crate::envelope::Version::V4). An older peer gets [`Body::Pull`] instead.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
 use quorate_storage::Key;

@@ -3,6 +3,9 @@
 //! The question is one byte, which a running store rejects. The answer repeats it as its version, followed by little-endian
 //! fields and the address. Later versions may append fields.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
