@@ -9,6 +9,9 @@
 //! [`Entries::confirmed_call`] travels as an age of 2^63 plus its distance from the reply's ID, which earlier releases take
 //! for no confirmation.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId};
 use quorate_storage::error::WireError;
