@@ -7,6 +7,9 @@
 //! An entry's actor is a 56-bit tag, a field number and a 64-bit argument. Its count is the field's value plus one.
 //! Unknown fields are skipped, so later versions can add more.
 
+#[cfg(test)]
+mod frozen;
+
 use quorate_clocks::VersionVector;
 use quorate_core::StoreId;
 
