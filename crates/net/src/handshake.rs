@@ -1,5 +1,7 @@
 //! The handshake: each side's first frame states its identity, expected peer and versions.
 
+#[cfg(test)]
+mod frozen;
 mod serial;
 
 use std::io;

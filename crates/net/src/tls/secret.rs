@@ -4,6 +4,9 @@
 //! A client with a secret of its own cannot recognize the members' key. So a dialler names its key in an extra ALPN entry, and
 //! the acceptor answers a client with that same key.
 
+#[cfg(test)]
+mod frozen;
+
 use std::fmt;
 use std::sync::Arc;
 
