@@ -1,5 +1,8 @@
 //! The calls between clients and servers, and the commands in the log.
 
+#[cfg(test)]
+mod frozen;
+
 use bytes::Bytes;
 use quorate_core::wire::Error;
 use quorate_raft::CommandError;
