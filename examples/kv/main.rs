@@ -1,4 +1,4 @@
-//! One node of a durable, encrypted key-value store. README.md lists its settings.
+//! One node of a durable key-value store with encrypted traffic. README.md lists its settings.
 
 use std::process::ExitCode;
 
