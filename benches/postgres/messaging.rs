@@ -2,9 +2,6 @@
 //!
 //! The server's files go in `TMPDIR`, which must be on a real disk.
 
-#[path = "../../crates/postgres/tests/server.rs"]
-mod server;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -14,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt};
 use quorate_benches::{Better, Micros, Row, measure, medians, runtime};
 use quorate_postgres::Postgres;
 use quorate_postgres::messaging::Queue;
+use quorate_test_support::postgres::Server;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::task::JoinSet;
@@ -26,7 +24,7 @@ const BATCH: usize = 256;
 const BACKLOG: usize = 1_000_000;
 
 fn main() -> Result {
-    let (server, runtime) = (server::Server::with_options("-c fsync=on"), runtime());
+    let (server, runtime) = (Server::with_options("-c fsync=on"), runtime());
     let _context = runtime.enter();
     // Each of the peer's producers gets a connection, so that the server can sync once for many.
     let pool = || PgPoolOptions::new().max_connections(PRODUCERS as u32 + 8).connect_lazy(&server.url());

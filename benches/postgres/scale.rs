@@ -2,9 +2,6 @@
 //!
 //! Each process is a `Postgres` with its own pool. The server's files go in `TMPDIR`, which must be on a real disk with 15 GB free.
 
-#[path = "../../crates/postgres/tests/server.rs"]
-mod server;
-
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -15,6 +12,7 @@ use quorate_postgres::Postgres;
 use quorate_postgres::cqrs::{Event, StreamId};
 use quorate_postgres::messaging::settings::{GroupConfig, Retention, Start, TopicConfig};
 use quorate_postgres::messaging::{Message, Topic};
+use quorate_test_support::postgres::Server;
 use sqlx::{AssertSqlSafe, PgPool};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -38,7 +36,7 @@ impl Event for Noted {}
 fn main() -> Result {
     let options =
         "-c fsync=on -c commit_delay=5000 -c commit_siblings=0 -c max_connections=300 -c max_wal_size=8GB";
-    runtime().block_on(compare(&server::Server::with_options(options).url()))
+    runtime().block_on(compare(&Server::with_options(options).url()))
 }
 
 async fn compare(url: &str) -> Result {

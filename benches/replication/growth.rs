@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use quorate_benches::{measure, median, setting};
@@ -16,10 +15,8 @@ use quorate_core::{ClusterId, NodeId};
 use quorate_replication::{
     Config, Key, Keyspace, KeyspaceId, Level, Member, Redb, Start, Store, Strategy, View, ZonedRendezvous,
 };
-use quorate_transport::{
-    CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId, RegisterError,
-    Registration, SendError, Transport,
-};
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::{MemoryNetwork, Transport};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
@@ -44,7 +41,7 @@ pub(crate) fn rows(runtime: &Runtime) {
 async fn grow(keys: usize) -> Vec<(f64, f64)> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (network, sent) = (MemoryNetwork::new(ClusterId::new(1)), Arc::new(AtomicUsize::new(0)));
-    let link = |node| Counted { inner: network.join(NodeId::new(node)), sent: Arc::clone(&sent) };
+    let link = |node| counted(&network, node, &sent);
     let (view, mut stores) = (View::new(3, (1..=FIRST_NODES).map(Member::from)), Vec::new());
     for node in 1..=FIRST_NODES {
         stores.push(start(link(node), directory.path(), view.clone(), Start::Found).await);
@@ -78,7 +75,7 @@ async fn grow(keys: usize) -> Vec<(f64, f64)> {
     turns
 }
 
-async fn start(link: Counted, directory: &Path, view: View, start: Start) -> Store {
+async fn start(link: Wrapper, directory: &Path, view: View, start: Start) -> Store {
     let node = link.local().node;
     let config = Config { start, ..Config::new(node, view) }.keyspace(USERS, Keyspace::LAST_WRITER);
     let storage = Redb::open(directory.join(format!("{node}.redb"))).expect("a new file");
@@ -96,36 +93,9 @@ fn is_replica(view: &View, node: u64, key: &Bytes) -> bool {
 }
 
 /// Counts the bytes of one-way messages. Calls only carry the stop checks.
-#[derive(Debug)]
-struct Counted {
-    inner: MemoryTransport,
-    sent: Arc<AtomicUsize>,
-}
-
-#[async_trait]
-impl Transport for Counted {
-    fn wrapped(&self) -> Option<&dyn Transport> {
-        Some(&self.inner)
-    }
-
-    fn local(&self) -> &NodeIdentity {
-        self.inner.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.sent.fetch_add(message.body.len(), Ordering::Relaxed);
-        self.inner.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.inner.call(to, message).await
-    }
-
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.inner.register(protocol, handler)
-    }
+fn counted(network: &MemoryNetwork, node: u64, sent: &Arc<AtomicUsize>) -> Wrapper {
+    let sent = Arc::clone(sent);
+    Wrapper::new(network.join(NodeId::new(node)), Forward::All).on_send(move |message| {
+        sent.fetch_add(message.body.len(), Ordering::Relaxed);
+    })
 }

@@ -3,54 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use quorate_discovery::registry::{Client, Server};
 use quorate_discovery::{Discovery, Instance};
 use quorate_membership::Membership;
 use quorate_net::{Endpoint, EndpointConfig, Tcp};
 use quorate_quorum::{Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
 use quorate_raft::{Config, Handle, Memory, Node};
-use quorate_transport::{
-    CallError, Handler, MemoryTransport, Message, NodeId, NodeIdentity, ProtocolId, RegisterError,
-    Registration, SendError, Transport,
-};
+use quorate_test_support::port::Port;
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::Transport;
 use tokio::time::sleep;
 
 use super::{List, SECOND, network, until};
 
 const MEMBERS: [(u64, &str); 3] = [(1, "memory:1"), (2, "memory:2"), (3, "memory:3")];
 const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
-
-/// A wrapper that was written for release 0.1.1, and so cannot suspend a peer.
-struct Wrapper(MemoryTransport);
-
-#[async_trait]
-impl Transport for Wrapper {
-    fn wrapped(&self) -> Option<&dyn Transport> {
-        Some(&self.0)
-    }
-
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.0.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.0.register(protocol, handler)
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn raft_and_a_store_heal_after_gossip_has_forgotten_their_peers() {
@@ -59,7 +26,7 @@ async fn raft_and_a_store_heal_after_gossip_has_forgotten_their_peers() {
         for id in 1..=3 {
             let joined = network.join(id.into());
             let transport: Arc<dyn Transport> =
-                if is_wrapped { Arc::new(Wrapper(joined)) } else { Arc::new(joined) };
+                if is_wrapped { Arc::new(Wrapper::new(joined, Forward::All)) } else { Arc::new(joined) };
             let mut gossip = quorate_membership::Config::default().with_seeds(["memory:1"]);
             gossip.tombstone_retention = 30 * SECOND;
             let gossip = Membership::start(transport.clone(), gossip).unwrap();
@@ -116,14 +83,9 @@ async fn more_clients_than_slots_do_not_keep_restarted_servers_apart() {
         config.connections_max = 8;
         Arc::new(Endpoint::builder(1.into(), id.into()).config(config).bind(address).await.unwrap())
     };
-    // The sockets keep the ports while their servers restart.
-    let reserve = |id: u64| {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        ((id, socket.local_addr().unwrap().to_string()), cfg!(target_os = "linux").then_some(socket))
-    };
-    let (members, _sockets): (BTreeMap<_, _>, Vec<_>) = (1..=3).map(reserve).unzip();
+    let ports = [(); 3].map(|()| Port::reserve());
+    let members: BTreeMap<u64, String> =
+        (1..).zip(ports.iter().map(|port| port.address.to_string())).collect();
     let clients =
         Vec::from_iter((10..30).map(|id| Endpoint::builder(1.into(), id.into()).start_client(Tcp).unwrap()));
     let (mut disks, mut servers) = (BTreeMap::new(), BTreeMap::<u64, (Node<List>, Arc<Endpoint>)>::new());

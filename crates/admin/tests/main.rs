@@ -5,8 +5,6 @@
 
 mod kv;
 mod offline;
-#[path = "../../../tests/stored-data/src/releases.rs"]
-mod releases;
 mod sharded;
 
 use std::path::Path;

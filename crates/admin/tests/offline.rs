@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use quorate_kv::{Config, Handle, Log, Member, ServerConfig, Store};
 use quorate_raft::error::StartError;
+use quorate_test_support::releases;
 use quorate_transport::{ClusterId, MemoryNetwork};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -19,7 +20,7 @@ struct Data(TempDir);
 
 impl Data {
     fn released() -> Self {
-        Self(crate::releases::since("f24fc02").next().unwrap())
+        Self(releases::since("f24fc02").next().unwrap())
     }
 
     fn empty() -> Self {

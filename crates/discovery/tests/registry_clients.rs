@@ -2,62 +2,23 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_discovery::registry::{Client, Config, Memory, REGISTRY_PROTOCOL, Server};
 use quorate_discovery::{Discovery, Handle};
-use quorate_transport::{
-    Access, Body, CallError, Handler, Incoming, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
-    ProtocolId, RegisterError, Registration, SendError, Status, StatusCode, Transport,
-};
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::{MemoryNetwork, Message, Transport};
 use tokio::time::Instant;
 
 use crate::support::{TTL, expect, instance, until};
 
-/// A server's transport or handler. It gives nodes 200 to 202 a client's access, and treats node 203 as release 0.1.2 would.
-struct Restricted<T>(T);
-
-#[async_trait]
-impl Transport for Restricted<MemoryTransport> {
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.0.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.0.register(protocol, Arc::new(Restricted(handler)))
-    }
-}
-
-#[async_trait]
-impl Handler for Restricted<Arc<dyn Handler>> {
-    async fn on_call(&self, from: NodeIdentity, mut call: Incoming) -> Result<Body, Status> {
-        assert!(self.0.accepts_clients());
-        call.access = match from.node.get() {
-            200 => Access::Read,
-            201 => Access::Write,
-            202 => Access::Administer,
-            203 if call.body[0] != 1 => return Err(Status::new(StatusCode::Rejected, "invalid request")),
-            _ => Access::Member,
-        };
-        self.0.on_call(from, call).await
-    }
+/// The server treats node 203 as release 0.1.2 would.
+fn is_unknown_request(from: NodeId, request: &[u8]) -> bool {
+    from.get() == 203 && request[0] != 1
 }
 
 async fn start(network: &MemoryNetwork, disk: Memory) -> Server {
-    let transport = Arc::new(Restricted(network.join(1.into())));
+    let transport = Wrapper::new(network.join(1.into()), Forward::Required);
+    let transport = Arc::new(transport.with_client_access(is_unknown_request));
     let server = Server::start(Config::new(1).members([(1, "memory:1")]), disk, transport).await.unwrap();
     until(|| server.health().is_ok()).await;
     server

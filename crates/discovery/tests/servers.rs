@@ -12,8 +12,6 @@ mod seed;
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 
-use tokio::net::TcpSocket;
-
 /// Kills its process when dropped.
 struct Process(Child);
 
@@ -30,25 +28,5 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
-    }
-}
-
-/// A loopback address for a server that has yet to start, or to restart.
-struct Port {
-    address: SocketAddr,
-    _reservation: Option<TcpSocket>,
-}
-
-impl Port {
-    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
-    /// Elsewhere the port has to be released.
-    fn reserve() -> Self {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        Self {
-            address: socket.local_addr().unwrap(),
-            _reservation: cfg!(target_os = "linux").then_some(socket),
-        }
     }
 }

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use quorate_core::{ClusterId, Liveness, NodeId, Time};
 use quorate_driver::handle::Stop;
 use quorate_failure_detector::{
     Aim, Beat, Config, Detector, Error, Event, FailureDetector, Fixed, HEARTBEAT_PROTOCOL, Handle, Heartbeat,
     Status, Trust,
 };
+use quorate_test_support::transport::{Forward, Wrapper};
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, Lane, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
-    ProtocolId, RegisterError, Registration, SendError, Transport,
+    Body, Handler, Incoming, Lane, MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId,
+    Transport,
 };
 
 const ONE: NodeId = NodeId::new(1);
@@ -178,41 +178,16 @@ async fn heartbeats_are_piggybacked_on_other_traffic() {
     assert_eq!(two.hear(*transport.local(), &[]), Err(Error::Malformed));
 }
 
-/// Counts what is sent through it, by protocol.
-struct Counting(Arc<MemoryTransport>, Arc<Mutex<BTreeMap<ProtocolId, u64>>>, Mutex<Vec<(NodeId, String)>>);
-
-#[async_trait]
-impl Transport for Counting {
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        *self.1.lock().expect("nobody panicked").entry(message.protocol).or_default() += 1;
-        self.0.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-
-    fn register(&self, id: ProtocolId, handler: Arc<dyn Handler>) -> Result<Registration, RegisterError> {
-        self.0.register(id, handler)
-    }
-
-    fn set_peer_address(&self, node: NodeId, address: &str) -> Result<(), quorate_transport::AddressError> {
-        self.2.lock().expect("nobody panicked").push((node, address.into()));
-        Ok(())
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn an_observed_transport_forwards_peer_addresses() {
     let network = MemoryNetwork::new(ClusterId::new(1));
-    let inner = Arc::new(Counting(Arc::new(network.join(ONE)), Arc::default(), Mutex::default()));
+    let addresses = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&addresses);
+    let record = move |node: NodeId, address: &str| recorded.lock().unwrap().push((node, address.to_owned()));
+    let inner = Arc::new(Wrapper::new(network.join(ONE), Forward::Required).on_peer_address(record));
     let detector = FailureDetector::start(inner.clone(), config()).unwrap();
     detector.observe(inner.clone()).set_peer_address(TWO, "two:7000").unwrap();
-    assert_eq!(*inner.2.lock().unwrap(), [(TWO, "two:7000".to_string())]);
+    assert_eq!(*addresses.lock().unwrap(), [(TWO, "two:7000".to_string())]);
 }
 
 /// Accepts every message and answers every call.
@@ -235,8 +210,12 @@ struct Peer {
 
 impl Peer {
     fn start(network: &MemoryNetwork, node: NodeId, other: NodeId) -> Self {
-        let sent = Arc::default();
-        let plain = Arc::new(Counting(Arc::new(network.join(node)), Arc::clone(&sent), Mutex::default()));
+        let sent: Arc<Mutex<BTreeMap<ProtocolId, u64>>> = Arc::default();
+        let counts = Arc::clone(&sent);
+        let count = move |message: &Message| {
+            *counts.lock().expect("nobody panicked").entry(message.protocol).or_default() += 1;
+        };
+        let plain = Arc::new(Wrapper::new(network.join(node), Forward::Required).on_send(count));
         let detector = FailureDetector::start(plain.clone(), config()).expect("nobody else takes heartbeats");
         detector.watch(other).expect("there is room");
         let transport: Arc<dyn Transport> = Arc::new(detector.observe(plain));

@@ -13,10 +13,10 @@ use quorate_kv::raft::StateMachine;
 use quorate_kv::{Config, Handle, Keys, Kv, Log, Member, ServerConfig, Store};
 use quorate_net::Endpoint;
 use quorate_sim::Seeds;
+use quorate_test_support::harm::Harm;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::SECOND;
-use crate::harm::Harm;
 use crate::processes::Process;
 
 const MEMBER: &str = "QUORATE_KV_HEALING_MEMBER";

@@ -10,8 +10,6 @@ mod credentials;
 #[cfg(unix)]
 mod damaged_files;
 mod disk;
-#[cfg(unix)]
-mod harm;
 mod healing;
 mod history;
 mod leases;

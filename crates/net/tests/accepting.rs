@@ -11,6 +11,7 @@ use crate::roads::{
 use async_trait::async_trait;
 use quorate_core::{BootId, NodeId, Outcome};
 use quorate_net::{Accepted, Acceptor, Endpoint, Handle};
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Reason, Refusal, Transport};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -102,7 +103,8 @@ async fn the_address_of_a_replaced_incarnation_is_refused() {
 async fn a_node_is_readmitted_after_a_duplicate_of_it_exits() {
     // The real node dials, is dialled, or both.
     for (dials, is_dialled) in [(true, false), (false, true), (true, true)] {
-        let (logs, lines) = (crate::support::Logs::record(), Lines::default());
+        let logs = Warnings::capture();
+        let lines = Lines::default();
         let (one, real) = (start(&lines, 1, "one"), start_as(&lines, TWO, 2, "two"));
         let _echoing = (Echo::register(&one), Echo::register(&real));
         let pairs = [(dials, &real, ONE, "one"), (is_dialled, &one, TWO, "two")];

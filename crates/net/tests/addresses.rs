@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_net::{EndpointConfig, Names, SystemResolver, Tcp};
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{Message, Transport};
 
 use crate::roads::{Echo, ONE, PROTOCOL, TWO, builder, soon};
-use crate::support::Logs;
 
 /// Each with the cause that is reported.
 const MALFORMED: [(&str, &str); 10] = [
@@ -62,7 +62,7 @@ async fn a_socket_path_is_trimmed() {
 #[tokio::test]
 async fn a_malformed_address_is_reported_with_its_cause() {
     for (address, cause) in MALFORMED {
-        let logs = Logs::record();
+        let logs = Warnings::capture();
         let started = builder(ONE).peer(TWO, address).bind("127.0.0.1:0").await;
         let one = builder(ONE).bind("127.0.0.1:0").await.expect("loopback is free");
         let mut errors = vec![started.expect_err(address).to_string()];
@@ -78,16 +78,16 @@ async fn a_malformed_address_is_reported_with_its_cause() {
 
 #[tokio::test(start_paused = true)]
 async fn the_first_failure_to_connect_is_a_warning() {
-    let (logs, wires) = (Logs::record(), crate::support::Wires::default());
+    let (logs, wires) = (Warnings::capture(), crate::support::Wires::default());
     let one = wires.start(1, 1, crate::support::config());
     one.set_peer(TWO, "nowhere");
     assert!(one.call(TWO, Message::new(PROTOCOL, "")).await.is_err());
-    logs.assert_has("address=\"nowhere\" error=connection refused");
+    logs.assert_has("address=\"nowhere\";error=connection refused");
 }
 
 #[test]
 fn a_rejected_setting_is_logged_with_its_value() {
-    let logs = Logs::record();
+    let logs = Warnings::capture();
     let mut config = EndpointConfig::default();
     config.silence_max = Duration::from_millis(1500);
     assert!(config.check().is_err());

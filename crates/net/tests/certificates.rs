@@ -2,13 +2,13 @@
 
 use quorate_core::NodeId;
 use quorate_net::{ClusterNames, Tls, TlsConfig, TlsMaterial};
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{Mistrust, PeerEvent, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use crate::roads::{Authority, CLUSTER, ONE, SECURE, TWO, builder, soon, tls};
-use crate::support::Logs;
 
 /// Checks what node 1 finds when it dials node 2, over TLS and QUIC.
 async fn assert_verdict(one: &Tls, two: &Tls, expected: Result<(), Mistrust>, case: &str) {
@@ -110,14 +110,14 @@ async fn reloading_a_certificate_that_peers_would_reject_keeps_the_old_one() {
 
 #[test]
 fn starting_with_an_expired_certificate_is_logged() {
-    let logs = Logs::record();
+    let logs = Warnings::capture();
     load(Authority::new().expired(1)).expect("a later reload can repair it");
     logs.assert_has("expired");
 }
 
 #[tokio::test]
 async fn a_certificate_for_one_side_is_logged_and_serves_that_side() {
-    let logs = Logs::record();
+    let logs = Warnings::capture();
     let authority = Authority::new();
     let only = |usage| authority.material_with(&[1, 2], |params| params.extended_key_usages = vec![usage]);
     let (client, server) =

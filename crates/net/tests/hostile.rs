@@ -1,7 +1,6 @@
 //! Peers that violate the protocol or stay silent must not disturb other peers.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use crate::support::{Answers, LONG, PROTOCOL, Wires, bind, config, frame, hello, patient, soon};
@@ -12,6 +11,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use quorate_core::NodeId;
 use quorate_net::Endpoint;
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, Refusal, Status, Transport,
 };
@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tracing::span;
+use tracing::Level;
 
 const TWO: NodeId = NodeId::new(2);
 
@@ -125,34 +125,9 @@ async fn unknown_versions_are_refused_with_the_supported_ones() {
     }
 }
 
-/// Counts what is logged as a warning.
-struct Warnings(Arc<AtomicUsize>);
-
-impl tracing::Subscriber for Warnings {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        *metadata.level() == tracing::Level::WARN
-    }
-
-    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
-    }
-
-    fn event(&self, _: &tracing::Event<'_>) {
-        self.0.fetch_add(1, SeqCst);
-    }
-
-    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
-    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
-    fn enter(&self, _: &span::Id) {}
-    fn exit(&self, _: &span::Id) {}
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_peer_of_a_later_version_is_reported_once_and_dialled_slowly() {
-    let warnings = Arc::new(AtomicUsize::new(0));
-    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _logging = tracing::subscriber::set_default(Warnings(warnings.clone()));
+    let warnings = Warnings::capture();
     let wires = Wires::default();
     let mut dialled = wires.by_hand("9");
     let answering = async {
@@ -173,17 +148,14 @@ async fn a_peer_of_a_later_version_is_reported_once_and_dialled_slowly() {
         () = answering => panic!("the endpoint dials"),
         () = watching => {}
     }
-    assert_eq!(warnings.load(SeqCst), 1);
+    assert_eq!(warnings.count(Level::WARN), 1);
     let dials = wires.dials();
     assert!((6..=13).contains(&dials), "{dials} attempts in a minute, with pauses of 5 to 10 s");
 }
 
 #[tokio::test(start_paused = true)]
 async fn unknown_clients_do_not_flood_the_log() {
-    let warnings = Arc::new(AtomicUsize::new(0));
-    // With only one dispatcher, tracing disables a callsite that another test's thread reaches first.
-    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-    let _logging = tracing::subscriber::set_default(Warnings(warnings.clone()));
+    let warnings = Warnings::capture();
     let wires = Wires::default();
     let _two = wires.start(2, 2, config());
     for round in 1..=2 {
@@ -193,7 +165,7 @@ async fn unknown_clients_do_not_flood_the_log() {
             stream.write_all(&nonsense).await.expect("two reads");
             let _ = soon(stream.read_to_end(&mut Vec::new())).await;
         }
-        assert_eq!(warnings.load(SeqCst), round, "one in ten seconds is enough");
+        assert_eq!(warnings.count(Level::WARN), round, "one in ten seconds is enough");
         tokio::time::sleep(Duration::from_secs(10)).await;
     }
 }

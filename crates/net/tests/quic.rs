@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::roads::{Authority, Echo, ONE, PROTOCOL, TWO, builder, echoed, refusal, soon, tls};
 use quorate_net::{Connector, Endpoint, Quic, QuicConfig, QuicError, Tls};
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{CallError, Lane, Message, Mistrust, Refusal, Transport};
 use tokio::io::AsyncWrite;
 use tokio::net::UdpSocket;
@@ -123,7 +124,7 @@ async fn non_quic_datagrams_are_ignored() {
 
 #[tokio::test]
 async fn limits_out_of_their_range_are_named() {
-    let (logs, tls) = (crate::support::Logs::record(), Authority::new().tls(1));
+    let (logs, tls) = (Warnings::capture(), Authority::new().tls(1));
     let mut config = QuicConfig::default();
     config.idle_max = Duration::from_secs(1);
     let refused = Quic::bind("127.0.0.1:0", &tls, config).await;

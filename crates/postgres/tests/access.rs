@@ -4,11 +4,11 @@ use futures_util::future::try_join_all;
 use quorate_postgres::handle::Stop;
 use quorate_postgres::messaging::{self, Queue};
 use quorate_postgres::{Error, Handle, Postgres};
+use quorate_test_support::postgres::Server;
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
 use crate::load::{PUBLISH, overlap};
-use crate::server::Server;
 use crate::{config, count, execute, soon, start, until};
 
 #[tokio::test]

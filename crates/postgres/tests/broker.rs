@@ -8,10 +8,10 @@ use quorate_postgres::messaging::conformance::Suite;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, Overflow, TopicConfig};
 use quorate_postgres::messaging::{Consumer, Error, Message, Queue, Topic};
 use quorate_postgres::{Handle, Postgres};
+use quorate_test_support::postgres::Server;
 use sqlx::{AssertSqlSafe, PgPool};
 use tokio::time::timeout;
 
-use crate::server::Server;
 use crate::{MOMENT, config, count, execute, soon, start, until};
 
 async fn conforms(postgres: &Postgres) {

@@ -10,11 +10,11 @@ use quorate_postgres::cqrs::{
 };
 use quorate_postgres::messaging::Queue;
 use quorate_postgres::{Inbox, Postgres, View};
+use quorate_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 
-use crate::server::Server;
 use crate::{PATIENCE, count, start};
 
 #[derive(Serialize, Deserialize)]

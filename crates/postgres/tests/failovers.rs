@@ -9,16 +9,15 @@ use quorate_postgres::messaging::conformance::Suite;
 use quorate_postgres::messaging::settings::{GroupConfig, TopicConfig};
 use quorate_postgres::messaging::{Error, Message, Queue, Topic};
 use quorate_postgres::{Handle, Postgres};
+use quorate_test_support::postgres::{Address, Server, url};
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
 use tokio::sync::mpsc;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
-use crate::address::Address;
 use crate::broker::take;
 use crate::events::{Diary, Noted};
-use crate::server::{Server, url};
 use crate::{MOMENT, config, count, execute, soon, start, until};
 
 async fn behind_an_address(server: &Server) -> (Address, PgPool, Postgres) {

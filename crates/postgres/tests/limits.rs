@@ -4,10 +4,10 @@ use futures_util::future::{join_all, try_join_all};
 use quorate_postgres::Postgres;
 use quorate_postgres::messaging::settings::{GroupConfig, Overflow, TopicConfig};
 use quorate_postgres::messaging::{Error, Message, Queue, Topic};
+use quorate_test_support::postgres::Server;
 use sqlx::{PgConnection, PgPool};
 
 use crate::load::{backup, reads};
-use crate::server::Server;
 use crate::{count, execute, start, until};
 
 const HELD: &str = "SELECT count(*) FROM quorate.messages";

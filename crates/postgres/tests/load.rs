@@ -8,12 +8,12 @@ use quorate_postgres::cqrs::{CommandOptions, Repository, StreamId};
 use quorate_postgres::messaging::broker::Settlement;
 use quorate_postgres::messaging::settings::TopicConfig;
 use quorate_postgres::messaging::{Message, Queue, Topic};
+use quorate_test_support::postgres::Server;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{PgConnection, PgPool};
 use tokio::time::timeout;
 
 use crate::events::{Diary, Noted};
-use crate::server::Server;
 use crate::{MOMENT, count, execute, start, until};
 
 /// The rows and index entries that `call` reads, in a transaction that commits.

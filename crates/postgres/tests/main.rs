@@ -3,7 +3,6 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
 mod access;
-mod address;
 mod broker;
 mod events;
 mod failovers;
@@ -11,15 +10,13 @@ mod limits;
 mod load;
 mod outages;
 mod released;
-mod server;
 mod transactions;
 
 use std::time::Duration;
 
 use quorate_postgres::{Config, Postgres};
+use quorate_test_support::postgres::Server;
 use sqlx::PgPool;
-
-use self::server::Server;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const MOMENT: Duration = Duration::from_millis(500);

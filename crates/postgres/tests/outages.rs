@@ -10,13 +10,13 @@ use quorate_postgres::messaging::conformance::Suite;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, TopicConfig};
 use quorate_postgres::messaging::{BoxError, Message, Queue};
 use quorate_postgres::{Handle, Postgres};
+use quorate_test_support::postgres::{Server, url};
 use sqlx::PgPool;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::spawn_blocking;
 
 use crate::events::Noted;
-use crate::server::{Server, url};
 use crate::{MOMENT, config, count, execute, soon, start};
 
 async fn crash(server: &Arc<Server>) {

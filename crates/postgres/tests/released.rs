@@ -1,8 +1,5 @@
 //! The dump of the database that each release wrote; see `tests/stored-data/generate`.
 
-#[path = "../../../tests/stored-data/src/releases.rs"]
-mod releases;
-
 use std::process::Command;
 use std::time::Duration;
 
@@ -11,10 +8,11 @@ use quorate_postgres::cqrs::{Aggregate, CommandOptions, Projector, Repository, S
 use quorate_postgres::messaging::broker::{Due, Settlement};
 use quorate_postgres::messaging::{GroupConfig, Message, Order, Retention, TopicConfig};
 use quorate_postgres::{Inbox, Postgres};
+use quorate_test_support::postgres::{Server, program};
+use quorate_test_support::releases;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool};
 
 use crate::events::{Diary, notes};
-use crate::server::{Server, program};
 use crate::{PATIENCE, count, execute, soon, start};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;

@@ -6,12 +6,12 @@ use quorate_postgres::messaging::handle::WorkerEvent;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, TopicConfig};
 use quorate_postgres::messaging::{Failure, Message, Queue};
 use quorate_postgres::{Handle, Postgres};
+use quorate_test_support::postgres::Server;
 use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgPoolOptions;
 
 use crate::broker::take;
 use crate::events::Diary;
-use crate::server::Server;
 use crate::{MOMENT, count, execute, soon, start, until};
 
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];

@@ -1,9 +1,6 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
 mod cluster;
-#[cfg(feature = "driver")]
-#[path = "../../storage/tests/support/warnings.rs"]
-mod warnings;
 
 mod converge;
 #[cfg(feature = "driver")]

@@ -7,8 +7,6 @@ mod duplicates;
 mod fleet;
 mod health;
 mod links;
-#[cfg(feature = "metrics")]
-mod logs;
 mod members;
 #[cfg(feature = "metrics")]
 mod metrics;

@@ -6,12 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_raft::{
-    BootId, Bytes, Change, Config, Draws, Memory, MemoryHub, Node, NodeId, RoleKind, TransportGroups,
+    BootId, Change, Config, Draws, Memory, MemoryHub, Node, NodeId, RoleKind, TransportGroups,
 };
-use quorate_transport::{
-    CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId, RegisterError,
-    Registration, SendError, Transport,
-};
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::MemoryNetwork;
 use tokio::time::{Instant, sleep};
 
 use crate::driver::cluster::{Journal, command};
@@ -22,33 +20,6 @@ fn config(id: u64, group: u64) -> Config {
     let mut config = Config::new(id).bootstrap([1, 2, 3]);
     (config.group, config.sleep_after) = (group, Some(Duration::from_secs(2)));
     config
-}
-
-/// Counts the messages that it sends, and can report that two processes use ID 3.
-struct Counted(MemoryTransport, Arc<AtomicUsize>, Arc<AtomicBool>);
-
-#[async_trait::async_trait]
-impl Transport for Counted {
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.try_send(to, message)
-    }
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.0.register(protocol, handler)
-    }
-    fn duplicate_nodes(&self) -> Vec<NodeId> {
-        Vec::from_iter(self.2.load(Ordering::Relaxed).then_some(3.into()))
-    }
 }
 
 struct Hosts {
@@ -77,8 +48,21 @@ impl Hosts {
         hosts
     }
 
+    /// The transport counts the messages that it sends, and can report that two processes use ID 3.
+    fn join(&self, id: u64) -> Wrapper {
+        let sent = Arc::clone(&self.sent);
+        let has_duplicate = Arc::clone(&self.has_duplicate);
+        Wrapper::new(self.network.join(id.into()), Forward::Required)
+            .on_send(move |_| {
+                sent.fetch_add(1, Ordering::Relaxed);
+            })
+            .with_duplicate_nodes(move || {
+                Vec::from_iter(has_duplicate.load(Ordering::Relaxed).then_some(NodeId::new(3)))
+            })
+    }
+
     async fn start(&mut self, id: u64) {
-        let transport = Counted(self.network.join(id.into()), self.sent.clone(), self.has_duplicate.clone());
+        let transport = self.join(id);
         let groups = TransportGroups::new(Arc::new(transport)).expect("the node starts");
         for group in 0..GROUPS {
             self.boots += 1;

@@ -13,10 +13,9 @@ use quorate_replication::storage::RedbOptions;
 use quorate_replication::{
     ClusterId, Config, Key, KeyspaceId, Member, NodeId, Redb, Start, StopReason, Storage, Store, View, Write,
 };
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{MemoryNetwork, MemoryTransport};
 use tokio::time::timeout;
-
-use crate::warnings::Warnings;
 
 const KEYSPACE: KeyspaceId = KeyspaceId::new(100);
 
@@ -115,7 +114,8 @@ async fn a_large_file_shrinks_after_removals() {
 
 #[test]
 fn repairs_are_logged_and_a_clean_start_is_not() {
-    let (directory, (log, _guard)) = (tempfile::tempdir().unwrap(), Warnings::capture());
+    let directory = tempfile::tempdir().unwrap();
+    let log = Warnings::capture();
     let [path, crashed] = ["records", "crashed"].map(|name| directory.path().join(name));
     drop(Redb::open(&path).unwrap());
     let mut storage = Redb::open(&path).unwrap();

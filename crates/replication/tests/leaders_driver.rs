@@ -16,9 +16,8 @@ use quorate_replication::{
     self as quorums, Keyspace, KeyspaceId, Member, SimulatedStorage, StartError, StopReason, StorageError,
     Store, Tenant, View,
 };
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::{MemoryConfig, MemoryNetwork, MemoryTransport};
-
-use crate::warnings::Warnings;
 
 fn join(network: &MemoryNetwork, node: u64) -> Arc<MemoryTransport> {
     Arc::new(network.join(NodeId::new(node)))
@@ -311,7 +310,7 @@ async fn a_single_node_works_with_the_defaults_and_a_missing_log_is_reported() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_start_logs_the_values() {
-    let (warnings, _guard) = Warnings::capture();
+    let warnings = Warnings::capture();
     let network = MemoryNetwork::new(ClusterId::new(1));
     let config = |node| Config::new(node, 1..=3).founded_by(1);
     let disk = storage(2);
@@ -327,7 +326,7 @@ async fn a_rejected_start_logs_the_values() {
 /// The configured mode would have preserved the write.
 #[tokio::test(start_paused = true)]
 async fn a_write_in_a_weaker_mode_can_be_lost_and_that_is_logged() {
-    let (warnings, _guard) = Warnings::capture();
+    let warnings = Warnings::capture();
     let network = MemoryNetwork::new(ClusterId::new(1));
     let nodes = three(&network).await;
     nodes[0].put("a", "1").await.unwrap();
@@ -341,7 +340,7 @@ async fn a_write_in_a_weaker_mode_can_be_lost_and_that_is_logged() {
     nodes[0].until(|status| status.is_full && status.last.epoch.number == 2).await.unwrap();
     assert_eq!(nodes[0].read(["a", "b"]).await.unwrap().0, [text("1"), None]);
     // Repeated warnings are logged at powers of two.
-    let told = warnings.0.lock().unwrap().clone();
+    let told = warnings.messages();
     let lost = |index| format!("rolled back the write at log index {index}, which was lost in a failover");
     assert_eq!(told, [lost(3), lost(4), lost(6)]);
 }

@@ -1,9 +1,5 @@
 //! The tests that cover several replication styles, linked as one binary. A new test file needs a `mod` line here.
 
-#[cfg(feature = "driver")]
-#[path = "../../storage/tests/support/warnings.rs"]
-mod warnings;
-
 #[cfg(all(feature = "driver", feature = "redb"))]
 mod files;
 #[cfg(feature = "driver")]

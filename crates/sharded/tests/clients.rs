@@ -3,71 +3,24 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server, Shard};
-use quorate_transport::{
-    Access, Bincode, Body, CallError, Codec, Handler, Incoming, MemoryNetwork, MemoryTransport, Message,
-    NodeIdentity, ProtocolId, RegisterError, Registration, Rpc, SelfDescribing, SendError, Status,
-    StatusCode, Transport,
-};
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::{Bincode, Codec, MemoryNetwork, Rpc, SelfDescribing};
 use quorate_wal::SimulatedDisk;
 use tokio::time::Instant;
 
 use crate::store::{Command, Store, config};
 use crate::upgrades::{New, Old, SetIf};
 
-/// A server's transport or handler. It gives nodes 200 to 202 a client's access.
-struct Restricted<T>(T);
-
 thread_local! {
     /// The client that is treated as by release 0.1.2.
     static AS_RELEASED: Cell<u64> = const { Cell::new(203) };
 }
 
-#[async_trait]
-impl Transport for Restricted<MemoryTransport> {
-    fn wrapped(&self) -> Option<&dyn Transport> {
-        Some(&self.0)
-    }
-
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.0.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.0.register(protocol, Arc::new(Restricted(handler)))
-    }
-}
-
-#[async_trait]
-impl Handler for Restricted<Arc<dyn Handler>> {
-    async fn on_call(&self, from: NodeIdentity, mut call: Incoming) -> Result<Body, Status> {
-        assert!(self.0.accepts_clients());
-        call.access = match from.node.get() {
-            200 => Access::Read,
-            201 => Access::Write,
-            202 => Access::Administer,
-            node if node == AS_RELEASED.get() && !is_released(&call.body) => {
-                return Err(Status::new(StatusCode::Rejected, "invalid request"));
-            }
-            _ => Access::Member,
-        };
-        self.0.on_call(from, call).await
-    }
+fn is_unknown_request(from: NodeId, request: &[u8]) -> bool {
+    from.get() == AS_RELEASED.get() && !is_released(request)
 }
 
 fn is_released(request: &[u8]) -> bool {
@@ -83,7 +36,8 @@ async fn start_as<S: Shard>(network: &MemoryNetwork, disk: SimulatedDisk, seed: 
     let mut config = config(1, 1);
     (config.replicas, config.remote_admin, config.simulation_seed) = (1, true, Some(seed));
     let log = Log::with_disk(disk, quorate_wal::Config::with_segment_bytes(4 << 20)).unwrap();
-    let server = Server::start(config, log, Arc::new(Restricted(network.join(1.into())))).await.unwrap();
+    let transport = Wrapper::new(network.join(1.into()), Forward::All).with_client_access(is_unknown_request);
+    let server = Server::start(config, log, Arc::new(transport)).await.unwrap();
     tokio::time::timeout(crate::store::ms(60_000), server.ready()).await.unwrap().unwrap();
     server
 }

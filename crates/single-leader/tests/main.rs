@@ -1,8 +1,5 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
-#[cfg(feature = "driver")]
-#[path = "../../storage/tests/support/warnings.rs"]
-mod warnings;
 #[path = "../../storage/tests/support/world.rs"]
 mod world;
 

@@ -12,11 +12,12 @@ use quorate_discovery::Instance;
 use quorate_discovery::provider::{Lease, Provider};
 use quorate_discovery::registry::Client;
 use quorate_net::{ClusterId, Endpoint, Tcp};
+use quorate_test_support::port::Port;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::Instant;
 
-use crate::fixture::{PROGRAM, Port, answering, one_route, send, soon, until};
+use crate::fixture::{PROGRAM, answering, one_route, send, soon, until};
 
 const LEASE: Duration = Duration::from_secs(3);
 const LIMIT: Duration = Duration::from_secs(4);

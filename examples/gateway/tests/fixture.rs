@@ -59,26 +59,6 @@ pub(crate) fn any_port() -> SocketAddr {
     ([127, 0, 0, 1], 0).into()
 }
 
-/// A loopback address for a server that has yet to start, or to restart.
-pub(crate) struct Port {
-    pub(crate) address: SocketAddr,
-    _reservation: Option<TcpSocket>,
-}
-
-impl Port {
-    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
-    /// Elsewhere the port has to be released.
-    pub(crate) fn reserve() -> Self {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-        Self {
-            address: socket.local_addr().unwrap(),
-            _reservation: cfg!(target_os = "linux").then_some(socket),
-        }
-    }
-}
-
 /// A port that is reserved and refuses connections.
 pub(crate) fn dead() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();

@@ -11,8 +11,9 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use quorate_example_gateway::{Body, Server, Service, fetch, full};
+use quorate_test_support::port::Port;
 
-use crate::fixture::{Port, Running, answering, any_port, backend, metric, soon, until, until_health};
+use crate::fixture::{Running, answering, any_port, backend, metric, soon, until, until_health};
 use crate::raw::{OK, Scripted};
 
 pub(crate) const POLICIES: [&str; 4] = ["peak_ewma", "round_robin", "least_requests", "power_of_two"];

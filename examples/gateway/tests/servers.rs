@@ -7,14 +7,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http::{Request, Response};
 use quorate_example_gateway::{Limits, Server, full};
+use quorate_test_support::port::Port;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::fixture::{
-    PROGRAM, Port, answering, any_port, metric, one_route, send, soon, until, until_health,
-};
+use crate::fixture::{PROGRAM, answering, any_port, metric, one_route, send, soon, until, until_health};
 use crate::outages::POLICIES;
 use crate::raw::{OK, Peer};
 

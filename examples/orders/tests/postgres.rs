@@ -3,18 +3,11 @@
 use std::process::Stdio;
 
 use quorate_postgres::sqlx::{self, PgPool};
+use quorate_test_support::postgres::{Address, Server, url};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::assert_audited;
-
-#[path = "../../../crates/postgres/tests/address.rs"]
-mod address;
-#[path = "../../../crates/postgres/tests/server.rs"]
-mod server;
-
-use self::address::Address;
-use self::server::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
@@ -23,7 +16,7 @@ async fn each_order_is_charged_once_while_the_server_is_killed_replaced_and_rest
     let (standby, address) = (first.standby(), Address::of(first.port).await);
     first.require_standby(true);
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-orders"));
-    command.args(["--orders", "450", "--kills", "8", "--postgres", &server::url(address.port)]);
+    command.args(["--orders", "450", "--kills", "8", "--postgres", &url(address.port)]);
     let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let (mut lines, mut output) = (BufReader::new(child.stdout.take().unwrap()).lines(), String::new());
     while let Some(line) = lines.next_line().await.unwrap() {

@@ -1,11 +1,9 @@
 //! The directory that each release's program wrote; see `tests/stored-data/run_examples.py`.
 
-#[path = "../../../tests/stored-data/src/releases.rs"]
-mod releases;
-
 use std::process::Stdio;
 
 use quorate_cqrs::sqlite::rusqlite::Connection;
+use quorate_test_support::releases;
 
 use crate::{assert_audited, orders, outcome};
 

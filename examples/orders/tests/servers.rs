@@ -4,20 +4,17 @@ use std::process::Stdio;
 
 use futures_util::TryStreamExt;
 use quorate_messaging::nats::async_nats;
+use quorate_test_support::nats::NatsCluster;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::{assert_audited, orders, outcome};
 
-#[path = "../../../crates/cqrs/tests/servers/cluster.rs"]
-mod cluster;
-use cluster::Cluster;
-
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn orders_survive_the_loss_of_one_of_three_servers() {
-    let (mut cluster, data) = (Cluster::start(3).await, tempfile::tempdir().unwrap());
-    let arguments = format!("--orders 450 --kills 8 --nats {}", cluster.urls);
+    let (mut cluster, data) = (NatsCluster::start(3).await, tempfile::tempdir().unwrap());
+    let arguments = format!("--orders 450 --kills 8 --nats {}", cluster.urls());
     let mut child = orders(&arguments, data.path()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut lines, mut output) = (BufReader::new(child.stdout.take().unwrap()).lines(), String::new());
     while let Some(line) = lines.next_line().await.unwrap() {
@@ -34,10 +31,11 @@ async fn orders_survive_the_loss_of_one_of_three_servers() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_temporary_run_leaves_no_streams() {
-    let cluster = Cluster::start(1).await;
+    let cluster = NatsCluster::start(1).await;
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-orders"));
-    command.args(["--orders", "50", "--kills", "1", "--nats", &cluster.urls]);
+    command.args(["--orders", "50", "--kills", "1", "--nats", &cluster.urls()]);
     assert_audited(&outcome(&mut command).await.unwrap(), 50, 1);
-    let streams = async_nats::jetstream::new(cluster.connect().await).stream_names();
+    let client = async_nats::connect(cluster.address(0)).await.unwrap();
+    let streams = async_nats::jetstream::new(client).stream_names();
     assert_eq!(streams.try_collect::<Vec<_>>().await.unwrap(), ["probe"]);
 }

@@ -1,22 +1,17 @@
 //! The directories that each release's program wrote; see `tests/stored-data/run_examples.py`.
 
-#[path = "../../../tests/stored-data/src/releases.rs"]
-mod releases;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_example_sharded::{BoxError, Client, Store, config};
 use quorate_sharded::handle::Stop;
 use quorate_sharded::raft::Storage;
 use quorate_sharded::{Handle, Log, Seed, Server};
-use quorate_transport::{
-    AddressError, CallError, Handler, MemoryNetwork, MemoryTransport, Message, NodeId, NodeIdentity,
-    ProtocolId, RegisterError, Registration, SendError, Transport,
-};
+use quorate_test_support::releases;
+use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::MemoryNetwork;
 
 #[tokio::test]
 async fn released_directories_keep_their_ranges_and_keys() -> Result<(), BoxError> {
@@ -35,8 +30,7 @@ async fn check(data: &Path) -> Result<(), BoxError> {
             let has_snapshot = |group: &u64| log.group(*group).recover().unwrap().snapshot.is_some();
             assert!(log.groups().iter().any(has_snapshot), "a range has a snapshot");
             let config = config(node, Seed::new(format!("memory:{node}"), 1), 1 << 16, PATIENCE);
-            servers
-                .push(Server::<Store>::start(config, log, Arc::new(ById(network.join(node.into())))).await?);
+            servers.push(Server::<Store>::start(config, log, join_by_id(&network, node)).await?);
         }
         check_keys(&network).await?;
         for server in servers {
@@ -47,7 +41,7 @@ async fn check(data: &Path) -> Result<(), BoxError> {
 }
 
 async fn check_keys(network: &MemoryNetwork) -> Result<(), BoxError> {
-    let client = Client::connect(Arc::new(ById(network.join(9.into()))), "memory:1").await?;
+    let client = Client::connect(join_by_id(network, 9), "memory:1").await?;
     let status =
         client.wait(PATIENCE, |it| it.nodes.iter().all(|node| node.address.starts_with("memory:"))).await?;
     assert_eq!(status.ranges.len(), 2);
@@ -62,41 +56,9 @@ async fn check_keys(network: &MemoryNetwork) -> Result<(), BoxError> {
 }
 
 /// Finds peers by ID. The directories name TCP ports, which other programs may have by now.
-struct ById(MemoryTransport);
-
-#[async_trait]
-impl Transport for ById {
-    fn local(&self) -> &NodeIdentity {
-        self.0.local()
-    }
-
-    fn try_send(&self, to: NodeId, message: Message) -> Result<(), SendError> {
-        self.0.try_send(to, message)
-    }
-
-    async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        self.0.call(to, message).await
-    }
-
-    fn register(
-        &self,
-        protocol: ProtocolId,
-        handler: Arc<dyn Handler>,
-    ) -> Result<Registration, RegisterError> {
-        self.0.register(protocol, handler)
-    }
-
-    fn advertised_address(&self) -> Option<String> {
-        self.0.advertised_address()
-    }
-
-    fn set_peer_address(&self, _: NodeId, _: &str) -> Result<(), AddressError> {
-        Ok(())
-    }
-
-    async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        self.0.dial(address).await
-    }
+fn join_by_id(network: &MemoryNetwork, node: u64) -> Arc<Wrapper> {
+    let transport = Wrapper::new(network.join(node.into()), Forward::Dialing);
+    Arc::new(transport.on_peer_address(|_, _| {}))
 }
 
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
 use quorate_raft::storage::{HardState, Storage, StoreId, Write};
 use quorate_raft::{Bytes, Node};
+use quorate_test_support::releases;
 
 use super::*;
 
@@ -13,7 +14,7 @@ fn edit_hard_state(log: &Path, change: impl FnOnce(&mut HardState)) {
 
 #[tokio::test(start_paused = true)]
 async fn a_survivor_of_each_release_serves_alone_after_a_confirmed_recovery() {
-    for data in crate::releases::since("590fed3").map(Data) {
+    for data in releases::since("590fed3").map(Data) {
         data.unchanged("raft-2", || {
             let (status, _, preview) = data.run("recover raft-2");
             assert!(status == 1 && preview.contains("are lost") && preview.contains("1, 3"), "{preview}");
@@ -33,7 +34,7 @@ async fn a_survivor_of_each_release_serves_alone_after_a_confirmed_recovery() {
 
 #[test]
 fn a_log_that_names_no_node_needs_the_flag() {
-    let data = Data(crate::releases::since("590fed3").next().unwrap());
+    let data = Data(releases::since("590fed3").next().unwrap());
     edit_hard_state(&data.path("raft-2"), |hard| hard.stores.clear());
     data.expect("recover raft-2 --yes", REFUSED);
     data.expect("recover raft-2 --yes --node 2", DONE);

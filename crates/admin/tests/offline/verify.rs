@@ -1,8 +1,10 @@
+use quorate_test_support::releases;
+
 use super::*;
 
 #[test]
 fn the_data_of_each_release_is_read_and_stays_as_it_is() {
-    for (release, data) in crate::releases::since("590fed3").map(Data).enumerate() {
+    for (release, data) in releases::since("590fed3").map(Data).enumerate() {
         fs::remove_file(data.path("raft-2/lock")).unwrap();
         data.unchanged("", || {
             data.expect("verify raft-2", OK);

@@ -1,6 +1,5 @@
 //! An idle projector's health during outages.
 
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -8,9 +7,10 @@ use quorate_cqrs::Projector;
 use quorate_cqrs::handle::{Handle, ProjectorEvent};
 use quorate_cqrs::store::JetStreamConfig;
 use quorate_cqrs::store::nats::async_nats;
+use quorate_test_support::nats::NatsCluster;
 use tokio::time::timeout;
 
-use super::{Cluster, connect};
+use super::connect;
 use crate::account::balances;
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {
@@ -23,14 +23,13 @@ async fn until_healthy(projector: &Projector, is_healthy: bool) {
 
 /// Sends a signal to the `lost` servers, while the projector uses the first. It resumes them after a `STOP`.
 async fn check_outage(size: usize, lost: &[usize], signal: &str) {
-    let cluster = Cluster::start(size).await;
+    let cluster = NatsCluster::start(size).await;
     let send = |signal: &str| {
         for &server in lost {
-            let kill = format!("kill -{signal} {}", cluster.servers[server].id().unwrap());
-            assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+            cluster.signal(server, signal);
         }
     };
-    let client = async_nats::connect(cluster.urls.split(',').next().unwrap()).await.unwrap();
+    let client = async_nats::connect(cluster.address(0)).await.unwrap();
     // Reads retry for longer than the test runs, so their failures reveal nothing.
     let config = JetStreamConfig::new("shop").with_timeout(Duration::from_secs(600));
     let projector = Projector::start(&soon(connect(&client, config)).await.unwrap(), balances());

@@ -5,8 +5,9 @@ use quorate_cqrs::store::JetStreamConfig;
 use quorate_cqrs::store::nats::async_nats::jetstream::stream::{Config, DiscardPolicy};
 use quorate_cqrs::store::nats::async_nats::{Client, jetstream};
 use quorate_cqrs::{Error, Repository};
+use quorate_test_support::nats::NatsCluster;
 
-use super::{Cluster, connect, replicated};
+use super::{client_of, connect, replicated};
 use crate::account::{Account, Changed, Note, deposit, stream};
 
 async fn change(client: &Client, change: impl FnOnce(&mut Config)) {
@@ -19,9 +20,9 @@ async fn change(client: &Client, change: impl FnOnce(&mut Config)) {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_full_store_deletes_nothing_and_works_again_with_a_higher_limit() {
-    let cluster = Cluster::start(3).await;
+    let cluster = NatsCluster::start(3).await;
     let (client, stores) =
-        (cluster.connect().await, join_all((0..3).map(|_| replicated(&cluster, "shop"))).await);
+        (client_of(&cluster).await, join_all((0..3).map(|_| replicated(&cluster, "shop"))).await);
     deposit(&stores[0], "alice", 500).await;
     change(&client, |config| config.max_bytes = 8000).await;
     // Ever smaller commits find each gap that is left.
@@ -49,8 +50,8 @@ async fn a_full_store_deletes_nothing_and_works_again_with_a_higher_limit() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn deleted_commits_are_an_error() {
-    let cluster = Cluster::start(1).await;
-    let (client, store) = (cluster.connect().await, replicated(&cluster, "shop").await);
+    let cluster = NatsCluster::start(1).await;
+    let (client, store) = (client_of(&cluster).await, replicated(&cluster, "shop").await);
     for id in ["gone", "partly", "partly", "whole"] {
         deposit(&store, id, 500).await;
     }
@@ -69,8 +70,8 @@ async fn deleted_commits_are_an_error() {
 async fn an_account_that_requires_max_bytes_can_have_a_store() {
     let account = "no_auth_user: shop
         accounts { shop { jetstream { max_bytes_required: true }, users: [{ user: shop, password: x }] } }";
-    let cluster = Cluster::start_with(1, account).await;
-    let (client, shop) = (cluster.connect().await, JetStreamConfig::new("shop"));
+    let cluster = NatsCluster::start_with(1, "", account).await;
+    let (client, shop) = (client_of(&cluster).await, JetStreamConfig::new("shop"));
     assert!(matches!(connect(&client, shop.clone()).await, Err(Error::Invalid { field: "bytes_max", .. })));
     let store = connect(&client, shop.with_bytes_max(1 << 20)).await.unwrap();
     let repository = Repository::<Account>::new(&store).with_snapshots(1, 1);

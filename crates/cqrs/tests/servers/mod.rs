@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_cqrs::store::nats::async_nats::jetstream::stream::Config;
-use quorate_cqrs::store::nats::async_nats::{self, Client, jetstream};
+use quorate_cqrs::store::nats::async_nats::{self, Client, ConnectOptions, jetstream};
 use quorate_cqrs::store::{JetStream, JetStreamConfig};
 use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
+use quorate_test_support::nats::NatsCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
@@ -14,11 +15,16 @@ use tokio::time::Instant;
 use crate::account::{Account, Changed, PATIENCE, balances, deposit, stream};
 use crate::suite::CASES;
 
-mod cluster;
 mod health;
 mod limits;
 mod reads;
-use cluster::Cluster;
+
+/// A client that knows all servers.
+async fn client_of(cluster: &NatsCluster) -> Client {
+    let urls = cluster.urls();
+    let urls: Vec<&str> = urls.split(',').collect();
+    ConnectOptions::new().retry_on_initial_connect().connect(urls).await.unwrap()
+}
 
 async fn connect(client: &Client, config: JetStreamConfig) -> Result<EventStore, Error> {
     JetStream::connect(client.clone(), config).await.map(EventStore::new)
@@ -30,9 +36,9 @@ fn _connecting_can_be_spawned(client: Client) {
     tokio::spawn(quorate_messaging::JetStream::connect(""));
 }
 
-async fn replicated(cluster: &Cluster, name: &str) -> EventStore {
+async fn replicated(cluster: &NatsCluster, name: &str) -> EventStore {
     let config = JetStreamConfig::new(name.replace('_', "-")).with_timeout(PATIENCE);
-    connect(&cluster.connect().await, config).await.unwrap()
+    connect(&client_of(cluster).await, config).await.unwrap()
 }
 
 async fn run_suite(stores: Vec<EventStore>) {
@@ -46,7 +52,7 @@ async fn run_suite(stores: Vec<EventStore>) {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn the_suite_passes_on_three_servers_and_with_one_killed() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = NatsCluster::start(3).await;
     let mut stores = Vec::new();
     for round in ["a", "b"] {
         let names: Vec<_> = CASES.iter().map(|(name, _)| format!("{round}-{name}")).collect();
@@ -80,8 +86,8 @@ async fn the_suite_passes_on_three_servers_and_with_one_killed() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn unsafe_settings_and_foreign_streams_are_refused() {
-    let cluster = Cluster::start(1).await;
-    let client = cluster.connect().await;
+    let cluster = NatsCluster::start(1).await;
+    let client = client_of(&cluster).await;
     let context = jetstream::new(client.clone());
     let shop = || JetStreamConfig::new("shop");
     assert!(matches!(connect(&client, shop().with_replicas(3)).await, Err(Error::Storage { .. })));
@@ -104,8 +110,8 @@ async fn unsafe_settings_and_foreign_streams_are_refused() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_full_recreated_or_unreachable_stream_is_an_error() {
-    let mut cluster = Cluster::start(1).await;
-    let client = cluster.connect().await;
+    let mut cluster = NatsCluster::start(1).await;
+    let client = client_of(&cluster).await;
     let context = jetstream::new(client.clone());
     let shop = || JetStreamConfig::new("shop").with_timeout(Duration::from_secs(2));
     let store = connect(&client, shop()).await.unwrap();
@@ -166,10 +172,10 @@ async fn lose_acknowledgements(listener: TcpListener, server: String) {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn an_append_whose_reply_is_lost_succeeds_once() {
-    let cluster = Cluster::start(1).await;
+    let cluster = NatsCluster::start(1).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(lose_acknowledgements(listener, cluster.urls.replace("nats://", "")));
+    tokio::spawn(lose_acknowledgements(listener, cluster.address(0)));
     let client = async_nats::connect(address).await.unwrap();
     let store = connect(&client, JetStreamConfig::new("shop")).await.unwrap();
     assert_eq!(deposit(&store, "alice", 1).await, 1);

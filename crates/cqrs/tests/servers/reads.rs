@@ -7,10 +7,11 @@ use std::time::Duration;
 use quorate_cqrs::store::JetStreamConfig;
 use quorate_cqrs::store::nats::async_nats;
 use quorate_cqrs::{Commit, Repository};
+use quorate_test_support::nats::NatsCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Cluster, connect, replicated};
+use super::{connect, replicated};
 use crate::account::{Account, Changed, PATIENCE, stream};
 
 /// Forwards one connection, and counts the bursts that the client sends.
@@ -32,7 +33,7 @@ async fn count_bursts(listener: TcpListener, server: String, bursts: Arc<AtomicU
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_long_history_loads_in_few_round_trips() {
-    let cluster = Cluster::start(1).await;
+    let cluster = NatsCluster::start(1).await;
     let store = replicated(&cluster, "shop").await;
     // Alice's commits are dense, then spread out, and the last is far behind. Some have several events.
     let (mut positions, mut versions) = (Vec::new(), [0, 0]);
@@ -55,7 +56,7 @@ async fn a_long_history_loads_in_few_round_trips() {
 
     let (listener, bursts) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::default());
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(count_bursts(listener, cluster.urls.replace("nats://", ""), Arc::clone(&bursts)));
+    tokio::spawn(count_bursts(listener, cluster.address(0), Arc::clone(&bursts)));
     let client = async_nats::connect(address).await.unwrap();
     let store = connect(&client, JetStreamConfig::new("shop").with_timeout(PATIENCE)).await.unwrap();
     let sent = || client.statistics().out_messages.load(Ordering::Relaxed);

@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use futures_util::StreamExt;
 use quorate_discovery::conformance::{self, Fault, Harness};
 use quorate_discovery::{Discovery, Dns, Error, Provider, Watch};
+use quorate_test_support::port::Port;
 use tokio::time::Instant;
 
-use super::{Port, Process};
+use super::Process;
 use crate::support::{TTL, expect, expect_no_change, ids, until};
 
 /// A dnsmasq without upstream servers. It refuses names outside `.test`.

@@ -9,12 +9,13 @@ use quorate_discovery::etcd::Etcd;
 use quorate_discovery::etcd::etcd_client::{Client, DeleteOptions, Txn, TxnOp};
 use quorate_discovery::provider::Lease;
 use quorate_discovery::{Discovery, Error, Handle, Provider};
+use quorate_test_support::port::Port;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::{Port, Process};
+use super::Process;
 use crate::support::{TTL, expect, expect_no_change, instance, until};
 
 struct Cluster {

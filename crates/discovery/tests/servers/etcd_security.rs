@@ -6,10 +6,11 @@ use std::time::Duration;
 use quorate_discovery::Discovery;
 use quorate_discovery::etcd::Etcd;
 use quorate_discovery::etcd::etcd_client::{Client, ConnectOptions};
+use quorate_test_support::port::Port;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use super::{Port, Process};
+use super::Process;
 use crate::support::{TTL, expect, expect_no_change, instance};
 
 struct Member {

@@ -15,12 +15,12 @@ use quorate_net::tls::{Secret, Tls};
 use quorate_net::{DnsResolver, Endpoint, Names, Tcp};
 use quorate_raft::members::MemberRole;
 use quorate_raft::{ApplyContext, Node, Outcome, SerdeStateMachine};
+use quorate_test_support::port::Port;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::Port;
 use super::dns::Dnsmasq;
 use crate::support::{TTL, expect, instance};
 

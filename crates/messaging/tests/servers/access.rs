@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use quorate_messaging::nats::Connection;
 use quorate_messaging::{Error, GroupConfig, JetStream, Message, Queue, Raw, TopicConfig};
+use quorate_test_support::nats::NatsCluster;
+use quorate_test_support::port::Port;
 
-use super::cluster::{Cluster, Port};
+use super::connect::Connect;
 use super::{patient, soon};
 use crate::{SECOND, with};
 
@@ -30,7 +32,7 @@ async fn credentials_in_the_url_are_used_and_missing_permissions_are_named() {
             { user: reader, password: x, permissions: { publish: { deny: ["quorate.>", "$JS.API.CONSUMER.MSG.>"] } } }
             { user: deaf, password: x, permissions: { subscribe: { deny: ">" } } }
         ] } }"#;
-    let cluster = Cluster::start_with(1, "", users).await;
+    let cluster = NatsCluster::start_with(1, "", users).await;
     let connect = |user: &str| {
         let url = cluster.urls().replace("//", &format!("//{user}@"));
         async move { Connection::connect(&url).await }
@@ -61,7 +63,7 @@ async fn credentials_in_the_url_are_used_and_missing_permissions_are_named() {
 async fn an_account_that_requires_max_bytes_can_fill_a_queue() {
     let account = "no_auth_user: shop
         accounts { shop { jetstream { max_file: 32MB, max_bytes_required: true }, users: [{ user: shop, password: x }] } }";
-    let cluster = Cluster::start_with(1, "", account).await;
+    let cluster = NatsCluster::start_with(1, "", account).await;
     let broker = cluster.broker_at(0, patient()).await;
     let error = Queue::<Raw>::attach(broker.clone(), "large").await.unwrap_err();
     assert!(error.to_string().contains("lower `bytes_max`"), "{error}");
@@ -90,9 +92,10 @@ async fn an_account_that_requires_max_bytes_can_fill_a_queue() {
 async fn a_leaf_node_reaches_the_domain_of_its_hub() {
     let port = Port::reserve();
     let hub =
-        Cluster::start_with(1, "domain: hub", &format!("leafnodes {{ listen: \"{}\" }}", port.address)).await;
+        NatsCluster::start_with(1, "domain: hub", &format!("leafnodes {{ listen: \"{}\" }}", port.address))
+            .await;
     let remotes = format!("leafnodes {{ remotes: [{{ url: \"nats://{}\" }}] }}", port.address);
-    let leaf = Cluster::start_with(1, "domain: leaf", &remotes).await;
+    let leaf = NatsCluster::start_with(1, "domain: leaf", &remotes).await;
     round_trip(Connection::connect(&leaf.urls()).await.unwrap().with_domain("hub").unwrap()).await;
     for (cluster, has_queue) in [(hub, true), (leaf, false)] {
         assert_eq!(cluster.api("STREAM.INFO.quorate~jobs", "").await["error"].is_null(), has_queue);
@@ -103,6 +106,6 @@ async fn a_leaf_node_reaches_the_domain_of_its_hub() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_client_of_async_nats_053_works() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     round_trip(quorate_messaging::nats::async_nats_053::connect(cluster.urls()).await.unwrap()).await;
 }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_messaging::{Group, GroupConfig, Message, Queue, Topic, TopicConfig};
+use quorate_test_support::nats::NatsCluster;
 use tokio::time::{sleep, timeout};
 
-use super::cluster::Cluster;
+use super::connect::Connect;
 use super::{patient, soon};
 use crate::{SECOND, with};
 
@@ -21,7 +22,7 @@ async fn settled(group: &Group<u32>, in_flight: u64) {
     .await;
 }
 
-async fn queue(cluster: &Cluster, pending_max: u32) -> Queue<u32> {
+async fn queue(cluster: &NatsCluster, pending_max: u32) -> Queue<u32> {
     let config = with(|config: &mut GroupConfig| config.pending_max = pending_max);
     Queue::open_with(cluster.broker_at(0, patient()).await, "jobs", TopicConfig::default(), config)
         .await
@@ -31,7 +32,7 @@ async fn queue(cluster: &Cluster, pending_max: u32) -> Queue<u32> {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_topic_frees_the_messages_between_delayed_ones() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let config = with(|config: &mut TopicConfig| config.messages_max = 8);
     let topic = Topic::open_with(cluster.broker_at(0, patient()).await, "events", config).await.unwrap();
     let group = topic.attach_group("audit").await.unwrap();
@@ -54,7 +55,7 @@ async fn a_topic_frees_the_messages_between_delayed_ones() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn the_oldest_age_includes_a_job_behind_many_delayed_ones() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let queue = queue(&cluster, 10_000).await;
     try_join_all((0..400).map(|body| queue.publish_after(Message::new(body), HOUR))).await.unwrap();
     queue.send(400).await.unwrap();
@@ -65,7 +66,7 @@ async fn the_oldest_age_includes_a_job_behind_many_delayed_ones() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn the_pending_limit_returns_after_the_delayed_jobs() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let queue = queue(&cluster, 2).await;
     try_join_all((0..6).map(|body| queue.publish_after(Message::new(body), 2 * SECOND))).await.unwrap();
     let mut consumer = queue.consumer();
@@ -80,7 +81,7 @@ async fn the_pending_limit_returns_after_the_delayed_jobs() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn delayed_jobs_may_take_all_places_that_the_server_allows() {
-    let cluster = Cluster::start(1, "limits { max_ack_pending: 20 }").await;
+    let cluster = NatsCluster::start_with(1, "limits { max_ack_pending: 20 }", "").await;
     let queue = queue(&cluster, 10).await;
     try_join_all((0..19).map(|body| queue.publish_after(Message::new(body), HOUR))).await.unwrap();
     queue.send(19).await.unwrap();

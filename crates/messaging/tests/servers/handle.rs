@@ -7,9 +7,10 @@ use futures_util::{FutureExt, StreamExt};
 use quorate_messaging::handle::{Handle, JetStreamEvent, RunningWorker, Stop, WorkerEvent};
 use quorate_messaging::nats::Connection;
 use quorate_messaging::{Error, JetStream, JetStreamConfig, Queue};
+use quorate_test_support::nats::NatsCluster;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::cluster::Cluster;
+use super::connect::Connect;
 use super::{patient, soon};
 
 /// Checks that the handle has stopped in each way, and returns the error if it failed.
@@ -28,7 +29,7 @@ async fn stop_error(broker: &JetStream) -> Option<Error> {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn health_follows_the_connection() {
-    let mut cluster = Cluster::start(1, "").await;
+    let mut cluster = NatsCluster::start(1).await;
     let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), cluster.urls());
     let relay_one_connection = async || {
         let mut client = listener.accept().await.unwrap().0;
@@ -59,7 +60,7 @@ async fn health_follows_the_connection() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_shutdown_refuses_new_calls_and_leaves_a_shared_connection_open() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let connection = Connection::connect(&cluster.urls()).await.unwrap();
     let [broker, other] =
         [(); 2].map(|()| JetStream::with_connection(connection.clone(), patient()).unwrap());
@@ -79,7 +80,7 @@ async fn a_shutdown_refuses_new_calls_and_leaves_a_shared_connection_open() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_drained_client_stops_the_broker() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let client = cluster.client(0).await;
     let broker = JetStream::with_client(client.clone(), patient()).unwrap();
     assert_eq!(broker.health(), Ok(()));
@@ -88,7 +89,7 @@ async fn a_drained_client_stops_the_broker() {
 }
 
 /// An idle worker on the first server. Its calls retry for longer than a test runs, so their failures reveal nothing.
-async fn idle_worker(cluster: &Cluster) -> RunningWorker {
+async fn idle_worker(cluster: &NatsCluster) -> RunningWorker {
     let mut config = JetStreamConfig::default();
     config.retry_timeout = Duration::from_secs(3600);
     let queue = soon(Queue::<u8>::open(cluster.broker_at(0, config).await, "jobs")).await.unwrap();
@@ -101,8 +102,8 @@ async fn until_healthy(worker: &RunningWorker, is_healthy: bool) {
     assert!(soon(worker.watch().any(|_| async { worker.health().is_ok() == is_healthy })).await);
 }
 
-async fn check_outage(size: usize, begin: impl Fn(&mut Cluster), end: impl Fn(&mut Cluster)) {
-    let mut cluster = Cluster::start(size, "").await;
+async fn check_outage(size: usize, begin: impl Fn(&mut NatsCluster), end: impl Fn(&mut NatsCluster)) {
+    let mut cluster = NatsCluster::start(size).await;
     let worker = idle_worker(&cluster).await;
     let mut events = worker.events();
     begin(&mut cluster);
@@ -129,6 +130,6 @@ async fn an_idle_worker_is_unready_while_its_server_is_frozen() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn an_idle_worker_is_unready_without_a_quorum() {
-    let kill = |cluster: &mut Cluster| (1..3).for_each(|server| cluster.kill(server));
+    let kill = |cluster: &mut NatsCluster| (1..3).for_each(|server| cluster.kill(server));
     check_outage(3, kill, |cluster| (1..3).for_each(|server| cluster.restart(server))).await;
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use quorate_messaging::{Error, GroupConfig, Message, Order, Queue, Raw, Topic, TopicConfig};
+use quorate_test_support::nats::NatsCluster;
 use tokio::time::{sleep, timeout};
 
-use super::cluster::Cluster;
+use super::connect::Connect;
 use super::{patient, soon};
 use crate::{SECOND, with};
 
@@ -17,7 +18,7 @@ fn holding(messages_max: u64) -> TopicConfig {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn publishes_repeated_after_full_are_stored_once() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let queues = join_all((0..3).map(async |server| {
         let broker = cluster.broker_at(server, patient()).await;
         Queue::open_with(broker, "jobs", holding(10), GroupConfig::default()).await.unwrap()
@@ -57,7 +58,7 @@ async fn publishes_repeated_after_full_are_stored_once() {
 #[ignore = "needs nats-server"]
 async fn a_full_queue_recognises_a_stored_id_and_reserves_no_other() {
     for size in [1, 3] {
-        let cluster = Cluster::start(size, "").await;
+        let cluster = NatsCluster::start(size).await;
         let broker = cluster.broker_at(0, patient()).await;
         let queue = Queue::open_with(broker, "jobs", holding(1), GroupConfig::default()).await.unwrap();
         let publish = |body: u32| queue.publish(Message::new(body).with_id(body.to_string()));
@@ -83,7 +84,7 @@ async fn a_full_queue_recognises_a_stored_id_and_reserves_no_other() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn groups_that_join_a_full_topic_with_a_server_down_lose_nothing() {
-    let mut cluster = Cluster::start(3, "").await;
+    let mut cluster = NatsCluster::start(3).await;
     let topic = Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(8)).await.unwrap();
     for body in 0..8 {
         topic.publish(Message::new(body).with_key("key")).await.unwrap();
@@ -107,7 +108,7 @@ async fn groups_that_join_a_full_topic_with_a_server_down_lose_nothing() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn concurrent_publishers_make_room_once() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let topic =
         Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(640)).await.unwrap();
     for body in 0..640 {
@@ -123,7 +124,7 @@ async fn concurrent_publishers_make_room_once() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_message_in_flight_pins_only_itself_and_later_ones() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let topic = Topic::open_with(cluster.broker_at(0, patient()).await, "events", holding(8)).await.unwrap();
     let config = with(|config: &mut GroupConfig| config.filter = "rare".to_owned());
     let mut consumer = topic.group_with("filtered", config).await.unwrap().consumer();
@@ -145,7 +146,7 @@ async fn a_message_in_flight_pins_only_itself_and_later_ones() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn server_limits_are_typed_errors() {
-    let cluster = Cluster::start(1, "max_file_store: 1MB").await;
+    let cluster = NatsCluster::start_with(1, "max_file_store: 1MB", "").await;
     let config = with(|config: &mut TopicConfig| config.message_bytes_max = 4 << 20);
     let broker = cluster.broker_at(0, patient()).await;
     let queue = Queue::open_with(broker, "jobs", config, GroupConfig::default()).await.unwrap();
@@ -172,7 +173,7 @@ async fn server_limits_are_typed_errors() {
 #[ignore = "needs nats-server"]
 async fn failed_jobs_on_a_full_server_can_still_succeed() {
     let accounts = "accounts { A { users: [{ user: a }], jetstream { max_file: 1MB } } }\nno_auth_user: a";
-    let cluster = Cluster::start_with(1, "", accounts).await;
+    let cluster = NatsCluster::start_with(1, "", accounts).await;
     let once = with(|config: &mut GroupConfig| config.deliveries_max = 1);
     let broker = cluster.broker_at(0, patient()).await;
     let queue = Queue::open_with(broker, "jobs", TopicConfig::default(), once).await.unwrap();

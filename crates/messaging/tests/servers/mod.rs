@@ -1,7 +1,7 @@
 //! Tests on real NATS servers.
 
 mod access;
-mod cluster;
+mod connect;
 mod delays;
 mod handle;
 mod limits;
@@ -19,10 +19,11 @@ use quorate_messaging::nats::Connection;
 use quorate_messaging::{
     Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Queue, Topic, TopicConfig,
 };
+use quorate_test_support::nats::NatsCluster;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use self::cluster::Cluster;
+use self::connect::Connect;
 
 /// A publish without an ID fails after one timeout, which a busy machine must not reach.
 fn patient() -> JetStreamConfig {
@@ -39,7 +40,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn single_server_conforms() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let failures =
         Suite::prepare_revision(cluster.broker_at(0, patient()).await, 3).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
@@ -48,7 +49,7 @@ async fn single_server_conforms() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
-    let mut cluster = Cluster::start(3, "").await;
+    let mut cluster = NatsCluster::start(3).await;
     let suite = Suite::prepare_revision(cluster.broker_at(1, patient()).await, 3).await.unwrap();
     cluster.kill(1);
     // The checks count deliveries and publish without IDs, so they cannot run through an election.
@@ -62,7 +63,7 @@ async fn cluster_conforms_with_a_server_killed() {
 async fn killing_the_leader_under_load_loses_nothing_and_keeps_key_order() {
     const KEYS: u32 = 8;
     const PER_KEY: u32 = 100;
-    let mut cluster = Cluster::start(3, "").await;
+    let mut cluster = NatsCluster::start(3).await;
     let mut config = GroupConfig::default();
     (config.order, config.visibility_timeout) = (Order::PerKey, Duration::from_secs(3));
     let queue =
@@ -101,7 +102,7 @@ async fn killing_the_leader_under_load_loses_nothing_and_keeps_key_order() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_client_leaves_a_frozen_server() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let connection = Connection::connect(&cluster.urls()).await.unwrap();
     let broker = JetStream::with_connection(connection.clone(), patient()).unwrap();
     let queue = Queue::attach(Arc::new(broker), "jobs").await.unwrap();
@@ -118,7 +119,7 @@ async fn a_client_leaves_a_frozen_server() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn dead_server_is_unavailable() {
-    let mut cluster = Cluster::start(1, "").await;
+    let mut cluster = NatsCluster::start(1).await;
     let mut config = JetStreamConfig::default();
     (config.request_timeout, config.retry_timeout) = (Duration::from_millis(500), Duration::from_secs(1));
     let queue = Queue::open(cluster.broker_at(0, config).await, "jobs").await.unwrap();
@@ -135,7 +136,7 @@ async fn dead_server_is_unavailable() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let broker = cluster.broker().await;
     cluster.api("STREAM.CREATE.quorate~theirs", r#"{"name":"quorate~theirs"}"#).await;
     assert!(matches!(Topic::<u32>::open(broker.clone(), "theirs").await, Err(Error::Refused(_))));
@@ -151,7 +152,7 @@ async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn slow_link_repeats_nothing() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let proxy = cluster.proxy(Duration::from_millis(100)).await;
     let queue = Queue::open(Arc::new(JetStream::connect(&proxy.url).await.unwrap()), "jobs").await.unwrap();
     join_all((0..20).map(|body| queue.send(body))).await;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use quorate_messaging::{Failure, GroupConfig, JetStream, Message, Order, Queue, Raw, TopicConfig};
+use quorate_test_support::nats::NatsCluster;
 use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::Cluster;
+use super::connect::Connect;
 use super::{patient, soon};
 use crate::{SECOND, with};
 
@@ -21,7 +22,7 @@ async fn open<T: quorate_messaging::Payload>(
 }
 
 /// Twelve jobs with one attempt each, on twelve lanes or nearly.
-async fn keyed_jobs(cluster: &Cluster) -> Queue<u32> {
+async fn keyed_jobs(cluster: &NatsCluster) -> Queue<u32> {
     let once = |config: &mut GroupConfig| (config.order, config.deliveries_max) = (Order::PerKey, 1);
     let queue = open(cluster.broker_at(0, patient()).await, once).await;
     try_join_all((0..12).map(|body: u32| queue.publish(Message::new(body).with_key(body.to_string()))))
@@ -33,7 +34,7 @@ async fn keyed_jobs(cluster: &Cluster) -> Queue<u32> {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn restarts_of_an_ordered_worker_spend_no_attempts() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let (queue, ran) = (keyed_jobs(&cluster).await, watch::Sender::new(Vec::new()));
     for goal in [1, 2, 12] {
         let (mut progress, ran) = (ran.subscribe(), ran.clone());
@@ -53,7 +54,7 @@ async fn restarts_of_an_ordered_worker_spend_no_attempts() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_busy_worker_leaves_the_other_lanes_to_the_rest() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let queue = keyed_jobs(&cluster).await;
     let mut consumers = Vec::from_iter((0..6).map(|_| queue.consumer()));
     let mut held = Vec::new();
@@ -66,7 +67,7 @@ async fn a_busy_worker_leaves_the_other_lanes_to_the_rest() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn large_messages_do_not_flood_a_slow_link() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let queue = open(cluster.broker_at(0, patient()).await, |config| config.deliveries_max = 1).await;
     let body = Raw(vec![7; 500_000].into());
     try_join_all((0..256).map(|_| queue.send(body.clone()))).await.unwrap();
@@ -89,7 +90,7 @@ async fn large_messages_do_not_flood_a_slow_link() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_cut_off_worker_stops_its_handler_and_shuts_down_in_time() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let ordered =
         |config: &mut GroupConfig| (config.order, config.visibility_timeout) = (Order::PerKey, 2 * SECOND);
     let queue = open(cluster.broker_at(0, patient()).await, ordered).await;
@@ -132,7 +133,7 @@ async fn a_cut_off_worker_stops_its_handler_and_shuts_down_in_time() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn idle_consumers_send_no_requests() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let client = cluster.client(0).await;
     let broker = Arc::new(JetStream::with_client(client.clone(), patient()).unwrap());
     let names = Vec::from_iter((0..40).map(|index| index.to_string()));
@@ -154,7 +155,7 @@ async fn idle_consumers_send_no_requests() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_consumer_follows_settings_from_another_process() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let queue = open(cluster.broker_at(0, patient()).await, |_| ()).await;
     let mut consumer = queue.consumer();
     queue.send(1).await.unwrap();

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all, maybe_done, try_join, try_join_all};
 use quorate_messaging::{Broker, GroupConfig, JetStream, Message, Order, Queue, TopicConfig};
+use quorate_test_support::nats::NatsCluster;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::{Cluster, Proxy};
+use super::connect::{Connect, Proxy};
 use super::{patient, soon};
 use crate::{SECOND, with};
 
-async fn open(cluster: &Cluster, order: Order, lease: Duration) -> Queue<u32> {
+async fn open(cluster: &NatsCluster, order: Order, lease: Duration) -> Queue<u32> {
     let config = with(|config: &mut GroupConfig| (config.order, config.visibility_timeout) = (order, lease));
     Queue::open_with(cluster.broker_at(0, patient()).await, "jobs", TopicConfig::default(), config)
         .await
@@ -22,7 +23,7 @@ async fn open(cluster: &Cluster, order: Order, lease: Duration) -> Queue<u32> {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_shorter_visibility_timeout_applies_to_new_leases_only() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let old = open(&cluster, Order::PerKey, 600 * SECOND).await;
     for body in [1, 2] {
         old.publish(Message::new(body).with_key("key")).await.unwrap();
@@ -40,7 +41,7 @@ async fn a_shorter_visibility_timeout_applies_to_new_leases_only() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_longer_visibility_timeout_postpones_no_delayed_job() {
-    let cluster = Cluster::start(1, "").await;
+    let cluster = NatsCluster::start(1).await;
     let old = open(&cluster, Order::Unordered, 3 * SECOND).await;
     old.publish_after(Message::new(1), 4 * SECOND).await.unwrap();
     assert!(timeout(2 * SECOND, old.consumer().receive()).await.is_err());
@@ -58,7 +59,7 @@ async fn a_longer_visibility_timeout_postpones_no_delayed_job() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn an_owner_and_producers_can_create_queues_at_once() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let brokers = join_all((0..3).map(|server| cluster.broker_at(server, patient()))).await;
     let storage = with(|config: &mut TopicConfig| config.messages_max = 50);
     let created = join_all((0..12).map(async |index: u32| {
@@ -76,7 +77,7 @@ async fn an_owner_and_producers_can_create_queues_at_once() {
     soon(created).await;
 }
 
-async fn proxied(cluster: &Cluster) -> (Proxy, JetStream) {
+async fn proxied(cluster: &NatsCluster) -> (Proxy, JetStream) {
     let proxy = cluster.proxy(Duration::ZERO).await;
     let client = async_nats::connect(&proxy.url).await.unwrap();
     (proxy, JetStream::with_client(client, patient()).unwrap())
@@ -85,7 +86,7 @@ async fn proxied(cluster: &Cluster) -> (Proxy, JetStream) {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn a_late_creation_does_not_undo_the_update_of_a_topic() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let (first, (owner_proxy, owner)) = (cluster.broker_at(0, patient()).await, proxied(&cluster).await);
     let late = join_all((0..16).map(|_| proxied(&cluster))).await;
     let (default, own) = (TopicConfig::default(), with(|config: &mut TopicConfig| config.messages_max = 50));
@@ -114,7 +115,7 @@ async fn a_late_creation_does_not_undo_the_update_of_a_topic() {
 #[ignore = "needs nats-server"]
 async fn a_late_creation_does_not_reset_a_group() {
     for size in [1, 3] {
-        let cluster = Cluster::start(size, "").await;
+        let cluster = NatsCluster::start(size).await;
         let (owner, (proxy, late)) = (cluster.broker_at(0, patient()).await, proxied(&cluster).await);
         let (default, own) =
             (GroupConfig::default(), with(|config: &mut GroupConfig| config.pending_max = 50));
@@ -136,7 +137,7 @@ async fn a_late_creation_does_not_reset_a_group() {
 #[tokio::test]
 #[ignore = "needs nats-server"]
 async fn each_dead_letter_is_either_replayed_or_discarded() {
-    let cluster = Cluster::start(3, "").await;
+    let cluster = NatsCluster::start(3).await;
     let (one, other) =
         (open(&cluster, Order::Unordered, 60 * SECOND).await, cluster.broker_at(1, patient()).await);
     let (other, mut consumer) = (Queue::<u32>::attach(other, "jobs").await.unwrap(), one.consumer());

@@ -1,7 +1,6 @@
 //! Helpers for the endpoint tests.
 #![allow(dead_code, reason = "each test uses a part")]
 
-mod logs;
 mod wire;
 
 use std::future::Future;
@@ -15,7 +14,7 @@ use quorate_transport::{Body, Handler, Incoming, NodeIdentity, ProtocolId, Regis
 use tokio::sync::{Notify, mpsc};
 
 #[allow(unused_imports, reason = "each test uses a part")]
-pub(crate) use self::{logs::Logs, wire::Wires};
+pub(crate) use self::wire::Wires;
 
 /// The length of a long answer.
 pub(crate) const LONG: usize = 30 << 10;

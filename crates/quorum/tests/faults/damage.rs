@@ -1,13 +1,13 @@
 //! Corrupt storage.
 
 use quorate_storage::{Key, Write};
+use quorate_test_support::warnings::Warnings;
 
 use super::*;
-use crate::warnings::Warnings;
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_record_is_logged() {
-    let (log, _guard) = Warnings::capture();
+    let log = Warnings::capture();
     let (network, mut disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;
     write_keys(&stores[0], Level::ALL).await;

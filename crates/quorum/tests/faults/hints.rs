@@ -5,10 +5,10 @@ use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::protocol::{Action, Done};
 use quorate_storage::Key;
+use quorate_test_support::warnings::Warnings;
 
 use super::*;
 use crate::cluster::{Cluster, LATEST, key, plain};
-use crate::warnings::Warnings;
 
 #[test]
 fn a_sloppy_write_skips_a_dead_fallback_node() {
@@ -31,7 +31,7 @@ fn a_sloppy_write_skips_a_dead_fallback_node() {
 
 #[tokio::test(start_paused = true)]
 async fn expired_hints_are_logged() {
-    let (log, _guard) = Warnings::capture();
+    let log = Warnings::capture();
     let (network, wall) = (Network::new(), Arc::new(ManualSource::new(Time::from_millis(1 << 40))));
     let builder = Store::builder(Arc::new(network.links.join(NodeId::new(1))), disk(1), config(1, &view(2)));
     let store = builder.wall(wall.clone()).start().await.unwrap();

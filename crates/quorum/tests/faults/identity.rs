@@ -4,6 +4,7 @@ use quorate_multi_leader as multi_leader;
 use quorate_multi_leader::Site;
 use quorate_single_leader as single_leader;
 use quorate_single_leader::Replica;
+use quorate_test_support::warnings::Warnings;
 
 use super::*;
 
@@ -174,7 +175,7 @@ async fn a_new_node_joins_only_the_first_cluster_that_it_meets() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forsaken_node_keeps_records_that_are_newer_than_those_of_the_node_that_forsook_it() {
-    let (log, _guard) = crate::warnings::Warnings::capture();
+    let log = Warnings::capture();
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let mut stores = network.bootstrap(&disks, &view(3)).await;
     let locks = |store: &Store| store.consensus(LOCKS).unwrap();

@@ -3,9 +3,9 @@
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_storage::{Key, Write};
+use quorate_test_support::warnings::Warnings;
 
 use super::*;
-use crate::warnings::Warnings;
 
 #[tokio::test(start_paused = true)]
 async fn a_session_writes_and_reads_a_key_again_after_its_tombstone_is_purged() {
@@ -61,7 +61,7 @@ async fn a_session_says_once_that_its_write_was_lost_before_it_reads_an_older_va
 
 #[tokio::test(start_paused = true)]
 async fn a_session_says_when_it_has_more_unreplicated_writes_than_it_can_track() {
-    let (warnings, _guard) = Warnings::capture();
+    let warnings = Warnings::capture();
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;
     let (default, strict, quorum) =

@@ -3,9 +3,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use quorate_test_support::warnings::Warnings;
 
 use super::fleet::{Fleet, pass, three};
-use super::logs::Errors;
 
 #[derive(Default)]
 struct Values(Mutex<BTreeMap<Key, Arc<AtomicU64>>>);
@@ -50,14 +50,15 @@ async fn metrics_show_a_lost_voter() {
 
 #[tokio::test]
 async fn metrics_and_the_log_show_a_second_process() {
-    let (values, (errors, _log)) = (Values::default(), Errors::capture());
+    let values = Values::default();
+    let log = Warnings::capture();
     let _guard = metrics::set_default_local_recorder(&values);
     let id = super::duplicates::start_a_copy(false, false).await;
     for node in 1..=3 {
         let labels = [("node", node.to_string()), ("group", "0".to_owned())];
         let key = Key::from_parts("quorate_raft_misconfigurations_total", &labels);
         assert!(values.cell(&key).load(Ordering::Relaxed) > 0);
-        assert!(errors.has(&[&format!("node={node};"), "processes", &format!(" {id}")]));
+        assert!(log.has_error(&[&format!("node={node};"), "processes", &format!(" {id}")]));
     }
 }
 
@@ -73,7 +74,8 @@ async fn metrics_and_the_log_name_a_replica_until_it_is_repaired() {
         fn apply(&mut self, (): (), _: &quorate_raft::ApplyContext) {}
     }
 
-    let (values, (errors, _log)) = (Values::default(), Errors::capture());
+    let values = Values::default();
+    let log = Warnings::capture();
     let _guard = metrics::set_default_local_recorder(&values);
     let mut group = crate::group::Group::new(|_| {}, |id| Flag(id == 3)).await;
     pass(5).await;
@@ -81,7 +83,7 @@ async fn metrics_and_the_log_name_a_replica_until_it_is_repaired() {
     let gauge = values.cell(&Key::from_parts("quorate_raft_diverged_index", &labels));
     let index = || f64::from_bits(gauge.load(Ordering::Relaxed));
     assert_eq!(index(), group[2].status().applied as f64);
-    assert!(errors.has(&["node=2;", "replica=3;", &format!("index={};", group[2].status().applied)]));
+    assert!(log.has_error(&["node=2;", "replica=3;", &format!("index={};", group[2].status().applied)]));
 
     group[1].change_members(quorate_raft::Change::new().add_learner(4, "")).await.unwrap();
     pass(35).await;

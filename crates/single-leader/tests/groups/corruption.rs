@@ -9,11 +9,11 @@ use quorate_single_leader::{
     Acknowledge, Change, Config, Error, Event, Handle, Node, Promotion, RECORDS, Recovered,
 };
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
+use quorate_test_support::warnings::Warnings;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::disks::{CHECKSUMS, LOG, STAGED, contents, empty, filled, flipped, scan};
 use super::group::{Group, map, settle};
-use crate::warnings::Warnings;
 
 /// Flips the last bit of the record of `balance`, or the first bit of its key.
 fn flip(mut disk: SimulatedStorage, keyspace: KeyspaceId, in_key: bool) {
@@ -43,7 +43,7 @@ fn invert_checksum(disk: SimulatedStorage, bytes: Range<usize>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_corrupt_record_is_an_error_and_is_repaired() {
-    let (log, _guard) = Warnings::capture();
+    let log = Warnings::capture();
     for (node, keyspace) in [(1, RECORDS), (1, CHECKSUMS), (2, RECORDS), (2, CHECKSUMS)] {
         for keys in [&["balance"][..], &["balance", "calance"]] {
             let group = Group::of(2).await;
@@ -525,7 +525,7 @@ async fn a_corrupt_log_entry_is_not_replicated() {
 
 #[tokio::test(start_paused = true)]
 async fn any_flipped_bit_in_the_log_or_the_metadata_stops_the_start() {
-    let (log, _guard) = Warnings::capture();
+    let log = Warnings::capture();
     let mut group = Group::of(2).await;
     group.node(1).put("balance", "100").await.unwrap();
     let (intact, config) = (contents(&group.disk(1)), Config::new(1, 1..=2));

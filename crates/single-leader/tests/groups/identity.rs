@@ -2,10 +2,10 @@
 
 use quorate_core::NodeId;
 use quorate_single_leader::{Acknowledge, Config, Error, Event, Promotion};
+use quorate_test_support::warnings::Warnings;
 
 use super::disks::{copy, empty};
 use super::group::{Group, map, settle};
-use crate::warnings::Warnings;
 
 #[tokio::test(start_paused = true)]
 async fn a_staging_node_neither_deposes_a_restarted_leader_nor_mixes_data() {
@@ -54,7 +54,7 @@ async fn a_start_without_the_volume_loses_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_different_acknowledge_mode_is_named_and_blocks_a_lossless_promotion() {
-    let (log, _guard) = Warnings::capture();
+    let log = Warnings::capture();
     let config = |node, mode| Config::new(node, 1..=2).acknowledge(mode);
     let mut group = Group::new(move |node| config(node, Acknowledge::Asynchronous)).bootstrap(100).await;
     let stronger = |node| config(node, Acknowledge::Synchronous);

@@ -1,11 +1,9 @@
 //! The directory that each release's program wrote; see `tests/stored-data/run_examples.py`.
 
-#[path = "../../../../tests/stored-data/src/releases.rs"]
-mod releases;
-
 use std::sync::Arc;
 
 use quorate_raft::{Config, Log, Node, Storage};
+use quorate_test_support::releases;
 use quorate_transport::MemoryNetwork;
 
 use super::*;

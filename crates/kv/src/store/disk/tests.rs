@@ -2,8 +2,6 @@
 
 mod crashes;
 mod damage;
-#[path = "../../../tests/harm.rs"]
-mod harm;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};

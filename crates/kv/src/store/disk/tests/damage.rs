@@ -1,4 +1,5 @@
-use super::harm::Harm;
+use quorate_test_support::harm::Harm;
+
 use super::*;
 use crate::store::tables::View;
 

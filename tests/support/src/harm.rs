@@ -1,4 +1,4 @@
-//! The kinds of damage to a file. The library's own tests share it.
+//! The kinds of damage to a file.
 
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
@@ -6,19 +6,25 @@ use std::path::Path;
 
 use quorate_core::Rng;
 
+/// What happens to the file.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub(crate) enum Harm {
+pub enum Harm {
+    /// One bit changes.
     Flip,
+    /// One block becomes zeros.
     Zero,
+    /// The file loses its end.
     Truncate,
+    /// The file is removed.
     Delete,
 }
 
 impl Harm {
-    pub(crate) const ALL: [Self; 4] = [Self::Flip, Self::Zero, Self::Truncate, Self::Delete];
+    /// Each kind.
+    pub const ALL: [Self; 4] = [Self::Flip, Self::Zero, Self::Truncate, Self::Delete];
 
     /// Damages a block that was written. It favours the first blocks and their first bytes, which hold the structure.
-    pub(crate) fn apply(self, path: &Path, rng: &mut Rng) {
+    pub fn apply(self, path: &Path, rng: &mut Rng) {
         let (bytes, zeros) = (fs::read(path).unwrap(), [0; 4096]);
         let used = bytes.chunks(4096).enumerate().filter(|(_, block)| !zeros.starts_with(block));
         let used = Vec::from_iter(used.take(if rng.index(5) == 0 { 3 } else { usize::MAX }));

@@ -1,5 +1,4 @@
-//! A PostgreSQL server in a temporary directory, on loopback. The example's tests and the benchmark use it too.
-#![allow(dead_code, reason = "each user needs only a part")]
+//! A PostgreSQL server in a temporary directory, on loopback.
 
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -9,25 +8,28 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-pub(crate) struct Server {
+/// A running server. Dropping it stops the server and deletes its files.
+pub struct Server {
     directory: TempDir,
-    pub(crate) port: u16,
+    /// The port that it listens on.
+    pub port: u16,
     options: String,
     pooler: Option<Child>,
 }
 
 impl Server {
     /// Killed processes keep the system's file cache, so the tests need no syncs.
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self::with_options("-c fsync=off -c shared_buffers=16MB")
     }
 
-    pub(crate) fn with_options(options: &str) -> Self {
+    /// Starts a server with these command-line options.
+    pub fn with_options(options: &str) -> Self {
         Self::create(options, "initdb", &["-U", "postgres", "-A", "trust", "-E", "UTF8", "--no-locale"])
     }
 
     /// Starts a streaming standby.
-    pub(crate) fn standby(&self) -> Self {
+    pub fn standby(&self) -> Self {
         Self::create(&self.options, "pg_basebackup", &["-d", &self.url(), "-R", "-c", "fast"])
     }
 
@@ -52,12 +54,13 @@ impl Server {
         server
     }
 
-    pub(crate) fn promote(&self) {
+    /// Makes a standby the primary.
+    pub fn promote(&self) {
         self.run("pg_ctl", &["promote", "-w", "-D", "data"]);
     }
 
     /// Sets whether commits wait for a standby.
-    pub(crate) fn require_standby(&self, is_required: bool) {
+    pub fn require_standby(&self, is_required: bool) {
         self.sql(&format!(
             "ALTER SYSTEM SET synchronous_standby_names = '{}'",
             if is_required { "*" } else { "" }
@@ -66,12 +69,13 @@ impl Server {
     }
 
     /// Copies the database with `pg_dump`.
-    pub(crate) fn dump_into(&self, target: &Self, arguments: &[&str]) {
+    pub fn dump_into(&self, target: &Self, arguments: &[&str]) {
         self.run("pg_dump", &[&["-Fc", "-f", "dump", "-d", &self.url()], arguments].concat());
         self.run("pg_restore", &["-1", "-d", &target.url(), "dump"]);
     }
 
-    pub(crate) fn sql(&self, statement: &str) {
+    /// Runs a statement with `psql`.
+    pub fn sql(&self, statement: &str) {
         self.run("psql", &["-X", "-d", &self.url(), "-c", statement]);
     }
 
@@ -83,12 +87,13 @@ impl Server {
         );
     }
 
-    pub(crate) fn url(&self) -> String {
+    /// The URL of its `postgres` database.
+    pub fn url(&self) -> String {
         url(self.port)
     }
 
     /// Kills all its processes with SIGKILL.
-    pub(crate) fn kill(&self) {
+    pub fn kill(&self) {
         let lock = self.directory.path().join("data/postmaster.pid");
         let Ok(text) = std::fs::read_to_string(&lock) else { return };
         let id = text.lines().next().unwrap_or_default();
@@ -99,12 +104,12 @@ impl Server {
     }
 
     /// The port and the shared memory are free only once the killed processes have gone.
-    pub(crate) fn restart(&self) {
+    pub fn restart(&self) {
         assert!((0..100).any(|_| self.launch()), "{}", self.log());
     }
 
     /// Starts PgBouncer in transaction mode with few server connections, and returns its URL.
-    pub(crate) fn pooler(&mut self) -> String {
+    pub fn pooler(&mut self) -> String {
         let (port, server) = (free_port(), self.port);
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={server} user=postgres\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
@@ -158,7 +163,8 @@ impl Drop for Server {
     }
 }
 
-pub(crate) fn url(port: u16) -> String {
+/// The URL of the `postgres` database on a loopback port.
+pub fn url(port: u16) -> String {
     format!("postgres://postgres@127.0.0.1:{port}/postgres")
 }
 
@@ -166,7 +172,8 @@ fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-pub(crate) fn program(name: &str) -> PathBuf {
+/// The path of a PostgreSQL program: in `QUORATE_POSTGRES_BIN`, in Debian's newest version, or on `PATH`.
+pub fn program(name: &str) -> PathBuf {
     let debian = || {
         Some(
             std::fs::read_dir("/usr/lib/postgresql")

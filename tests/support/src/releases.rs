@@ -1,4 +1,4 @@
-//! The archived data of each release. The tests of the examples and of `quorate-postgres` include this file too.
+//! The archived data of each release.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 const RELEASES: &[&str] = &["590fed3", "82db914", "f24fc02"];
 
 /// A temporary copy of the data of `first`, and of each later release.
-pub(crate) fn since(first: &str) -> impl Iterator<Item = TempDir> {
+pub fn since(first: &str) -> impl Iterator<Item = TempDir> {
     let first = RELEASES.iter().position(|release| *release == first).expect("a released commit");
     RELEASES[first..].iter().map(|release| {
         println!("reading the data of {release}");

@@ -1,5 +1,4 @@
-//! An address that leads to one server at a time, as a virtual IP or a DNS name does. The example's tests use it too.
-#![allow(dead_code, reason = "each user needs only a part")]
+//! An address that leads to one server at a time, as a virtual IP or a DNS name does.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -9,8 +8,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-pub(crate) struct Address {
-    pub(crate) port: u16,
+/// A TCP proxy on loopback.
+pub struct Address {
+    /// The port that clients connect to.
+    pub port: u16,
     route: watch::Sender<Route>,
 }
 
@@ -28,7 +29,8 @@ impl Route {
 }
 
 impl Address {
-    pub(crate) async fn of(port: u16) -> Self {
+    /// Starts a proxy to the server on `port`.
+    pub async fn of(port: u16) -> Self {
         let (listener, route) =
             (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(Route::to(port)));
         let (own, routes) = (listener.local_addr().unwrap().port(), route.subscribe());
@@ -41,12 +43,12 @@ impl Address {
     }
 
     /// Closes the current connections, unless they are silent.
-    pub(crate) fn move_to(&self, port: u16) {
+    pub fn move_to(&self, port: u16) {
         self.route.send_replace(Route::to(port));
     }
 
     /// Neither end of a silent connection learns that it is gone.
-    pub(crate) fn silence_after(&self, packets: i64) {
+    pub fn silence_after(&self, packets: i64) {
         self.route.borrow().packets.store(packets, SeqCst);
     }
 }
