@@ -21,6 +21,8 @@
 //!
 //! The environment variable `TURNS` overrides a benchmark's number of turns. The minimum is five.
 
+pub mod process;
+
 use std::fmt;
 use std::process::Command;
 use std::sync::Barrier;

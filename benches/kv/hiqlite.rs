@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use quorate_benches::process::{self, Process};
 use tempfile::TempDir;
 
 use crate::load::{self, CLIENTS, KEYS, Operation};
-use crate::process::{self, Process};
 
 pub(crate) struct Hiqlite {
     program: PathBuf,

@@ -26,8 +26,6 @@ mod hiqlite;
 mod integrity;
 mod load;
 mod ours;
-#[path = "../raft/process.rs"]
-mod process;
 mod scale;
 
 use futures::future::join_all;

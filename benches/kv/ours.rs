@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
+use quorate_benches::process::{self, Process};
 use quorate_benches::this_program;
 use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
 use quorate_net::Endpoint;
 use tempfile::TempDir;
 
 use crate::load::Client;
-use crate::process::{self, Process};
 
 pub(crate) struct Cluster {
     seed: String,

@@ -3,13 +3,13 @@
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 
+use quorate_benches::process::{self, Process};
 use quorate_benches::{peak_mib, this_program};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use crate::durable::Client;
-use crate::process::{self, Process};
 
 pub(crate) const ROLE: &str = "cluster";
 

@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
+use quorate_benches::process::{self, Process};
 use quorate_benches::setting;
 use tempfile::TempDir;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
-
-use crate::process::{self, Process};
 
 pub(crate) struct Etcd {
     leader: SocketAddr,

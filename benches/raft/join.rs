@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_benches::process;
 use quorate_benches::{measure, runtime, selected, setting};
 use quorate_net::Endpoint;
 use quorate_raft::{Change, Config, Log, Node, OnDisk};
@@ -20,7 +21,6 @@ use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
 use self::store::Store;
-use crate::process;
 
 pub(crate) const ROLE: &str = "follower";
 const NAME: &str = "raft/join";

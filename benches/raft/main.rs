@@ -16,7 +16,6 @@ mod groups;
 mod join;
 mod overwrite;
 mod plot;
-mod process;
 
 use std::process::ExitCode;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::channel::{mpsc, oneshot};
 use futures::stream::{self, Stream, StreamExt};
 use prost::Message;
+use quorate_benches::process::{self, Process};
 use quorate_benches::setting;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -26,7 +27,6 @@ use super::etcd_messages::{
 use super::tally::Tally;
 use super::{Client, Cluster, DOWNTIME, TTL, Versions};
 use crate::etcd::{Connection, leads, start_member};
-use crate::process::{self, Process};
 
 pub(super) struct Members {
     /// Three for the peers, then three for clients.

@@ -6,11 +6,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 /// A child process, which is killed when this is dropped.
-pub(crate) struct Process(Child);
+pub struct Process(Child);
 
 impl Process {
     /// Starts `command`. Its output is discarded, unless `VERBOSE` is set.
-    pub(crate) fn start(command: &mut Command) -> Self {
+    pub fn start(command: &mut Command) -> Self {
         if env::var_os("VERBOSE").is_none() {
             command.stdout(Stdio::null()).stderr(Stdio::null());
         }
@@ -18,7 +18,8 @@ impl Process {
         Self(command.spawn().unwrap_or_else(|error| panic!("cannot start {program:?}: {error}")))
     }
 
-    pub(crate) fn id(&self) -> u32 {
+    /// The process ID.
+    pub fn id(&self) -> u32 {
         self.0.id()
     }
 }
@@ -30,16 +31,13 @@ impl Drop for Process {
 }
 
 /// Distinct loopback addresses that were free a moment ago.
-pub(crate) fn free_addresses<const N: usize>() -> [SocketAddr; N] {
+pub fn free_addresses<const N: usize>() -> [SocketAddr; N] {
     let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     listeners.map(|listener| listener.local_addr().expect("it is bound"))
 }
 
 /// The first of `servers` that says that it leads. Panics if none does within 30 s.
-pub(crate) async fn find_leader(
-    servers: &[SocketAddr],
-    leads: impl AsyncFn(SocketAddr) -> bool,
-) -> SocketAddr {
+pub async fn find_leader(servers: &[SocketAddr], leads: impl AsyncFn(SocketAddr) -> bool) -> SocketAddr {
     let search = async {
         loop {
             for server in servers {

@@ -5,14 +5,11 @@
 
 #![expect(clippy::unwrap_used, reason = "what is unwrapped in a test is what it expects")]
 
-#[path = "cluster/commands.rs"]
 mod commands;
 // Reserving a port for another process relies on the Linux meaning of SO_REUSEADDR.
 #[cfg(target_os = "linux")]
-#[path = "cluster/hosts.rs"]
 mod hosts;
 #[cfg(target_os = "linux")]
-#[path = "cluster/load.rs"]
 mod load;
 
 use std::path::Path;
