@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use crate::support::broken::{CALLS_MAX, Cluster, Sound};
+use crate::support::broken::{BrokenCluster, CALLS_MAX, Sound};
 use crate::support::plants::{self, Plant};
 use quorate_transport::conformance;
 
@@ -16,7 +16,7 @@ fn are_found(clauses: std::ops::RangeInclusive<u8>) {
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let report = runtime.expect("a runtime can be made").block_on(async {
-            conformance::run(|count| async move { Cluster::start(count, make, calls_limit) }).await
+            conformance::run(|count| async move { BrokenCluster::start(count, make, calls_limit) }).await
         });
         if report.broken_clauses() != BTreeSet::from([clause]) {
             let _ = writeln!(wrong, "a transport that {name} should break clause {clause} alone:");
@@ -64,9 +64,9 @@ fn every_clause_has_a_case_and_an_injected_bug() {
     let planted: BTreeSet<u8> = plants::all().iter().map(|plant| plant.clause).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let report = runtime.expect("a runtime can be made").block_on(async {
-        conformance::run(
-            |count| async move { Cluster::start(count, |_| std::sync::Arc::new(Sound), CALLS_MAX) },
-        )
+        conformance::run(|count| async move {
+            BrokenCluster::start(count, |_| std::sync::Arc::new(Sound), CALLS_MAX)
+        })
         .await
     });
     // Without an injected bug, the base transport passes all cases.

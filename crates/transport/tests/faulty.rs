@@ -14,6 +14,8 @@ use quorate_transport::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::support::decorated::DecoratedCluster;
+
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
 const PROTOCOL: ProtocolId = ProtocolId::USER;
@@ -21,55 +23,23 @@ const PROTOCOL: ProtocolId = ProtocolId::USER;
 const SLOW: ProtocolId = ProtocolId::new(PROTOCOL.get() + 1);
 
 /// A cluster over the in-memory network whose links are all faulty in the same way.
-struct Cluster {
-    network: MemoryNetwork,
-    nodes: Vec<Option<Arc<dyn Transport>>>,
-    faults: Faults,
-}
-
-impl Cluster {
-    fn start(count: usize, faults: Faults) -> Self {
-        let mut config = MemoryConfig::default();
-        config.body_max = 1 << 20;
-        let network = MemoryNetwork::with_config(ClusterId::new(1), config);
-        let mut cluster = Self { network, nodes: vec![None; count], faults };
-        for index in 0..count {
-            cluster.join(index);
-        }
-        cluster
-    }
-
-    fn join(&mut self, index: usize) {
-        let inner = Arc::new(self.network.join(NodeId::new(index as u64 + 1)));
+fn cluster(count: usize, faults: Faults) -> DecoratedCluster {
+    let mut config = MemoryConfig::default();
+    config.body_max = 1 << 20;
+    DecoratedCluster::start(count, config, move |inner| {
         let faulty = Faulty::new(inner, 7);
-        for peer in 1..=self.nodes.len() as u64 {
-            faulty.set_peer(NodeId::new(peer), self.faults);
+        for peer in 1..=count as u64 {
+            faulty.set_peer(NodeId::new(peer), faults);
         }
-        self.nodes[index] = Some(Arc::new(faulty));
-    }
-}
-
-#[async_trait]
-impl conformance::Cluster for Cluster {
-    fn node(&self, index: usize) -> Arc<dyn Transport> {
-        self.nodes[index].clone().expect("the kit doesn't ask for a crashed node")
-    }
-
-    async fn crash(&mut self, index: usize) {
-        self.nodes[index] = None;
-        self.network.crash(NodeId::new(index as u64 + 1));
-    }
-
-    async fn restart(&mut self, index: usize) {
-        self.join(index);
-    }
+        Arc::new(faulty)
+    })
 }
 
 /// Runs the kit over links with these faults, and compares the clauses that break.
 async fn breaks(change: impl FnOnce(&mut Faults), expected: &[u8]) {
     let mut faults = Faults::default();
     change(&mut faults);
-    let report = conformance::run(|count| async move { Cluster::start(count, faults) }).await;
+    let report = conformance::run(|count| async move { cluster(count, faults) }).await;
     assert_eq!(
         report.broken_clauses(),
         BTreeSet::from_iter(expected.iter().copied()),

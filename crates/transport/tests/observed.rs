@@ -10,9 +10,11 @@ use metrics::{
 };
 use quorate_core::{ClusterId, NodeId};
 use quorate_transport::{
-    Body, Faulty, Handler, Incoming, Lane, MemoryNetwork, Message, Metered, NodeIdentity, ProtocolId, Status,
-    Traced, Transport, conformance,
+    Body, Faulty, Handler, Incoming, Lane, MemoryConfig, MemoryNetwork, Message, Metered, NodeIdentity,
+    ProtocolId, Status, Traced, Transport, conformance,
 };
+
+use crate::support::decorated::DecoratedCluster;
 
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
@@ -30,46 +32,21 @@ impl Handler for Echo {
     }
 }
 
-struct Cluster(MemoryNetwork, Vec<Option<Arc<dyn Transport>>>);
-
-impl Cluster {
-    fn start(count: usize) -> Self {
-        let mut cluster = Self(MemoryNetwork::new(ClusterId::new(1)), vec![None; count]);
-        (0..count).for_each(|index| cluster.join(index));
-        cluster
-    }
-
-    fn join(&mut self, index: usize) {
-        let inner = Arc::new(self.0.join(NodeId::new(index as u64 + 1)));
-        let decorated = Metered::new(Arc::new(Traced::new(Arc::new(Faulty::new(inner, 1)))));
-        self.1[index] = Some(Arc::new(decorated));
-    }
-}
-
-#[async_trait]
-impl conformance::Cluster for Cluster {
-    fn node(&self, index: usize) -> Arc<dyn Transport> {
-        self.1[index].clone().expect("the kit doesn't ask for a crashed node")
-    }
-
-    async fn crash(&mut self, index: usize) {
-        self.1[index] = None;
-        self.0.crash(NodeId::new(index as u64 + 1));
-    }
-
-    async fn restart(&mut self, index: usize) {
-        self.join(index);
-    }
+async fn cluster(count: usize) -> DecoratedCluster {
+    DecoratedCluster::start(count, MemoryConfig::default(), |inner| {
+        let traced = Traced::new(Arc::new(Faulty::new(inner, 1)));
+        Arc::new(Metered::new(Arc::new(traced)))
+    })
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_transport_in_all_decorators_keeps_the_contract() {
-    conformance::run(|count| async move { Cluster::start(count) }).await.assert_kept();
+    conformance::run(cluster).await.assert_kept();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transport_in_all_decorators_keeps_the_contract_on_threads() {
-    conformance::run(|count| async move { Cluster::start(count) }).await.assert_kept();
+    conformance::run(cluster).await.assert_kept();
 }
 
 /// Sums of what was recorded, by name and labels.

@@ -200,13 +200,13 @@ pub(crate) fn translated(
 pub(crate) type Make = fn(&End) -> Arc<dyn Hooks>;
 
 /// A cluster over the in-memory network, every node broken in the same way.
-pub(crate) struct Cluster {
+pub(crate) struct BrokenCluster {
     across: Arc<Across>,
     nodes: Vec<Option<Arc<dyn Transport>>>,
     make: Make,
 }
 
-impl Cluster {
+impl BrokenCluster {
     /// `calls_limit` is the network's real limit, which may differ from the one declared to the kit.
     pub(crate) fn start(count: usize, make: Make, calls_limit: usize) -> Self {
         let mut config = MemoryConfig::default();
@@ -237,7 +237,7 @@ impl Cluster {
 pub(crate) const CALLS_MAX: usize = 110;
 
 #[async_trait]
-impl conformance::Cluster for Cluster {
+impl conformance::Cluster for BrokenCluster {
     fn node(&self, index: usize) -> Arc<dyn Transport> {
         self.nodes[index].clone().expect("the kit doesn't ask for a crashed node")
     }

@@ -1,4 +1,6 @@
-//! Transports over the in-memory network with one thing wrong each.
+//! Transports over the in-memory network for the conformance kit.
 
 pub(crate) mod broken;
+#[cfg(feature = "faulty")]
+pub(crate) mod decorated;
 pub(crate) mod plants;
